@@ -6,7 +6,8 @@ average. The fastest devices set the round number, and slower ones skip numbers.
 devices train, they form a *pair* and wait for each other in every round.
 
 This module schedules the rounds. `gossip_replica.py` has the arithmetic, `pairwise_exchanges.py`
-the exchanges, `common_models.py` the average of all devices, and `gossip_checkpoints.py` the rest.
+the exchanges, `common_models.py` the average of all devices, and `gossip_checkpoints.py` the
+models that are stored or downloaded whole.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ from protocol.custom_models.messages import (
 from protocol.membership.identity import PeerId
 from protocol.messages import Message
 
-from ...learning.custom_models.weight_updates import Update
+from ...learning.custom_models.weight_updates import Update, Weights
 from ...status.waits import Wait, WaitCause
 from ..events import Action, Persist, Seconds
 from ..overlay.connection_table import Link
 from ..persisted_records import StoreValue
-from .base import Turn
+from .base import RoundProtocol, Turn
 from .checkpoints import Checkpoint, record_round
 from .common_models import CommonModel, CommonModelServer, LocalTraining
 from .gossip_checkpoints import GossipCheckpoints, Training
@@ -55,7 +56,7 @@ exchanges carry the exact round anyway.
 """
 
 
-class AsynchronousGossip(GossipCheckpoints):
+class AsynchronousGossip(RoundProtocol):
     """Gossip learning in which each device counts by its examples, whatever its speed."""
 
     min_turn_s = 0.05
@@ -64,9 +65,14 @@ class AsynchronousGossip(GossipCheckpoints):
     def __init__(self, run: CustomRun, channel: Channel) -> None:
         super().__init__(run, channel)
         self._server = CommonModelServer(channel)
+        self._reset()
+        if run.checkpoint is not None:
+            run.checkpoint = self._models.restore(run.checkpoint)
+            self._trained_round = self._round
 
     def _reset(self) -> None:
-        super()._reset()
+        self._models = GossipCheckpoints(self.run, self.channel, self.layout)
+        self._trained_round = 0
         self._scoring: CommonModel | None = None
         """The common model from which the script's current turn started, if it did."""
         self._started_alone = False
@@ -78,18 +84,32 @@ class AsynchronousGossip(GossipCheckpoints):
         """The contributors whose signed record has named this task."""
         self._present: set[bytes] = set()
 
+    def _begin(self, initial: Checkpoint) -> None:
+        self._reset()
+        self._models.begin(initial.progress.digest, initial.state[0])
+
     # The script
+
+    def seed(self, state: Weights) -> None:
+        super().seed(state)
+        if self.run.checkpoint is not None and self.run.checkpoint.state is state:
+            self._begin(self.run.checkpoint)
+
+    @property
+    def has_results(self) -> bool:
+        holders = self._models.list_best_holders(self._list_available())
+        return self._models.is_best_saved and not holders
 
     @property
     def turn(self) -> Turn:
         turn = super().turn
-        if self._training is None or self.script != "training":
+        if self._models.training is None or self.script != "training":
             return turn
         base = self._scoring.progress.digest if self._scoring else turn.base
         return Turn(f"{turn.version}.{self._turn_started_at}", base)
 
     def list_devices(self) -> list[DeviceShare]:
-        contributors = self._table.list_contributors()
+        contributors = self._models.table.list_contributors()
         total = sum(max(contributor.mass, 0.0) for contributor in contributors)
         devices = []
         for contributor in contributors:
@@ -129,13 +149,13 @@ class AsynchronousGossip(GossipCheckpoints):
         actions = super()._start_turn(now)
         if not actions:
             return []
-        assert self._training is not None
+        assert self._models.training is not None
         assert self.run.checkpoint is not None
-        self._started_alone = not self._training.exchanges.reports
+        self._started_alone = not self._models.training.exchanges.reports
         self._scoring = None
-        if self._common is not None and self._common.scores is None:
-            self._scoring = self._common
-            weights = self._training.commons.codec.decode(self._common.payload)
+        if self._models.common is not None and self._models.common.scores is None:
+            self._scoring = self._models.common
+            weights = self._models.training.commons.codec.decode(self._models.common.payload)
             self._set_checkpoint(Checkpoint(self.run.checkpoint.progress, weights[None]))
         return actions
 
@@ -169,21 +189,21 @@ class AsynchronousGossip(GossipCheckpoints):
             self.channel.refresh(now)
             return self._serve_payload(link, message, now)
         actions = super().on_message(link, message, now)
-        if isinstance(message, ModelRefusal) and self._training is not None:
+        if isinstance(message, ModelRefusal) and self._models.training is not None:
             # Refusals are frequent, and must not displace the transfers that are still expected.
             self.channel.extension.expected_bytes.pop((link.id, message.xid), None)
-            actions += self._training.exchanges.on_refusal(link.peer, message.xid, now)
-            for download in self._training.commons.list_downloads():
+            actions += self._models.training.exchanges.on_refusal(link.peer, message.xid, now)
+            for download in self._models.training.commons.list_downloads():
                 download.is_refused |= (download.peer, download.xid) == (link.peer, message.xid)
         return actions
 
     def _serve_payload(self, link: Link, request: PayloadRequest, now: Seconds) -> list[Action]:
-        training = self._training
+        training = self._models.training
         if not self.run.is_active or not self.channel.is_usable(link):
             return [refuse(self.channel, link, request.xid)]
         offer = None
-        if request.part == "common" and self._common is not None:
-            offer = (self._common.header.encode(), self._common.payload)
+        if request.part == "common" and self._models.common is not None:
+            offer = (self._models.common.header.encode(), self._models.common.payload)
         elif request.part == "average" and training is not None:
             tree = training.commons.tree
             if tree.current is not None and tree.current.parent == link.peer:
@@ -194,7 +214,7 @@ class AsynchronousGossip(GossipCheckpoints):
         return self._server.serve(link, request, offer, now)
 
     def on_chunk(self, peer: PeerId, xid: bytes, data: bytes, now: Seconds) -> list[Action] | None:
-        training = self._training
+        training = self._models.training
         for download in training.list_downloads() if training else ():
             if (download.peer, download.xid) != (peer, xid) or download.is_complete:
                 continue
@@ -210,7 +230,7 @@ class AsynchronousGossip(GossipCheckpoints):
 
     def _build_status(self) -> RunStatus:
         status = super()._build_status()
-        state = self._build_gossip_state()
+        state = self._models.describe()
         phase = "training" if self._is_training else "idle"
         if self._is_finished:
             phase = "finished"
@@ -259,8 +279,8 @@ class AsynchronousGossip(GossipCheckpoints):
     def _leading_round(self) -> int:
         """The latest round that a device is known to have trained."""
         rounds = [status.round for status in self._list_trainers().values()]
-        if self._training is not None:
-            rounds.append(self._training.replica.round)
+        if self._models.training is not None:
+            rounds.append(self._models.training.replica.round)
         return min(max(rounds, default=0), self.settings.rounds)
 
     # Rounds
@@ -274,7 +294,7 @@ class AsynchronousGossip(GossipCheckpoints):
 
         This cannot wait for a timer or a change of consent, because the owner may have left before.
         """
-        has_state = self._training is not None or self.run.gossip_record is not None
+        has_state = self._models.training is not None or self.run.gossip_record is not None
         if self.run.checkpoint is not None or not has_state:
             return []
         actions = self._cancel_round(now)
@@ -286,7 +306,7 @@ class AsynchronousGossip(GossipCheckpoints):
         self._server.expire(now)
         actions = self._fetch_checkpoint(now)
         update, self.update = self.update, None
-        training = self._training
+        training = self._models.training
         if training is None:
             return actions
         self._note_departures(training.replica)
@@ -304,14 +324,14 @@ class AsynchronousGossip(GossipCheckpoints):
     def _cancel_round(self, now: Seconds) -> list[Action]:
         self._server.expire(now)
         actions = []
-        if self._training is not None:
-            actions = self._training.exchanges.cancel(now)
-            self._training.commons.cancel()
+        if self._models.training is not None:
+            actions = self._models.training.exchanges.cancel(now)
+            self._models.training.commons.cancel()
         return actions
 
     def _note_departures(self, replica: Replica) -> None:
         # A distant device's record can be older than its consent, so only a change counts.
-        for member in self._table.list_members():
+        for member in self._models.table.list_members():
             if not self.channel.has_left(PeerId(member.peer)):
                 if self.channel.is_listed(PeerId(member.peer)):
                     self._listed.add(member.peer)
@@ -352,7 +372,9 @@ class AsynchronousGossip(GossipCheckpoints):
         outstanding = []
         if self._round == 0 and self._leading_round <= 1:
             outstanding = [peer for peer in peers if peer not in trainers or not peers[peer].round]
-        elif self._is_ready and self._table.count_solo_rounds(self._round) >= MAX_SOLO_ROUNDS:
+        elif (
+            self._is_ready and self._models.table.count_solo_rounds(self._round) >= MAX_SOLO_ROUNDS
+        ):
             # The next device that finishes its training asks for an exchange.
             unfinished = [peer for peer in partners if peers[peer].round < self.settings.rounds]
             outstanding = [peer for peer in unfinished if peers[peer].phase != "idle"]
@@ -379,7 +401,7 @@ class AsynchronousGossip(GossipCheckpoints):
         self._trained_round = number
         self._needs_exchange_since = None
         self._is_impatient = False
-        present = self._table.list_present(replica.round, now)
+        present = self._models.table.list_present(replica.round, now)
         self._present = {member.peer for member in present}
         reports = training.exchanges.reports
         recent = [report for peer, report in reports.items() if peer in self._present]
@@ -410,7 +432,7 @@ class AsynchronousGossip(GossipCheckpoints):
         )
         commons = training.commons
         actions = commons.advance(states, local, now)
-        if commons.newest is not None and commons.newest is not self._common:
+        if commons.newest is not None and commons.newest is not self._models.common:
             self.due = now
             actions += self._adopt_common(training, commons.newest, now)
         elif has_trained_last_round and commons.download is not None:
@@ -421,7 +443,72 @@ class AsynchronousGossip(GossipCheckpoints):
             self._waiting_for = self._waiting_for or Wait(WaitCause.ROUND, detail=self._round_label)
         return actions
 
+    def _adopt_common(self, training: Training, common: CommonModel, now: Seconds) -> list[Action]:
+        checkpoint = self._models.adopt_common(common)
+        if not checkpoint.progress.stopped:
+            self._set_checkpoint(checkpoint)
+            return []
+        return training.exchanges.cancel(now) + self._complete_round(checkpoint, ())
+
     def _is_straggler(self) -> bool:
         """Return True if this device trains for over a deadline longer than the fastest one."""
-        fastest_ms = min((member.took_ms for member in self._table.list_members()), default=0)
+        fastest_ms = min(
+            (member.took_ms for member in self._models.table.list_members()), default=0
+        )
         return self._took_ms > fastest_ms + 1000 * self.settings.deadline
+
+    # Whole models
+
+    def _get_model(self, part: str) -> Checkpoint | None:
+        return self._models.get_model(part)
+
+    def _list_available(self) -> list[PeerId]:
+        return [peer for peer in self.channel.peers if self.transfers.is_available(peer)]
+
+    def _fetch_checkpoint(self, now: Seconds) -> list[Action]:
+        if self.transfers.downloads:
+            return []
+        part = "checkpoint"
+        sources = self._list_sources()
+        if not sources:
+            part = "best"
+            sources = self._models.list_best_holders(self._list_available())
+        if not sources:
+            return []
+        return self.transfers.request(self.random.choice(sources), part, now)
+
+    def _list_sources(self) -> list[PeerId]:
+        """Return the peers with a final model or initial weights that this device must adopt."""
+        available = self._list_available()
+        finals = self._models.list_final_holders(available)
+        if finals or self._is_finished:
+            return finals
+        starts = self._models.list_initial_holders(available, self._trained_round)
+        if self.script != "absent":
+            return starts
+        # A device without a script needs them only to connect neighbours that have no link.
+        peers = self.channel.peers
+        return [peer for peer in starts if peers.keys() - {peer, *peers[peer].peers}]
+
+    def _on_model(self, peer: PeerId, part: str, model: Checkpoint) -> bool:
+        progress = model.progress
+        if part == "best":
+            is_accepted = self._models.accept_best(model)
+            if is_accepted:
+                self._is_saved = False
+            return is_accepted
+        if not self._models.accept_final(progress):
+            if progress.round > 0 or self._is_finished or progress.digest == self._digest:
+                return False
+            self._begin(model)
+        self._set_checkpoint(model)
+        return True
+
+    def _save(self, now: Seconds) -> list[Action]:
+        return self._models.save_best() + super()._save(now)
+
+    def _list_private_rows(self) -> list[Weights]:
+        return self._models.list_private_rows()
+
+    def _list_private_values(self) -> list[StoreValue]:
+        return [self._models.save_record()]

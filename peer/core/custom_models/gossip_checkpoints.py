@@ -10,21 +10,16 @@ initial weights while training lasts, and then the best model if there is one.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from protocol.custom_models.messages import (
-    CUSTOM,
-    MAX_HISTORY,
-    GossipState,
-    Progress,
-)
+from protocol.custom_models.messages import CUSTOM, MAX_HISTORY, GossipState, Progress
 from protocol.membership.identity import PeerId
 from protocol.wire import decode
 
-from ...learning.custom_models.weight_updates import Weights
-from ..events import Action, Persist, Seconds
+from ...learning.custom_models.weight_updates import Layout, Weights
+from ..events import Action, Persist
 from ..persisted_records import StoreValue
-from .base import RoundProtocol
 from .checkpoints import Checkpoint, StoreCheckpoint
 from .common_models import CommonModel, CommonModels
 from .contributor_table import ContributorTable
@@ -47,78 +42,67 @@ class Training:
         return self.exchanges.list_downloads() + self.commons.list_downloads()
 
 
-class GossipCheckpoints(RoundProtocol):
-    """The part of `AsynchronousGossip` that starts, stores, restores and ends its state."""
+class GossipCheckpoints:
+    """The models that a device holds beside its checkpoint, from one set of initial weights.
 
-    def __init__(self, run: CustomRun, channel: Channel) -> None:
-        super().__init__(run, channel)
-        self._reset()
-        if run.checkpoint is not None:
-            self._restore(run.checkpoint)
+    It reads the run's checkpoint, and leaves it to the protocol to replace that.
+    """
 
-    def _reset(self) -> None:
-        self._training: Training | None = None
-        self._table = ContributorTable(self.me)
+    def __init__(self, run: CustomRun, channel: Channel, layout: Layout) -> None:
+        self.training: Training | None = None
+        self.table = ContributorTable(channel.context.me)
+        self.common: CommonModel | None = None
+        """The newest common model whose verdict has been applied to the checkpoint."""
+        self.is_best_saved = True
+        self._run = run
+        self._channel = channel
+        self._layout = layout
         self._initial: Checkpoint | None = None
         self._best: Checkpoint | None = None
-        self._is_best_saved = True
-        self._common: CommonModel | None = None
-        """The newest common model whose verdict has been applied to the checkpoint."""
-        self._trained_round = 0
 
-    def _begin(self, digest: bytes, reference: Weights) -> Training:
-        self._reset()
-        replica = Replica(self.layout, self.settings, digest, reference, self._table)
-        exchanges = Exchanges(self.channel, replica, self.settings.deadline)
-        self._training = Training(
-            replica, exchanges, CommonModels(self.channel, self.task, replica)
-        )
+    def begin(self, digest: bytes, reference: Weights) -> Training:
+        """Start training from the initial weights `reference`."""
+        task = self._run.definition
+        replica = Replica(self._layout, task.training, digest, reference, self.table)
+        exchanges = Exchanges(self._channel, replica, task.training.deadline)
+        self.training = Training(replica, exchanges, CommonModels(self._channel, task, replica))
         self._initial = Checkpoint(Progress(0, digest, ()), reference[None])
-        return self._training
-
-    def seed(self, state: Weights) -> None:
-        super().seed(state)
-        checkpoint = self.run.checkpoint
-        if checkpoint is not None and checkpoint.state is state:
-            self._begin(checkpoint.progress.digest, state[0])
+        return self.training
 
     def _end_training(self) -> None:
-        self._training = None
+        self.training = None
         self._initial = None
-
-    @property
-    def has_results(self) -> bool:
-        return self._is_best_saved and not self._list_best_holders()
 
     # Common models
 
-    def _adopt_common(self, training: Training, common: CommonModel, now: Seconds) -> list[Action]:
-        """Apply the verdict on the previous common model, and finish if `common` is final."""
-        checkpoint = self.run.checkpoint
+    def adopt_common(self, common: CommonModel) -> Checkpoint:
+        """Apply the verdict on the previous common model, and return the next checkpoint. Training
+        ends if `common` is final.
+        """
+        checkpoint = self._run.checkpoint
         assert checkpoint is not None
-        codec = training.commons.codec
+        assert self.training is not None
+        commons = self.training.commons
         verdict = common.progress
-        previous = self._common
-        self._common = common
+        previous = self.common
+        self.common = common
         for model in (previous, common):
             if model is not None and self._lacks_best(verdict, model.progress.digest):
-                self._keep_best(verdict, codec.decode(model.payload))
+                self._keep_best(verdict, commons.codec.decode(model.payload))
         history = checkpoint.progress.history
         if not verdict.stopped:
             progress = replace(
                 checkpoint.progress,
-                history=training.commons.insert_score(history, common.header.score),
+                history=commons.insert_score(history, common.header.score),
                 best=verdict.best,
                 best_digest=verdict.best_digest,
             )
-            self._set_checkpoint(Checkpoint(progress, checkpoint.state))
-            return []
+            return Checkpoint(progress, checkpoint.state)
+        self._end_training()
         earlier = [summary for summary in history if summary.round < verdict.round]
         history = (*earlier[-MAX_HISTORY + 1 :], *verdict.history)
-        final = Checkpoint(replace(verdict, history=history), codec.decode(common.payload)[None])
-        actions = training.exchanges.cancel(now)
-        self._end_training()
-        return actions + self._complete_round(final, ())
+        weights = commons.codec.decode(common.payload)
+        return Checkpoint(replace(verdict, history=history), weights[None])
 
     def _lacks_best(self, progress: Progress, digest: bytes | None) -> bool:
         """Return True if `digest` names the best model of `progress`, and this device lacks it."""
@@ -131,148 +115,142 @@ class GossipCheckpoints(RoundProtocol):
         assert progress.best_digest is not None
         own = Progress(progress.best.round - 1, progress.best_digest, (), progress.best)
         self._best = Checkpoint(own, weights[None])
-        self._is_saved = False
-        self._is_best_saved = False
+        self.is_best_saved = False
 
     # Exact transfers
 
-    def _get_model(self, part: str) -> Checkpoint | None:
-        return {"checkpoint": self._initial or self.run.checkpoint, "best": self._best}.get(part)
+    def get_model(self, part: str) -> Checkpoint | None:
+        """Return the model that a neighbour's request for `part` downloads, if there is one."""
+        return {"checkpoint": self._initial or self._run.checkpoint, "best": self._best}.get(part)
 
-    def _fetch_checkpoint(self, now: Seconds) -> list[Action]:
-        if self.transfers.downloads:
-            return []
-        part = "checkpoint"
-        sources = self._list_sources()
-        if not sources:
-            part = "best"
-            sources = self._list_best_holders()
-        if not sources:
-            return []
-        return self.transfers.request(self.random.choice(sources), part, now)
-
-    def _list_sources(self) -> list[PeerId]:
-        """Return the peers with a final model or initial weights that this device must adopt."""
-        finals = []
-        starts = []
-        # Devices of a cluster may have seeded different weights. Those that are in use prevail.
-        own_start = (self._trained_round > 1, self._digest or b"")
-        for peer, status in self.channel.peers.items():
+    def list_final_holders(self, peers: Sequence[PeerId]) -> list[PeerId]:
+        """Return those of `peers` with a better final model that is no decodable common model."""
+        holders = []
+        for peer in peers:
+            status = self._channel.peers[peer]
             state = status.gossip
-            if state is None or status.digest is None or not self.transfers.is_available(peer):
+            if state is None or state.devices is None or status.digest is None:
                 continue
-            if state.devices is not None:
-                is_decodable = self._training is not None and state.reference == self._digest
-                if not is_decodable and (state.devices, status.digest) > self._final_rank:
-                    finals.append(peer)
-            elif status.digest != self._digest and (status.round > 1, status.digest) > own_start:
-                starts.append(peer)
-        if finals or self._is_finished:
-            return finals
-        if self.script != "absent":
-            return starts
-        # A device without a script needs them only to connect neighbours that have no link.
-        peers = self.channel.peers
-        return [peer for peer in starts if peers.keys() - {peer, *peers[peer].peers}]
+            if self.training is not None and state.reference == self.training.replica.digest:
+                continue
+            if (state.devices, status.digest) > self._final_rank:
+                holders.append(peer)
+        return holders
+
+    def list_initial_holders(self, peers: Sequence[PeerId], trained_round: int) -> list[PeerId]:
+        """Return those of `peers` whose initial weights this device must adopt.
+
+        Devices of a cluster may have seeded different weights. Those that are in use prevail.
+        """
+        checkpoint = self._run.checkpoint
+        digest = checkpoint.progress.digest if checkpoint else b""
+        holders = []
+        for peer in peers:
+            status = self._channel.peers[peer]
+            if status.gossip is None or status.gossip.devices is not None or status.digest is None:
+                continue
+            prevails = (status.round > 1, status.digest) > (trained_round > 1, digest)
+            if status.digest != digest and prevails:
+                holders.append(peer)
+        return holders
+
+    def list_best_holders(self, peers: Sequence[PeerId]) -> list[PeerId]:
+        """Return those of `peers` with the missing best model of a finished run."""
+        checkpoint = self._run.checkpoint
+        if checkpoint is None or not checkpoint.progress.stopped or not self._run.is_active:
+            return []
+        holders = []
+        for peer in peers:
+            state = self._channel.peers[peer].gossip
+            if state is not None and self._lacks_best(checkpoint.progress, state.best):
+                holders.append(peer)
+        return holders
 
     @property
     def _final_rank(self) -> tuple[int, bytes]:
         """The order among final models, of which a partitioned network can produce several."""
-        if not self._is_finished:
+        checkpoint = self._run.checkpoint
+        if checkpoint is None or not checkpoint.progress.stopped:
             return -1, b""
-        assert self.run.checkpoint is not None
-        return _count_devices(self.run.checkpoint.progress), self.run.checkpoint.progress.digest
+        return _count_devices(checkpoint.progress), checkpoint.progress.digest
 
-    def _list_best_holders(self) -> list[PeerId]:
-        if self.run.checkpoint is None or not self._is_finished or not self.run.is_active:
-            return []
-        holders = []
-        for peer, status in self.channel.peers.items():
-            digest = status.gossip.best if status.gossip else None
-            is_available = self.transfers.is_available(peer)
-            if is_available and self._lacks_best(self.run.checkpoint.progress, digest):
-                holders.append(peer)
-        return holders
-
-    def _on_model(self, peer: PeerId, part: str, model: Checkpoint) -> bool:
-        progress = model.progress
-        if part == "best":
-            checkpoint = self.run.checkpoint
-            if checkpoint is None or not self._lacks_best(checkpoint.progress, progress.digest):
-                return False
-            self._keep_best(checkpoint.progress, model.state[0])
-        elif progress.stopped and (_count_devices(progress), progress.digest) > self._final_rank:
-            self._end_training()
-            self._common = None
-            self._set_checkpoint(model)
-        elif progress.round == 0 and not self._is_finished and progress.digest != self._digest:
-            self._begin(progress.digest, model.state[0])
-            self._set_checkpoint(model)
-        else:
+    def accept_best(self, model: Checkpoint) -> bool:
+        """Keep a downloaded best model, or return False if it is not the one that is missing."""
+        checkpoint = self._run.checkpoint
+        if checkpoint is None or not self._lacks_best(checkpoint.progress, model.progress.digest):
             return False
+        self._keep_best(checkpoint.progress, model.state[0])
         return True
 
-    def _build_gossip_state(self) -> GossipState:
+    def accept_final(self, progress: Progress) -> bool:
+        """End training for a downloaded model, or return False unless it is a better final one."""
+        if not progress.stopped or (_count_devices(progress), progress.digest) <= self._final_rank:
+            return False
+        self._end_training()
+        self.common = None
+        return True
+
+    def describe(self) -> GossipState:
         """Describe the models that this device can supply."""
         state = GossipState(
-            common=self._common.header.number if self._common else 0,
+            common=self.common.header.number if self.common else 0,
             best=self._best.progress.digest if self._best else None,
         )
-        if self._training is not None:
-            averaging = self._training.commons.tree.current
-            return replace(state, reference=self._training.replica.digest, averaging=averaging)
-        if self.run.checkpoint is None:
+        if self.training is not None:
+            averaging = self.training.commons.tree.current
+            return replace(state, reference=self.training.replica.digest, averaging=averaging)
+        if self._run.checkpoint is None:
             return state
-        reference = self._common.header.reference if self._common else None
-        devices = _count_devices(self.run.checkpoint.progress)
+        reference = self.common.header.reference if self.common else None
+        devices = _count_devices(self._run.checkpoint.progress)
         return replace(state, reference=reference, devices=devices)
 
     # Storage
 
-    def _save(self, now: Seconds) -> list[Action]:
-        actions: list[Action] = []
-        if self._best is not None and not self._is_best_saved:
-            actions.append(Persist((StoreCheckpoint(self.run.task_id, "best", self._best),)))
-        self._is_best_saved = True
-        return actions + super()._save(now)
+    def save_best(self) -> list[Action]:
+        """Return the write of the best model, or [] if it is already stored."""
+        if self._best is None or self.is_best_saved:
+            return []
+        self.is_best_saved = True
+        return [Persist((StoreCheckpoint(self._run.task_id, "best", self._best),))]
 
-    def _list_private_rows(self) -> list[Weights]:
-        assert self.run.checkpoint is not None
+    def list_private_rows(self) -> list[Weights]:
+        """Return the arrays that are stored with the checkpoint."""
+        assert self._run.checkpoint is not None
         rows = []
-        if self._training is not None:
-            replica = self._training.replica
+        if self.training is not None:
+            replica = self.training.replica
             rows += [replica.weights, replica.control, replica.codec.reference]
-        if self._best and self._best.progress.digest == self.run.checkpoint.progress.best_digest:
+        if self._best and self._best.progress.digest == self._run.checkpoint.progress.best_digest:
             rows.append(self._best.state[0])
         return rows
 
-    def _list_private_values(self) -> list[StoreValue]:
-        header = self._training.replica.describe() if self._training else None
-        record = GossipRecord(self._table.list_contributors(), self._table.list_controls(), header)
-        self.run.gossip_record = record.encode()
-        return [StoreValue(CUSTOM, self.run.gossip_key, self.run.gossip_record)]
+    def save_record(self) -> StoreValue:
+        """Update the run's `gossip_record`, and return the request to store it."""
+        header = self.training.replica.describe() if self.training else None
+        record = GossipRecord(self.table.list_contributors(), self.table.list_controls(), header)
+        self._run.gossip_record = record.encode()
+        return StoreValue(CUSTOM, self._run.gossip_key, self._run.gossip_record)
 
-    def _restore(self, stored: Checkpoint) -> None:
-        """Resume from a stored checkpoint, and remove the private rows from it."""
+    def restore(self, stored: Checkpoint) -> Checkpoint:
+        """Resume from a stored checkpoint, and return it without its private rows."""
         progress = stored.progress
         rows = list(stored.state[1:])
-        self.run.checkpoint = Checkpoint(progress, stored.state[:1].copy())
         record = GossipRecord((), ())
-        if self.run.gossip_record is not None:
-            record = decode(GossipRecord, self.run.gossip_record)
+        if self._run.gossip_record is not None:
+            record = decode(GossipRecord, self._run.gossip_record)
         if not progress.stopped:
             weights, control, reference, *rows = rows
-            replica = self._begin(progress.digest, reference.copy()).replica
+            replica = self.begin(progress.digest, reference.copy()).replica
             replica.weights[:] = weights
             replica.control[:] = control
             if record.header is not None:
                 replica.restore(record.header)
-        self._table.restore(record.contributors, record.controls, progress.round)
-        self._trained_round = progress.round
+        self.table.restore(record.contributors, record.controls, progress.round)
         if rows:
             self._keep_best(progress, rows[0].copy())
-        self._is_saved = True
-        self._is_best_saved = True
+        self.is_best_saved = True
+        return Checkpoint(progress, stored.state[:1].copy())
 
 
 def _count_devices(progress: Progress) -> int:
