@@ -41,7 +41,11 @@ def _count_activity(world: Consortium) -> int:
     """Return a number that grows with every statement that a device signs, as it does for each step
     towards an aggregate.
     """
-    return sum(device.node.ledger._sequence for device in world.devices if device.node is not None)
+    return sum(
+        device.node.ledger.statements._sequence
+        for device in world.devices
+        if device.node is not None
+    )
 
 
 def _find_delay(device: SimulatedHost) -> float:

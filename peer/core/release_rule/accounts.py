@@ -105,7 +105,7 @@ def update_account(ledger: LedgerState, dataset: DatasetLedger) -> None:
             return
         dataset.basis = basis
         acknowledged = list_acknowledgements(dataset, own, ledger.graph)
-        ledger.declare(dataset.make_account(me, acknowledged, is_approved=is_approved))
+        ledger.statements.declare(dataset.make_account(me, acknowledged, is_approved=is_approved))
         advance_waiver(dataset, own, ledger.graph, is_needed=is_needed)
         _reconcile_returns(dataset, own, ledger.graph)
 

@@ -162,7 +162,7 @@ class LedgerCoordinator(LedgerState):
         state.withdraw_permits()
         # A member that never returns cannot send its statements again, and without them its
         # snapshot could not be carried.
-        saved = self.save_statements(self._now)
+        saved = self.statements.save_statements(self._now)
         return [*saved, *self._refresh(self._now, announce=announce)]
 
     def get_refusal(self, scope: bytes) -> str | None:
@@ -309,7 +309,7 @@ class LedgerCoordinator(LedgerState):
     def _log_approval(self, scope: bytes, kind: str, subject: bytes, now: Seconds) -> list[Action]:
         actions = self._refresh(now)
         name = self._reporter.get_name(scope)
-        card = self.encode_declared(subject)
+        card = self.statements.encode_declared(subject)
         entry = AuditEntry(
             now, scope, name, f"{kind} approval", None, "", len(card), hashlib.sha256(card).digest()
         )
@@ -328,7 +328,7 @@ class LedgerCoordinator(LedgerState):
         if offer is not None and offer.status != Status.LEFT and offer.scope not in self.scopes:
             # The backup predates the acceptance of this scope. Unless the offer is withdrawn, the
             # others wait for this device for ever.
-            self.is_dirty |= self.declare(Offer(offer.scope, Status.LEFT, 0, ()))
+            self.is_dirty |= self.statements.declare(Offer(offer.scope, Status.LEFT, 0, ()))
         if not recover_releases(self.datasets, statement):
             return []
         return [*self._refresh(now), IdentityRestored()]
@@ -351,7 +351,7 @@ class LedgerCoordinator(LedgerState):
         if self.is_dirty or now >= self._due or conditions != self._conditions:
             self._conditions = conditions
             actions += self._refresh(now)
-        return actions + self.save_if_due(now)
+        return actions + self.statements.save_if_due(now)
 
     def next_deadline(self) -> float | None:
         if self.is_dirty and self.scopes:
@@ -367,7 +367,7 @@ class LedgerCoordinator(LedgerState):
     def _refresh(self, now: Seconds, *, announce: bool = True) -> list[Action]:
         """Plan all scopes again, and return the resulting writes, statements, jobs and notices."""
         self.is_dirty = False
-        self.absences, self._due = self.get_absences(now)
+        self.absences, self._due = self.statements.get_absences(now)
         before = [state.permit for state in self.scopes.values()]
         planned = [
             state for _, state in sorted(self.scopes.items()) if state.status != Status.UNPLANNED
@@ -394,7 +394,7 @@ class LedgerCoordinator(LedgerState):
         if writes:
             actions.append(Persist(tuple(writes)))
         if announce:
-            actions += self.publish(now, self._release_account)
+            actions += self.statements.publish(now, self._release_account)
         else:
             self.is_dirty = True
         actions += self._request_comparisons(now)
@@ -545,7 +545,7 @@ class LedgerCoordinator(LedgerState):
                     attendance=offer.attendance,
                 )
                 self._wake_at(now + GATE_RETRY_S, now)
-        return self.declare(offer)
+        return self.statements.declare(offer)
 
     # Comparisons of rows
 

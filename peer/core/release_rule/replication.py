@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from protocol.membership.identity import PeerId
-from protocol.messages import MAX_TASK_CARD_BYTES, Message
+from protocol.messages import MAX_TASK_CARD_BYTES
 from protocol.release_rule.plans import LOST_AFTER_S, OFFLINE_GRACE_S, Absences
 from protocol.release_rule.statements import (
     MAX_BATCH,
@@ -29,7 +29,7 @@ from protocol.wire import WireError
 from ..events import Action, Persist, Seconds
 from ..overlay.connection_table import Link
 from ..persisted_records import Saved, StoreValue
-from ..protocol_extension import Extension, NodeContext
+from ..protocol_extension import Extension
 
 CARDS_NAMESPACE: Final = "statements"
 CONTACTS_NAMESPACE: Final = "contacts"
@@ -46,22 +46,20 @@ MAX_BYTES_PER_SENDER: Final = 2 * 1024 * 1024
 """The most that one member can add to the stored statements, whoever signed them."""
 
 
-class StatementGossip(Extension):
+class StatementGossip:
     """Replicates each member's signed statements about what it has contributed to aggregates and
     can contribute next.
 
     Only the newest statement per dataset or task is kept. Members relay the statements of devices
-    that are offline.
+    that are offline. They travel on the links of `extension`, and `on_change` is called when the
+    members' statements or their presence may have changed.
     """
 
-    name = "ledger"
-    messages = (Statements,)
-
-    def __init__(self, context: NodeContext, saved: Saved) -> None:
-        super().__init__(context, saved)
+    def __init__(self, extension: Extension, saved: Saved, on_change: Callable[[], None]) -> None:
         self.offers: dict[bytes, dict[PeerId, Offer]] = {}
-        self.is_dirty = True
-        """True if something has changed since the release rule was last applied."""
+        self._extension = extension
+        self._context = extension.context
+        self._on_change = on_change
         self._statements: dict[PeerId, dict[bytes, tuple[Statement, bytes]]] = {}
         self._graph: WaiverGraph | None = None
         self._sequence = 0
@@ -85,7 +83,7 @@ class StatementGossip(Extension):
     def graph(self) -> WaiverGraph:
         """The versions and waivers that the known accounts describe."""
         if self._graph is None:
-            me = self.context.me
+            me = self._context.me
             known = [
                 (peer, statement)
                 for peer, held in self._statements.items()
@@ -102,7 +100,14 @@ class StatementGossip(Extension):
             ]
             self._graph = WaiverGraph(
                 accounts,
-                {me, *(link.peer for link in self.links.values() if link.peer is not None)},
+                {
+                    me,
+                    *(
+                        link.peer
+                        for link in self._extension.links.values()
+                        if link.peer is not None
+                    ),
+                },
             )
         return self._graph
 
@@ -117,11 +122,11 @@ class StatementGossip(Extension):
             if peer not in online
         }
         grace = {
-            peer: max(at, self.context.gate.started_at) + OFFLINE_GRACE_S
+            peer: max(at, self._context.gate.started_at) + OFFLINE_GRACE_S
             for peer, at in since.items()
         }
         lost = {peer: at + LOST_AFTER_S for peer, at in since.items()}
-        revoked = {peer for peer in since if self.context.membership.is_barred(peer)}
+        revoked = {peer for peer in since if self._context.membership.is_barred(peer)}
         absences = Absences(
             awaited={peer for peer, at in grace.items() if now < at},
             lost={peer for peer, at in lost.items() if now >= at},
@@ -143,7 +148,7 @@ class StatementGossip(Extension):
             return False
         self._own[subject] = self._outgoing[subject] = content
         if isinstance(content, Offer):
-            self.offers.setdefault(content.scope, {})[self.context.me] = content
+            self.offers.setdefault(content.scope, {})[self._context.me] = content
             return True
         self._graph = None
         for merged in (b"a" + scope for scope in content.scopes[1:]):
@@ -171,10 +176,10 @@ class StatementGossip(Extension):
             else:
                 body = Statement(self._sequence, offer=content)
             self._own_cards[subject] = sign_card(
-                STATEMENT, body.encode(), self.context.membership.identity.key
+                STATEMENT, body.encode(), self._context.membership.identity.key
             )
             cards.append(self._own_cards[subject])
-        return self._send_cards(self.links.values(), cards)
+        return self._send_cards(self._extension.links.values(), cards)
 
     def encode_declared(self, subject: bytes) -> bytes:
         """Return the bytes of this device's latest announcement about a dataset or task
@@ -188,7 +193,7 @@ class StatementGossip(Extension):
 
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
         self._graph = None
-        self.is_dirty = True
+        self._on_change()
         self._schedule_save(now)
         absent = [
             peer
@@ -205,20 +210,28 @@ class StatementGossip(Extension):
 
     def on_link_down(self, link: Link, now: Seconds) -> list[Action]:
         self._graph = None
-        self.is_dirty = True
+        self._on_change()
         if link.peer not in self._statements or link.peer in self.graph.online:
             return []
         self._contacts[link.peer] = now
         self._schedule_save(now)
         recipients = [
-            other for other in self.links.values() if self._should_relay(link.peer, other)
+            other
+            for other in self._extension.links.values()
+            if self._should_relay(link.peer, other)
         ]
         return self._send_cards(
             recipients, [card for _, card in self._statements[link.peer].values()]
         )
 
-    def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
-        assert isinstance(message, Statements)
+    def receive(
+        self,
+        link: Link,
+        message: Statements,
+        now: Seconds,
+        on_own_statement: Callable[[Statement, Seconds], list[Action]],
+    ) -> list[Action]:
+        """Store and relay a member's statements. Those of this device go to `on_own_statement`."""
         assert link.peer is not None
         newer = []
         relayed = []
@@ -228,9 +241,9 @@ class StatementGossip(Extension):
             subject = get_subject(statement.content)
             held, held_card = self._statements.get(signer, {}).get(subject, (None, b""))
             size = self._sizes.get(link.peer, 0) + len(card) - len(held_card)
-            if signer == self.context.me:
+            if signer == self._context.me:
                 self._overtake(statement, card)
-                actions += self.on_own_statement(statement, now)
+                actions += on_own_statement(statement, now)
             elif held is not None and held.sequence >= statement.sequence:
                 # The signer has lost a later statement, and must continue from its sequence number.
                 if signer == link.peer and held_card != card:
@@ -243,7 +256,7 @@ class StatementGossip(Extension):
                 self._store(signer, statement, card)
                 self._schedule_save(now)
         actions += self._send_cards([link], newer)
-        for other in self.links.values():
+        for other in self._extension.links.values():
             if relayed and other is not link:
                 actions += self._send_cards(
                     [other], [card for signer, card in relayed if self._should_relay(signer, other)]
@@ -255,11 +268,7 @@ class StatementGossip(Extension):
         offer_counts = {
             scope: len(offers) for scope, offers in self.offers.items() if signer in offers
         }
-        return self.context.grouping.may_need_statements(link.peer, signer, offer_counts)
-
-    def on_own_statement(self, statement: Statement, now: Seconds) -> list[Action]:
-        """Handle a statement of this device that a member has returned."""
-        return []
+        return self._context.grouping.may_need_statements(link.peer, signer, offer_counts)
 
     def _overtake(self, own: Statement, card: bytes) -> None:
         """Reissue this device's announcements with higher sequence numbers if a peer holds an old
@@ -275,11 +284,11 @@ class StatementGossip(Extension):
         ):
             self._sequence = max(self._sequence, own.sequence)
             self._outgoing = dict(self._own)
-            self.is_dirty = True
+            self._on_change()
 
     def _store(self, signer: PeerId, statement: Statement, card: bytes) -> None:
         self._statements.setdefault(signer, {})[get_subject(statement.content)] = statement, card
-        self.is_dirty = True
+        self._on_change()
         if statement.offer is not None:
             self.offers.setdefault(statement.offer.scope, {})[signer] = statement.offer
         else:
@@ -315,13 +324,13 @@ class StatementGossip(Extension):
         messages = list(_batch(cards))
         actions = []
         for link in links:
-            if link.id not in self.context.links or link.hello is None:
+            if link.id not in self._context.links or link.hello is None:
                 continue
             if ABSENT_DEVICES in link.hello.capabilities:
-                actions += [self.send(link, message) for message in messages]
+                actions += [self._extension.send(link, message) for message in messages]
             else:
                 actions += [
-                    self.send(link, message)
+                    self._extension.send(link, message)
                     for message in _batch(filter(_predates_attendance, cards))
                 ]
         return actions
