@@ -33,7 +33,8 @@ MAX_ROUNDS = 60
 SEED = int(os.environ.get("SEED", "6"))
 FLOWER_PORT = 8080
 
-SERVER_MOMENTUM = float(os.environ.get("MOMENTUM", "0.7"))
+SERVER_MOMENTUM = float(os.environ.get("MOMENTUM", "0.9"))
+"""The best of 0.5, 0.7 and 0.9 for FedAvgM with the seed 1."""
 
 STRATEGIES = ("FedAvg", "FedAvgM")
 VARIANTS = {
