@@ -238,9 +238,23 @@ class AsynchronousGossip(RoundProtocol):
         is_exact = self._is_finished or self._find_pair_partner() is not None
         if number < self.settings.rounds and not is_exact:
             number = max(number - number % ANNOUNCED_ROUNDS, min(number, 2))
+        if self._is_awaiting_scripts():
+            number = 0
         return replace(
             status, phase=phase, round=number, turn=0, took_ms=0, metrics=(), gossip=state
         )
+
+    def _is_awaiting_scripts(self) -> bool:
+        """Return True if the first exchange waits for a participant whose script has not started.
+
+        The other neighbours count that participant towards their quorum without knowing its state,
+        so they must not yet learn that this device has trained.
+        """
+        if self._round or self._is_impatient or self._needs_exchange_since is None:
+            return False
+        statuses = self.channel.peers.values()
+        has_idle = any(status.phase == "idle" and not status.round for status in statuses)
+        return has_idle and self._leading_round <= 1
 
     @property
     def _is_training(self) -> bool:

@@ -223,3 +223,13 @@ def test_halves_mix_through_a_forwarder_whose_script_has_stopped(control_variate
     channel = run.get_protocol(run.hosts[0]).channel
     assert channel.is_gossip_neighbour(run.hosts[4].peer)
     assert run.get_protocol(run.hosts[0]).run.checkpoint.state[0, 0] == pytest.approx(4, abs=2)
+
+
+def test_first_round_waits_for_a_script_that_only_a_neighbour_knows_of():
+    links = NetworkConditions(topology=((0, 1), (0, 2), (1, 2), (0, 3)))
+    run = build(make_scripts(range(4)), protocol="gossip", min_devices=4, weather=links, seconds=3)
+    run.queue.at(0.0001, run.command, (run.hosts[3], "attach", False))
+    run.queue.at(1.5, run.command, (run.hosts[3], "attach", True))
+    finish(run)
+    assert min(list_times(run, 1, "round.completed")) > 1.5
+    assert get_checkpoint(run, 1).progress.history[-1].devices == 4
