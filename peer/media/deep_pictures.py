@@ -16,7 +16,7 @@ from PIL import Image
 MIN_LEVELS: Final = 64
 """The number of levels below which the upper byte of the values does not describe a picture."""
 
-RESERVED_VALUES: Final = (0, 2**16 - 1, -9999, -(2**15), np.finfo(np.float32).min)
+RESERVED_VALUES: Final = (0, 2**16 - 1, -9999, -(2**15), float(np.finfo(np.float32).min))
 """The usual marks of a dead, saturated or missing pixel, which do not count toward the range."""
 
 OUTLIER_SHARE: Final = 1e-4
@@ -45,7 +45,8 @@ def read_deep_values(image: Image.Image, reopen: Callable[[], Any]) -> NDArray[A
         return None
     again.tile = tiles
     lower = np.asarray(again)[::step, ::step, :3]
-    return upper.astype(np.uint16) << 8 | lower
+    values: NDArray[np.uint16] = upper.astype(np.uint16) << 8 | lower
+    return values
 
 
 def _swap_byte_order(arguments: Any) -> Any:

@@ -85,8 +85,8 @@ class Encoder(ABC):
             # A task has at most MAX_COLUMNS columns, so adjacent values of more are averaged.
             width = features.shape[1]
             starts = np.arange(0, width, -(-width // MAX_COLUMNS))
-            features = np.add.reduceat(features, starts, axis=1) / np.diff(starts, append=width)
-            vectors = np.nan_to_num(features / np.linalg.norm(features, axis=1, keepdims=True))
+            means = np.add.reduceat(features, starts, axis=1) / np.diff(starts, append=width)
+            vectors = np.nan_to_num(means / np.linalg.norm(means, axis=1, keepdims=True))
         rounded: Vector = (vectors * VECTOR_UNITS).round().astype(np.int16)
         return rounded
 

@@ -131,7 +131,8 @@ def _fold_name(name: str) -> str:
 
 def find_label_table(source: str) -> LabelTable | None:
     """Return the table that names existing files, if `source` is one or is a folder with one."""
-    from ..tabular.io.table import MissingHeader, process_table
+    from ..tabular.io.table import process_table
+    from ..tabular.io.text_table import MissingHeader
 
     candidates = [source]
     is_folder = os.path.isdir(source)

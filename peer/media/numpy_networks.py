@@ -211,7 +211,10 @@ class Dinov2(Transformer):
         return np.vstack([stored[:1], grid.reshape(self._n_patches**2, -1)])
 
     def _embed(self, image: Image.Image) -> Tensor:
-        pixels = (np.asarray(image, np.float32) / 255 - self._mean) / self._deviation
+        pixels = np.asarray(image, np.float32)
+        pixels /= 255
+        pixels -= self._mean
+        pixels /= self._deviation
         side = self._config["patch_size"]
         grid = pixels.reshape(image.height // side, side, image.width // side, side, 3)
         patches = grid.transpose(0, 2, 4, 1, 3).reshape(-1, 3 * side**2)

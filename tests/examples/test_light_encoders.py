@@ -9,6 +9,7 @@ import pytest
 import torch
 import transformers
 from PIL import Image
+from threadpoolctl import threadpool_limits
 
 from peer.learning.embeddings import VECTOR_UNITS, Embedding
 from peer.learning.errors import DataError
@@ -46,6 +47,16 @@ def test_light_encoder_equals_transformers(medium):
     heavy = encode(ENCODERS[medium](folder, version, uses_torch=True), contents)
     assert np.abs(light - heavy).max() <= 1
     assert np.mean(light == heavy) > 0.98
+
+
+@pytest.mark.parametrize("medium", ["image", "sound", "text"])
+def test_vectors_do_not_depend_on_the_number_of_cores(medium):
+    encoder = ENCODERS[medium](fetch_encoder(medium), 1, uses_torch=False)
+    contents = create_examples(medium)[:3]
+    with threadpool_limits(1):
+        alone = encode(encoder, contents)
+    with threadpool_limits(2):
+        assert np.abs(encode(encoder, contents) - alone).max() <= 1
 
 
 @pytest.mark.parametrize("uses_torch", [False, True])
