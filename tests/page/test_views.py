@@ -108,17 +108,8 @@ def navigate(window: MonitoredWindow, place: str) -> None:
     window.page.locator("h1").first.wait_for()
 
 
-def test_readme_screenshot_shows_trained_model(window: MonitoredWindow) -> None:
+def test_home_shows_trained_model(window: MonitoredWindow) -> None:
     window.page.get_by_text("Right in 91 of 100. Alone, this device gets 61.").wait_for()
-    window.page.set_viewport_size({"width": 1080, "height": 900})
-    SHOTS.mkdir(parents=True, exist_ok=True)
-    shown = window.page.locator(".home").bounding_box()
-    assert shown is not None
-    window.page.screenshot(
-        path=SHOTS / "readme.png",
-        clip={"x": 0, "y": 0, "width": 1080, "height": shown["y"] + shown["height"] + 24},
-    )
-    assert (SHOTS / "readme.png").stat().st_size < 150_000
     window.check()
 
 

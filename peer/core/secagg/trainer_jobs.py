@@ -77,8 +77,8 @@ class StepJobs:
             return Failed(result.reason)
         if not isinstance(result, NextStep):
             return Finished(event.arrays, result)
-        arrays = {name: np.asarray(array, dtype=np.int64) for name, array in event.arrays.items()}
-        values = arrays.pop("values")
+        arrays = dict(event.arrays)
+        values = np.asarray(arrays.pop("values"), dtype=np.int64)
         return Step(values, keep=arrays, **msgspec.structs.asdict(result))
 
     def _make_job(self, arrays: Mapping[str, NDArray[Any]]) -> Train:

@@ -20,7 +20,7 @@ from itertools import accumulate
 from typing import Any, Final, Generic, TypeVar
 
 import numpy as np
-from numpy.typing import ArrayLike
+from numpy.typing import ArrayLike, NDArray
 
 from protocol.light_dataclasses import dataclass
 from protocol.secagg.masking import NO_POINT, FixedPointVector
@@ -78,7 +78,7 @@ class Step:
     part: str = "statistics"
     progress: Mapping[str, int] = field(default_factory=dict)
     rho: float | None = None
-    keep: Mapping[str, FixedPointVector] = field(default_factory=dict)
+    keep: Mapping[str, NDArray[Any]] = field(default_factory=dict)
     is_replayable: bool = True
     tolerates_dropouts: bool = False
     is_within_group: bool = False

@@ -7,7 +7,7 @@ of a new class is sent at once, but only if the request says that the owner has 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -133,7 +133,9 @@ class TeachingEndpoints:
     async def add(self, request: Request) -> Taught:
         """Add the picture, clip or text in the request body to the task's dataset."""
         query = parse_query(request, LabelledFile)
-        embedding = self._find_dataset(request).settings.embedding
+        dataset = self._find_dataset(request)
+        embedding = dataset.settings.embedding
+        _match_label(query.label, dataset.task["classes"])  # Refuse it before the upload.
         async with receive_example(self._daemon, request, query.name) as path, self._lock:
             dataset = self._find_dataset(request)
             # No name is disclosed for an example that is then refused.
@@ -193,10 +195,9 @@ class TeachingEndpoints:
     async def _settle_label(self, request: Request, dataset: _Dataset, choice: Label) -> Taught:
         """Return the task's spelling of a label. A new class is proposed, or else asked about."""
         classes = dataset.task["classes"]
-        label = choice.label if choice.label in classes else parse_label(choice.label)
-        known = label if label in classes else find_spelling(label, classes)
-        if known is not None:
-            return Taught(known)
+        label = _match_label(choice.label, classes)
+        if label in classes:
+            return Taught(label)
         task_id, _ = LifecycleEndpoints(self._daemon).resolve_extensible(request)
         if not choice.propose:
             noun = NOUNS[dataset.settings.embedding.medium]
@@ -217,6 +218,16 @@ class TeachingEndpoints:
         task_id, task = resolve_task(self._daemon, request)  # A new class has revised the task.
         await self._daemon.try_rows(task_id, self._daemon.tables.resolve(task_id, task["name"]))
         await submit_command(self._daemon, RowsChanged(task_id))
+
+
+def _match_label(text: str, classes: Sequence[str]) -> str:
+    """Return the class that a typed label spells, or else the name of a new class. Raises
+    ControlError if it cannot be one.
+    """
+    if text in classes:
+        return text
+    label = parse_label(text)
+    return find_spelling(label, classes) or label
 
 
 def _list_examples(dataset: _Dataset) -> TaughtList:

@@ -45,6 +45,7 @@ from tests.peer.web.routes.lifecycle_tour import tour_lifecycle_routes
 from tests.peer.web.routes.media_tour import tour_media_routes
 from tests.peer.web.routes.test_datasets import upload_file
 from tests.peer.web.routes.test_invites import tour_membership_routes
+from tests.peer.web.routes.test_taught_examples import tour_teaching_routes
 
 ROOT = Path(__file__).parents[3]
 
@@ -176,6 +177,7 @@ def test_every_route_is_documented_and_matches_its_schema(
         tour_vertical_routes,
         tour_membership_routes,
         tour_media_routes,
+        tour_teaching_routes,
     ):
         asyncio.run(tour(tmp_path))
     broker = Mosquitto(tmp_path)

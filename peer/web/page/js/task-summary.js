@@ -130,18 +130,18 @@ const describeBaseline = ({ scores, baseline_error: error }) =>
 		? `Always giving the most frequent answer gets ${formatScore(scores.baseline.accuracy.value)} of 100.`
 		: `Always answering with the average is off by ${formatError(error)}.`;
 
-/** Describe how many devices and rows the score is based on. */
-export function describeScoreBasis(task) {
+/** Describe how many devices and rows the score is based on. `noun` is the word for one row. */
+export function describeScoreBasis(task, noun = "row") {
 	const heldOut = task.test_rows,
 		isScored = getScore(task) !== null;
 	const devices = task.is_peers_estimated ? `About ${pluralize(task.peers, "device")}` : spellCount(task.peers ?? 0, "device");
 	const describeRows = () => (task.is_rows_estimated ? `about ${estimates.format(task.rows_total)}` : formatNumber(task.rows_total));
 	return [
 		task.cluster && `This device is in the cluster “${task.cluster}”.`,
-		isShared(task) && `${devices} taught each other, with ${describeRows()} rows in all.`,
-		isScored && heldOut === 0 && "No rows were set aside for testing, so this score is optimistic.",
-		isScored && heldOut > 0 && heldOut < 50 && `Tested on only ${pluralize(heldOut, "row")} of this device, so this is a rough estimate.`,
-		isScored && heldOut >= 50 && `Tested on ${pluralize(heldOut, "row")} of this device.`,
+		isShared(task) && `${devices} taught each other, with ${describeRows()} ${noun}s in all.`,
+		isScored && heldOut === 0 && `No ${noun}s were set aside for testing, so this score is optimistic.`,
+		isScored && heldOut > 0 && heldOut < 50 && `Tested on only ${pluralize(heldOut, noun)} of this device, so this is a rough estimate.`,
+		isScored && heldOut >= 50 && `Tested on ${pluralize(heldOut, noun)} of this device.`,
 		task.assessment?.rare_class && `Only ${formatError(100 * task.assessment.rare_class.share)} % of the rows are “${task.assessment.rare_class.name}”.`,
 		task.assessment && describeBaseline(task.assessment),
 	]

@@ -1,0 +1,141 @@
+"""Tests of making a media dataset and teaching it over REST, with a stand-in for the encoder."""
+
+import asyncio
+import json
+from contextlib import asynccontextmanager
+from unittest.mock import patch
+from urllib.parse import urlencode
+
+import pytest
+
+from peer.feeds.encoder_requests import Located
+from peer.feeds.encoder_server import EncoderServer
+from peer.feeds.taught_examples import TaughtExamples
+from peer.learning.errors import DataError
+from peer.local_api.api_client import ControlError
+from tests.peer.daemon.test_process_lifecycle import ONE, get, make_home, post, running, until
+from tests.peer.feeds.media import EMBEDDING, NumberEncoder, serve_in_process, write_files
+from tests.peer.web.routes.feature_tours import read_first_line
+
+UPLOAD = "uploads-0123abcd"
+OWLS = {f"owl/{k}.jpg": f"{5000 + 40 * k} {9 * k * k} 0" for k in range(8)}
+WRENS = {f"wren/{k}.jpg": f"{9 * k * k} {5000 + 40 * k} 1" for k in range(8)}
+
+
+async def send(daemon, path, content, **query):
+    return json.loads(await read_first_line(daemon, f"{path}?{urlencode(query)}", content.encode()))
+
+
+@asynccontextmanager
+async def serving(home):
+    with (
+        serve_in_process(NumberEncoder()),
+        patch.object(EncoderServer, "_locate", lambda server, request: Located("", EMBEDDING)),
+    ):
+        async with running(home) as daemon:
+            yield daemon
+
+
+async def create_task(daemon, origin):
+    ready = await post(daemon, "/media-datasets", origin)
+    assert ready["state"] == "ready"
+    plan = await post(daemon, "/tasks/plan", {"card": ready["card"] | {"name": "birds"}})
+    await post(daemon, "/tasks", plan["card"])
+    await post(daemon, "/tasks/birds/accept", {"source": ready["source"], "use": "best"})
+    await until(daemon, lambda status: status["tasks"][0]["rows"])
+
+
+async def list_classes(daemon):
+    [card] = (await get(daemon, "/tasks"))["tasks"]
+    return card["classes"]
+
+
+async def predict(daemon, content):
+    return (await send(daemon, "/predict/birds/example", content))["now"]
+
+
+async def tour_teaching_routes(folder):
+    """Start without a folder, teach a new class, and relabel and delete an example."""
+    home = make_home(folder / "phone", ONE)
+    async with serving(home) as daemon:
+        for name, content in (OWLS | WRENS).items():
+            query = {"upload": UPLOAD, "medium": "image", "label": name.partition("/")[0]}
+            await send(daemon, "/media-datasets/examples", content, **query)
+        await create_task(daemon, {"upload": UPLOAD})
+        assert (await predict(daemon, "0 0 5000"))["unfamiliar"]
+
+        path = "/media/birds/examples"
+        assert (await send(daemon, path, "1 0 5000", label="tit/jay"))["question"]
+        with pytest.raises(ControlError, match="damaged"):
+            await post_damaged(daemon, path)
+        assert await list_classes(daemon) == ["owl", "wren"]
+        for k in range(5):
+            taught = await send(daemon, path, f"{90 * k} 0 5000", label="tit/jay", propose="true")
+            assert taught == {"label": "tit/jay", "question": None}
+        answer = await predict(daemon, "0 9 5000")
+        assert (answer["answer"], answer["unfamiliar"]) == ("tit/jay", False)
+
+        newest, *older = (await get(daemon, path))["examples"]
+        assert len(older) == 20
+        one = f"{path}/{newest['key']}"
+        assert (await read_first_line(daemon, f"{one}/preview")).startswith(b"preview")
+        assert (await post(daemon, f"{one}/label", {"label": " OWL"}))["label"] == "owl"
+        assert (await post(daemon, f"{one}/delete", {}))["examples"] == older
+        with pytest.raises(ControlError, match="no such example"):
+            await post(daemon, f"{path}/*/delete", {})
+
+
+async def post_damaged(daemon, path):
+    """Teach a body that the stand-in cannot read, under a new name."""
+    await post(daemon, f"{path}?label=secret&propose=true", {})
+
+
+@pytest.mark.slow
+def test_teaching_leaves_the_owners_folder_alone_and_outlasts_a_restart(tmp_path):
+    home = make_home(tmp_path / "camera", ONE)
+    photos = tmp_path / "photos"
+    write_files(photos, OWLS | WRENS)
+    before = sorted(photos.rglob("*"))
+
+    async def run():
+        async with serving(home) as daemon:
+            await create_task(daemon, {"source": str(photos)})
+            for content in ("0 0 5000", "0 0 5000", "0 90 5000", "90 0 5000"):
+                await send(daemon, "/media/birds/examples", content, label="jay", propose="true")
+            for label in ("NA", " ", "x" * 65):
+                with pytest.raises(ControlError, match=r"name of (a|the) class"):
+                    await post(daemon, f"/media/birds/examples?{urlencode({'label': label})}", {})
+        async with serving(home) as daemon:
+            await until(daemon, lambda status: status["tasks"][0]["rows"])
+            [task] = (await get(daemon, "/status"))["tasks"]
+            assert task["rows"] + task["test_rows"] == 19
+            assert (await predict(daemon, "9 9 5000"))["answer"] == "jay"
+            await post(daemon, "/tasks/birds/leave", {})
+            listed = (await get(daemon, "/datasets"))["datasets"]
+            [dataset] = [each for each in listed if each["name"] == "photos"]
+            await post(daemon, f"/datasets/{dataset['id']}/remove", {})
+
+    asyncio.run(run())
+    assert sorted(photos.rglob("*")) == before
+    assert not list(home.path.glob("examples/*"))
+
+
+@pytest.mark.parametrize("label", ["..", "a/b", "100%2F", ".hidden", "why?", "Grünfink"])
+def test_any_label_stays_inside_the_folder_and_is_read_back(tmp_path, label):
+    examples = TaughtExamples.of_upload(tmp_path, UPLOAD)
+    (tmp_path / "upload").write_text("content")
+    key = examples.add(tmp_path / "upload", label, ".jpg")
+    assert [example.label for example in examples.list_examples()] == [label]
+    assert examples.find(key).resolve().parent.parent == examples.folder
+
+
+@pytest.mark.parametrize("limit", ["MAX_EXAMPLES", "MAX_TOTAL_BYTES"])
+def test_upload_past_a_limit_is_refused(tmp_path, limit):
+    examples = TaughtExamples.of_upload(tmp_path, UPLOAD)
+    for name in "ab":
+        (tmp_path / name).write_text(name)
+    with patch(f"peer.feeds.taught_examples.{limit}", 1):
+        examples.add(tmp_path / "a", "owl", ".jpg")
+        with pytest.raises(DataError, match="at most"):
+            examples.add(tmp_path / "b", "owl", ".jpg")
+    assert len(examples.list_examples()) == 1
