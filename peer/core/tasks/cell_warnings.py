@@ -10,7 +10,7 @@ from ...text.user_messages import join_messages
 from .participation import Participation
 from .score_history import Points
 from .score_tracker import ALARM_STANDARD_ERRORS, compute_noise_margin
-from .status_fields import TaskStatus
+from .status_fields import SuspectCellFields, TaskStatus
 
 MIN_SCORE_DROP: Final = 0.02
 """The smallest loss of accuracy or R² that counts as much worse."""
@@ -19,7 +19,7 @@ MAX_NAMED_CELLS: Final = 3
 
 
 def describe_suspect_cells(participation: Participation, status: TaskStatus) -> TaskStatus:
-    """Return the status field `warning` with the suspect cells added, or {} if there are none."""
+    """Return the status fields that name the suspect cells, or {} if there are none."""
     opened = participation.opened
     if opened is None or participation.decision != "accepted":
         return {}
@@ -28,13 +28,20 @@ def describe_suspect_cells(participation: Participation, status: TaskStatus) -> 
         participation, participation.scoring.history.alone
     )
     cells = [cell for cell in opened.suspect_cells if cell.n_gross or is_cause]
+    del cells[MAX_NAMED_CELLS:]
     if not cells:
         return {}
     sentences = [status["warning"]]
     if is_cause:
         sentences.append("The model has become much worse, and so has this device's own.")
-    sentences += [cell.describe(participation.task.name) for cell in cells[:MAX_NAMED_CELLS]]
-    return {"warning": join_messages(*filter(None, sentences))}
+    sentences += [cell.describe(participation.task.name) for cell in cells]
+    fields: list[SuspectCellFields] = []
+    for cell in cells:
+        key, value = cell.confirmation
+        fields.append(
+            {"location": cell.location, "column": cell.column, "key": key, "value": value}
+        )
+    return {"warning": join_messages(*filter(None, sentences)), "suspect_cells": fields}
 
 
 def has_worsened(participation: Participation) -> bool:
