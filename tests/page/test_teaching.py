@@ -35,7 +35,7 @@ def draw(kind):
         for left in range(rng.integers(10), 256, rng.integers(20, 30)):
             ImageDraw.Draw(image).rectangle((left, 0, left + 9, 256), fill=colour)
     else:
-        circle = (128, 128, rng.integers(55, 75))
+        circle = (128, 128, int(rng.integers(55, 75)))
         n_sides = {"disc": 60, "square": 4, "triangle": 3}[kind]
         ImageDraw.Draw(image).regular_polygon(circle, n_sides, rng.uniform(0, 90), fill=colour)
     content = io.BytesIO()

@@ -94,7 +94,6 @@ class TrainingFields(TypedDict):
     is_endless: bool
     epsilon: float | None
     devices: list[dict[str, Any]]
-    classes: ClassCoverage
     cluster: str | None
     stopped: str | None
     history: list[RoundFields]
@@ -115,6 +114,7 @@ class TaskStatus(TypedDict, total=False):
     id: str
     name: str
     model: str
+    classes: ClassCoverage
     cluster: str
     state: str
     wait: WaitFields | None

@@ -47,7 +47,7 @@ export function createExampleChoice(onReady, card) {
 	const pathForm = location.protocol !== "https:" && renderFold("Use a folder on the device instead", renderField("Path of a folder with one subfolder per class", path), usePath);
 	const upload = h("button", { type: "button", class: "button", onclick: () => start(() => uploads.send(report)) }, "Use these examples");
 	const controls = h("fieldset", { class: "stack example-choice", "aria-label": "Examples" }, uploads.element, h("div", {}, upload), pathForm);
-	return { element: h("div", { class: "stack" }, controls, question, progress, errorBox), getNotes: () => notes };
+	return { element: h("div", { class: "stack examples" }, controls, question, progress, errorBox), getNotes: () => notes };
 }
 
 /** Repeat the request until the dataset is ready. Return null if the owner declines the download. */
@@ -119,9 +119,9 @@ function createUploads(id, card, errorBox) {
 		}
 		return { upload };
 	}
-	const folderButton = renderFileButton("Upload a folder with one subfolder per class", { id: `${id}-folder`, webkitdirectory: true }, addFolder);
+	const folderButton = renderFileButton("Upload a folder of class folders", { id: `${id}-folder`, webkitdirectory: true }, addFolder);
 	const classes = h("datalist", { id: `${id}-classes` }, card?.classes.map((value) => h("option", { value })));
-	const parts = [!card && renderField("Kind of examples", select), renderField("Name of a class", label), classes, choice, h("div", { class: "upload folder" }, folderButton), list];
+	const parts = [!card && renderField("Kind of examples", select), renderField("Name of a class", label), classes, choice, list, h("div", { class: "upload" }, folderButton)];
 	return { element: h("div", { class: "stack" }, parts), send };
 }
 

@@ -12,6 +12,7 @@ export const UPLOAD_LIMITS = "A file may have 32 MiB, and a device keeps up to 5
 
 const FILE_TYPES = { image: "image/*,.heic,.heif", sound: "audio/*", text: ".txt,.md" };
 const SUFFIXES = { image: /\.(jpe?g|jfif|png|webp|hei[cf]|avif|bmp|gif|tiff?)$/i, sound: /\.(wav|flac|og[ga]|opus|mp3|aiff?|caf)$/i, text: /\.(txt|md)$/i };
+const HAS_TOUCH_SCREEN = navigator.maxTouchPoints > 0; // A desktop browser would open its file dialog for the camera.
 const PREVIEW_SIDE = 480; // Pixels, which is twice the displayed size.
 
 /** Return the medium of a task with these columns, or undefined for an ordinary table. See peer/learning/embeddings.py. */
@@ -24,12 +25,12 @@ export function checkSizes(files) {
 	if (large) throw new Error(`${large.name} is too large. ${UPLOAD_LIMITS}`);
 }
 
-/** Render a target for several files. The style sheet shows the camera's button only on a touch screen. */
+/** Render a target for several files. A phone also offers its camera. */
 export function renderFileChoice(id, medium, note, onFiles) {
 	const accept = FILE_TYPES[medium];
-	const camera = medium === "image" && renderFileButton("Take a photo", { id: `${id}-camera`, accept: "image/*", capture: "environment" }, onFiles, true);
+	const camera = medium === "image" && HAS_TOUCH_SCREEN && renderFileButton("Take a photo", { id: `${id}-camera`, accept: "image/*", capture: "environment" }, onFiles, true);
 	const chooser = renderFileButton(`Choose ${NOUNS[medium]}s`, { id, accept, multiple: true }, onFiles);
-	return renderDropTarget(onFiles, camera && h("span", { class: "upload camera" }, camera), h("span", { class: "upload" }, chooser), h("p", { class: "soft" }, note));
+	return renderDropTarget(onFiles, camera && h("span", { class: "upload" }, camera), h("span", { class: "upload" }, chooser), h("p", { class: "soft" }, note));
 }
 
 /** Return a picture of a file, or null. The page's security policy forbids blob URLs, so it is drawn. Few browsers decode HEIC. */

@@ -189,10 +189,11 @@ function renderOfferDatasets(card, dataset) {
 /** Preview the rows, or explain why they do not fit and offer a fix. Mapping choices are written to `map`. */
 function renderRows(card, result, map) {
 	if (!result.source) return h("p", {}, "This device has no table yet.");
-	if (needsMapping(result)) return renderMapping(result, map, (params) => loadPreview(card, params), renderPreview, card.target, getDataset(card)?.map);
+	// The values of a vector mean nothing to its owner.
+	const renderResult = getMedium(card.columns) ? ({ proposal }) => (proposal ? [renderProposal(proposal)] : []) : renderPreview;
+	if (needsMapping(result)) return renderMapping(result, map, (params) => loadPreview(card, params), renderResult, card.target, getDataset(card)?.map);
 	if (result.error) return h("p", { class: "trouble" }, result.error);
-	if (getMedium(card.columns)) return result.proposal && renderProposal(result.proposal);
-	return renderPreview(result);
+	return renderResult(result);
 }
 
 function describeUndisclosed(card, result) {
