@@ -53,6 +53,7 @@ from ..core.persisted_records import KeepAuthority, KeepLeaf, Saved
 from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
 from ..core.software_distribution import ReleaseJob, Releases
 from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
+from ..core.tasks.class_coverage import describe_classes
 from ..core.tasks.latest_total import find_latest_total
 from ..core.tasks.status_fields import TaskStatus
 from ..discovery.interfaces import (
@@ -227,15 +228,19 @@ class PeerRuntime:
         return [event.task for event in events]
 
     def add_data_status(self, statuses: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        """Return the task statuses with their forecasts, and with the entries `unread` and
-        `source_size` where these apply.
+        """Return the task statuses with their forecasts, and with the entries `unread`,
+        `source_size` and `classes` where these apply.
         """
         now = self._clock.now()
         completed = []
         for status in self.forecasts.add_summaries(statuses, now):
             task = TaskId(bytes.fromhex(status["id"]))
             size = self._watch.describe_size(task)
-            entries = {"unread": self.node.pacer.describe(task, now), "source_size": size}
+            entries = {
+                "unread": self.node.pacer.describe(task, now),
+                "source_size": size,
+                "classes": describe_classes(self.node.ledger.context.table, task),
+            }
             if size is not None and size["size_bytes"] > size["limit_bytes"]:
                 del entries["unread"]  # These rows will not be read when they are due.
             completed.append(

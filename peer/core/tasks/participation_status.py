@@ -8,7 +8,6 @@ from ...consent.grants import DenialReason
 from ...learning.models import kind_of
 from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
 from ..model_state.model_count import count_model
-from .class_coverage import describe_classes
 from ..overlay.partial_view import View
 from .participation import Participation
 from .status_fields import TaskStatus
@@ -118,9 +117,6 @@ def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:
         **_describe_result(participation),
         **scoring.describe_metrics(opened),
     }
-    classes = describe_classes(participation)
-    if classes is not None:
-        status["classes"] = classes
     if task.cluster:
         status["cluster"] = task.cluster
     if "evaluation" in participation.parts:

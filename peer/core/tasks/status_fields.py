@@ -21,15 +21,6 @@ class CoveredDevice(TypedDict):
     is_online: bool
 
 
-class ClassCoverage(TypedDict):
-    """The classes of a shared model, compared with those of this device's rows."""
-
-    known: int
-    learned_from_others: list[str]
-    waiting: list[str]
-    can_personalize: bool
-
-
 class CoverageFields(TypedDict):
     """The devices whose rows a model holds, and those whose rows it lacks."""
 
@@ -114,7 +105,6 @@ class TaskStatus(TypedDict, total=False):
     id: str
     name: str
     model: str
-    classes: ClassCoverage
     cluster: str
     state: str
     wait: WaitFields | None
