@@ -159,7 +159,7 @@ class LinkDiagnosis:
             detail = f"needs a newer Chinwag than {version or 'its own'} to forward"
             action = Remedy(RemedyKind.UPDATE, names)
         else:
-            detail = "is off, asleep or has stopped"
+            detail = "is not connected now"
             action = Remedy(RemedyKind.START_DAEMON, names)
         return Wait(WaitCause.NO_FORWARDER, cut_off, action=action, others=names, detail=detail)
 

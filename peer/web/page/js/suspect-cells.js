@@ -13,5 +13,5 @@ export function renderSuspectCells(task) {
 			() => accept(task.id, { map: { ...findMappingOf(task.id), [key]: value } }),
 			{ class: "button plain" },
 		);
-	return h("div", { class: "acts" }, task.suspect_cells.map(renderButton));
+	return h("div", { class: "trouble" }, h("div", { class: "acts" }, task.suspect_cells.map(renderButton)));
 }
