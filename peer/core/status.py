@@ -24,7 +24,7 @@ from .release_rule.legacy_task_status import find_legacy_shortage
 from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .scale_notices import describe_scales
 from .secagg.sessions import supports_secagg
-from .tasks.cell_warnings import describe_suspect_cells
+from .tasks.cell_warnings import describe_damaged_lines, describe_suspect_cells
 from .tasks.participation import Participation
 from .tasks.participation_status import describe_status, find_removal_wait, find_state
 from .tasks.status_fields import TaskStatus
@@ -76,6 +76,7 @@ class StatusReporter:
             task_status |= describe_stored_coverage(p, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
             task_status |= describe_suspect_cells(p, task_status)
+            task_status |= describe_damaged_lines(p, task_status)
             tasks.append(task_status)
         empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}
         tasks += [

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import shlex
+from typing import Final
 
 from msgspec import Struct
 
 from ..text.user_messages import UserMessage, add_hint
+
+DAMAGED_LINES: Final = "damaged-lines"
+"""The cause of the note on lines that were skipped because their cells do not fit the header."""
 
 
 class SuspectCell(Struct, frozen=True):

@@ -127,6 +127,9 @@ def run_fault(folder, model, privacy, fault, seed=0):
     is_named = (
         line is not None and f"line {line} of log.csv" in get_text(d.get_status(world.task)).lower()
     )
+    if fault in LINE_FAULTS and fault != "dropped-column":
+        # Lines that lack their last cell are ordinary rows with a missing value.
+        assert is_named
     if before is not None and not is_named:
         assert get_score(world, a) >= before - MAX_LOSS
     for device in observers:

@@ -6,7 +6,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...text.user_messages import join_messages
+from ...learning.suspect_cells import DAMAGED_LINES
+from ...text.user_messages import get_cause, join_messages
 from .participation import Participation
 from .score_history import Points
 from .score_tracker import ALARM_STANDARD_ERRORS, compute_noise_margin
@@ -32,7 +33,7 @@ def describe_suspect_cells(participation: Participation, status: TaskStatus) -> 
     if not cells:
         return {}
     sentences = [status["warning"]]
-    if is_cause:
+    if not all(cell.n_gross for cell in cells):
         sentences.append("The model has become much worse, and so has this device's own.")
     sentences += [cell.describe(participation.task.name) for cell in cells]
     fields: list[SuspectCellFields] = []
@@ -42,6 +43,17 @@ def describe_suspect_cells(participation: Participation, status: TaskStatus) -> 
             {"location": cell.location, "column": cell.column, "key": key, "value": value}
         )
     return {"warning": join_messages(*filter(None, sentences)), "suspect_cells": fields}
+
+
+def describe_damaged_lines(participation: Participation, status: TaskStatus) -> TaskStatus:
+    """Return the status field `notice` with the skipped lines added, or {} if there are none."""
+    opened = participation.opened
+    if opened is None or participation.decision != "accepted":
+        return {}
+    notes = [note.removesuffix(".") for note in opened.notes if get_cause(note) == DAMAGED_LINES]
+    if not notes:
+        return {}
+    return {"notice": "; ".join(filter(None, (status["notice"], *notes)))}
 
 
 def has_worsened(participation: Participation) -> bool:

@@ -13,7 +13,8 @@ from typing import Final
 import numpy as np
 
 from ...learning.errors import DataError
-from ...text.user_messages import add_hint, suggest_options
+from ...learning.suspect_cells import DAMAGED_LINES
+from ...text.user_messages import UserMessage, add_hint, suggest_options
 from .added_cells import RecentRows
 from .cell_type_detection import (
     COMMENT,
@@ -64,7 +65,7 @@ TEXT: Final = (
     "{count:,} line{s} of text between the rows skipped, starting at line {line} of {file}."
 )
 REPEATED: Final = "{count:,} repeated header line{s} skipped, starting at line {line} of {file}."
-DAMAGED: Final = "{count:,} damaged line{s} skipped (cut off, too long or with NUL bytes), starting at line {line} of {file}."
+DAMAGED: Final = "{count:,} damaged line{s} skipped (with too few or too many cells, or NUL bytes), starting at line {line} of {file}."
 INCOMPLETE: Final = "The last line of {file} is incomplete and was skipped."
 NO_VALUES: Final = "Line {line} has only text but was read as a row."
 WRAPPED: Final = "{count:,} line{s} of text wrapped from the row above skipped, starting at line {line} of {file}."
@@ -88,6 +89,10 @@ class IrregularLines:
         self._counts[template] += count
         self._first.setdefault(template, {"file": file, "line": line})
 
+    @property
+    def n_damaged(self) -> int:
+        return self._counts[DAMAGED]
+
     def describe(self) -> list[str]:
         """Return one user-facing message for each reason why lines of the file were skipped or
         padded.
@@ -103,6 +108,8 @@ class IrregularLines:
                 note = add_hint(
                     note, f"If a table starts there, add --header {line}.", options={"header": line}
                 )
+            if template == DAMAGED:
+                note = UserMessage(note, cause=DAMAGED_LINES)
             notes.append(note)
         return notes
 

@@ -28,6 +28,7 @@ from ..io.file_formats import has_text_lines
 from ..io.file_listing import list_files
 from ..io.log_excerpts import TextSource, read_excerpt
 from ..io.memory_source import MemorySource
+from ..io.non_data_row_filter import IrregularLines
 from ..io.number_formats import ColumnFormat
 from ..io.source_spec import Source
 from ..io.table import Table, read_table
@@ -110,10 +111,12 @@ class LogTail:
         try:
             known_text = read_excerpt(self.file.path, self.offset - CONTEXT_BYTES, self.offset)
             new_text = self._read_new_lines()
-            before = _tokenize(str(self.file), known_text)
-            after = _tokenize(str(self.file), known_text + new_text)
+            before, n_damaged_before = _tokenize(str(self.file), known_text)
+            after, n_damaged = _tokenize(str(self.file), known_text + new_text)
         except (OSError, DataError) as error:
             raise FullReadNeeded(str(error)) from None
+        if n_damaged != n_damaged_before:
+            raise FullReadNeeded("only a full read can name the lines that are skipped")
         if not after.keys() <= self.forms.keys():
             raise FullReadNeeded("there is a new column")
         for name in self.evidence:
@@ -253,12 +256,15 @@ def _find_last_line_end(text: bytes) -> int:
 
 
 @lru_cache(maxsize=2)
-def _tokenize(file: str, text: bytes) -> Columns:
-    """Return the cells of an excerpt of a file, by column name. Raises DataError."""
+def _tokenize(file: str, text: bytes) -> tuple[Columns, int]:
+    """Return the cells of an excerpt of a file, by column name, and the number of its damaged
+    lines. Raises DataError.
+    """
     source = Source.parse(file)
     table = read_table(TextSource(source.location, source.part, source.layout, text=text))
     columns: dict[str, list[str]] = {name: [] for name in table.names}
-    for block in table.blocks():
+    irregular = IrregularLines()
+    for block in table.blocks(irregular=irregular):
         for name, cells in zip(table.names, block.columns, strict=True):
             columns[name].extend(cells)
-    return columns
+    return columns, irregular.n_damaged
