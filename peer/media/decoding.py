@@ -27,7 +27,7 @@ from ..text.install_advice import format_install_command
 from .deep_pictures import MIN_LEVELS, read_deep_values, scale_to_bytes
 from .encoder_files import PREPROCESSING_VERSIONS
 from .examples import Content
-from .groups import Fingerprint, parse_time
+from .groups import SKETCH_SIDE, Fingerprint, parse_time
 from .limits import (
     MAX_JPEG_PIXELS,
     MAX_PIXELS,
@@ -87,8 +87,6 @@ MAX_TEXT_CHARACTERS: Final = 10_000
 
 THUMBNAIL_SIDE: Final = 240
 
-SKETCH_SIDE: Final = 12
-
 Samples = NDArray[np.float32]
 
 
@@ -133,7 +131,7 @@ def read_picture(content: Path | bytes, version: int) -> Decoded[Image.Image]:
             raise UnreadableError("is not a picture in a supported format") from None
         except PILLOW_ERRORS:
             raise UnreadableError("is damaged") from None
-    sketch = image.convert("L").resize((SKETCH_SIDE, SKETCH_SIDE), Image.Resampling.BOX)
+    sketch = image.convert("L").resize((SKETCH_SIDE, SKETCH_SIDE), Image.Resampling.BILINEAR)
     fingerprint = Fingerprint(metadata.taken_at, metadata.camera, sketch.tobytes())
     if version > 1:
         return Decoded(image, "", fingerprint)

@@ -31,10 +31,9 @@ classes. A fixed limit would merge all frames of a camera that sees little varie
 """
 
 MAX_SKETCH_DIFFERENCE: Final = 8
-"""The most levels of brightness by which any pixel differs between the sketches of two copies."""
+"""Each pixel differs by fewer levels of brightness than this between the sketches of two copies."""
 
-MAX_CANDIDATES: Final = 30
-"""The number of nearest vectors among which a picture's original is looked for."""
+SKETCH_SIDE: Final = 12
 
 _TIMESTAMP: Final = re.compile(
     r"(?<!\d)((?:19|20)\d\d)[-_:.]?(\d\d)[-_:.]?(\d\d)\D{0,2}(\d\d)[-_:.]?(\d\d)[-_:.]?(\d\d)"
@@ -43,11 +42,14 @@ _TIMESTAMP: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Fingerprint:
-    """The capture time of a picture in seconds, its camera, and a tiny grey copy of it."""
+    """The capture time of a picture in seconds, its camera, and a tiny grey copy of it.
+
+    The default sketch is blank, and matches no other.
+    """
 
     taken_at: float | None = None
     camera: str = ""
-    sketch: bytes = b""
+    sketch: bytes = bytes(SKETCH_SIDE**2)
 
 
 @dataclass(slots=True)
@@ -113,6 +115,7 @@ def _assign_class(members: Sequence[Member], max_distance: float) -> None:
     values, counts = np.unique(times, return_counts=True)
     times[np.isin(times, values[counts > MAX_FRAMES_PER_S])] = np.nan
     cameras = np.unique([each.camera for each in prints], return_inverse=True)[1]
+    sketches = np.array([list(each.sketch) for each in prints], np.int16)
     started_at: dict[bytes, float] = {}
     starts = np.empty(len(members))
     for index, member in enumerate(members):
@@ -121,34 +124,19 @@ def _assign_class(members: Sequence[Member], max_distance: float) -> None:
             in_burst = np.abs(times[:index] - times[index]) <= MAX_GAP_S
             in_burst &= ~(times[index] - starts[:index] > MAX_BURST_S)
             in_burst &= cameras[:index] == cameras[index]
-            related = _find_related(prints, distances, in_burst, max_distance)
-            member.group = member.key if related is None else members[related].group
+            # A small or coarse copy can have a distant vector, but it looks the same.
+            is_related = _mark_copies(sketches[:index], sketches[index])
+            if not is_related.any():
+                is_related = in_burst if in_burst.any() else distances <= max_distance
+            member.group = member.key
+            if is_related.any():
+                member.group = members[np.where(is_related, distances, np.inf).argmin()].group
         assert member.group is not None
         starts[index] = started_at.setdefault(member.group, times[index])
 
 
-def _find_related(
-    prints: Sequence[Fingerprint],
-    distances: NDArray[np.float32],
-    in_burst: NDArray[np.bool_],
-    max_distance: float,
-) -> int | None:
-    """Return the earlier example whose group the next one joins, given the distance to each."""
-    nearest = np.argsort(distances)
-    sketch = prints[len(distances)].sketch
-    # A small or coarse copy can have a distant vector, but it looks the same.
-    for index in nearest[:MAX_CANDIDATES]:
-        if _look_equal(sketch, prints[index].sketch):
-            return int(index)
-    is_related = in_burst if in_burst.any() else distances <= max_distance
-    candidates = nearest[is_related[nearest]]
-    return int(candidates[0]) if len(candidates) else None
-
-
-def _look_equal(first: bytes, second: bytes) -> bool:
-    if not first or len(first) != len(second):
-        return False
-    levels = np.frombuffer(first, np.uint8).astype(int)
-    difference = np.abs(levels - np.frombuffer(second, np.uint8)).max()
+def _mark_copies(others: NDArray[np.int16], sketch: NDArray[np.int16]) -> NDArray[np.bool_]:
     # All pictures of a plain surface have similar sketches, so the contrast bounds the difference.
-    return bool(difference <= min(MAX_SKETCH_DIFFERENCE, np.ptp(levels) // 8))
+    limit = min(MAX_SKETCH_DIFFERENCE, np.ptp(sketch) / 8)
+    is_copy: NDArray[np.bool_] = np.abs(others - sketch).max(axis=1) < limit
+    return is_copy
