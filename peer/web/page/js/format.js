@@ -13,8 +13,8 @@ export const formatTitle = (name) => {
 	return text[0].toUpperCase() + text.slice(1);
 };
 
-/** Convert a fraction to a whole percentage without ever rounding up to 100. */
-export const toPercent = (share) => (share < 1 ? Math.min(Math.round(100 * share), 99) : 100);
+/** Convert a fraction to a whole percentage without ever rounding up to 100. A sum of weights may miss 1 by a rounding error. */
+export const toPercent = (share) => (share < 1 - 1e-9 ? Math.min(Math.round(100 * share), 99) : 100);
 
 export function formatBytes(n) {
 	for (const unit of ["bytes", "kB", "MB"]) {
