@@ -1,8 +1,9 @@
 """Detection of pictures, sounds and texts that belong to none of a classifier's classes.
 
-An input is unfamiliar if it lies too far from the mean of every class (the nearest non-outlier rule
-of Bendale and Boult 2015). The rule needs only the counts, sums and squares that the devices have
-already added, so nothing more is sent.
+An input's score for a class is its squared distance to the class mean, minus half of that to the
+mean of all classes. The second term discounts what is unusual for every class alike, as in the
+relative distance of Ren et al. 2021. An input is unfamiliar if all of its scores are too high. The
+rule needs only the counts, sums and squares that the devices have already added.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ NONE_OF_THESE: Final = "None of these"
 ARRAY_NAMES: Final = ("familiar_centres", "familiar_squared_radii")
 """The names of the regions' arrays in model files."""
 
-MARGIN: Final = 2 / 3
-"""The amount by which a squared distance may exceed that of a typical example. Its unit is the
+MARGIN: Final = 0.55
+"""The amount by which a score may exceed that of a typical example. Its unit is the
 geometric mean of the variance within classes and the squared distance between them.
 
 It was chosen on the birds and the queries that benchmarks/MEDIA.md marks as development sets.
@@ -42,7 +43,7 @@ BACKGROUND_WORDS: Final = ("empty", "background", "nothing", "none", "blank", "s
 
 @dataclass(frozen=True, slots=True, eq=False)
 class ClassRegions:
-    """One ball around the mean of each known class, with `centres` (K, d) and `squared_radii`
+    """One ball for each known class, with `centres` (K, d) and `squared_radii`
     (K,).
     """
 
@@ -51,7 +52,8 @@ class ClassRegions:
 
     def find_unfamiliar(self, X: Floats) -> NDArray[np.bool_]:
         """Return the mask (n,) of the vectors (n, d) that lie outside all regions."""
-        distances = _compute_squared_distances(X, self.centres)
+        distances = np.square(X).sum(axis=1, keepdims=True) - 2.0 * X @ self.centres.T
+        distances += np.square(self.centres).sum(axis=1)
         return np.asarray((distances > self.squared_radii).all(axis=1))
 
     def arrays(self) -> dict[str, Floats]:
@@ -93,16 +95,24 @@ def fit_regions(task: Task, statistics: Arrays) -> ClassRegions | None:
     if within <= 0.0:
         return None
 
+    return _place_regions(middle + half * means, counts, within)
+
+
+def _place_regions(means: Floats, counts: Floats, within: float) -> ClassRegions:
+    """Return the regions for class `means` (K, d) and the total variance `within` classes."""
+    n_classes = len(means)
     # The mean of few examples is itself uncertain, which adds to every distance from it.
     uncertainties = within / np.maximum(counts, 1.0)
-    centres = middle + half * means
+    offsets = means - means.mean(axis=0)
+    spreads = np.square(offsets).sum(axis=1)
     between = within
-    if len(centres) > 1:
-        distances = _compute_squared_distances(centres, centres)
-        n_pairs = len(centres) * (len(centres) - 1)
-        between = float(distances.sum() / n_pairs - 2.0 * uncertainties.mean())
+    if n_classes > 1:
+        between = 2.0 * (spreads.sum() / (n_classes - 1) - uncertainties.mean())
     margin = MARGIN * np.sqrt(within * max(between, MIN_SEPARATION * within))
-    return ClassRegions(centres, within + uncertainties + margin)
+    typical_scores = (within - spreads.mean()) / 2.0 + (1.5 - 1.0 / n_classes) * uncertainties
+
+    # The score equals |x - (mean + offset)|² / 2 - spread, so a limit on it describes a ball.
+    return ClassRegions(means + offsets, 2.0 * (typical_scores + margin + spreads))
 
 
 def _sum_squares(statistics: Arrays) -> Floats:
@@ -111,11 +121,6 @@ def _sum_squares(statistics: Arrays) -> Floats:
         return np.asarray(statistics["squares"].sum(axis=0))
     products = np.atleast_2d(statistics["second"]).sum(axis=0)
     return unpack_triangle(products).diagonal()
-
-
-def _compute_squared_distances(X: Floats, centres: Floats) -> Floats:
-    lengths = np.square(X).sum(axis=1, keepdims=True)
-    return np.asarray(lengths - 2.0 * X @ centres.T + np.square(centres).sum(axis=1))
 
 
 def describe_background_advice(medium: Medium, labels: Iterable[str]) -> str | None:

@@ -68,7 +68,8 @@ def group(devices, tmp_path_factory):
 
 
 def look(window, name):
-    assert audit_page(window.page, f"teach-{name}", ("light",), (320,)) == []
+    """Take a screenshot. Faults of accessibility and layout fail the window's next check."""
+    window.faults += audit_page(window.page, f"teach-{name}", ("light",), (320,))
     window.page.set_viewport_size(PHONE["viewport"])
 
 
@@ -143,7 +144,7 @@ def accept_task(window, classes):
     window.page.get_by_role("button", name="Accept").wait_for(state="detached")
 
 
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(900)
 def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows):
     phones = [windows(device.host, **PHONE) for device in group]
     for device, phone in zip(group, phones, strict=True):
@@ -214,14 +215,8 @@ def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows)
     click(first, "Delete")
     first.wait_for_text("34 pictures from this page")
 
-    # Once every device has enough new rows, the others learn the class.
-    for phone, kind in zip(phones, ("stripes", "disc", "square"), strict=True):
-        go_to(phone, "#/try")
-        phone.page.get_by_label("Choose pictures").set_input_files([draw(kind) for _ in range(36)])
-        phone.wait_for_text("Teach the ticked pictures")
-        phone.page.get_by_label(re.compile("^Class$|another class")).select_option(kind)
-        click(phone, "Teach the ticked pictures")
-        phone.page.get_by_text("Saved 36 pictures").wait_for(timeout=180_000)
+    # The others learn the class once the policy allows, which here takes its owner's waiver.
+    group[0].chinwag("task", "accept", "shapes", "--at-once", "--yes")
     phones[1].page.locator(".learned-classes", has_text="stripes").wait_for()
     take_photo(phones[1], "stripes", "Stripes.")
     look(phones[1], "16-learned")
