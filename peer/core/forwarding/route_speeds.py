@@ -29,7 +29,9 @@ MIN_CHANGE_GAP_S: Final = 15.0
 """
 
 MEMORY_S: Final = 3600.0
-"""Seconds after which the measurements are forgotten, because links recover."""
+"""Seconds without a measurement after which a member's speeds are forgotten, because links recover.
+They are kept while data flows, so that no long transfer is interrupted again and again.
+"""
 
 Route = tuple[PeerId, ...]
 
@@ -38,7 +40,7 @@ Route = tuple[PeerId, ...]
 class _Measurements:
     """The speeds of the routes to one member, in bytes per second."""
 
-    since: float
+    measured_at: float = 0.0
     speeds: dict[Route, float] = field(default_factory=dict)
     changed_at: float = -math.inf
 
@@ -52,10 +54,12 @@ class RouteSpeeds:
 
     def record(self, peer: PeerId, route: Route, bytes_per_s: float, now: float) -> None:
         """Store the speed of the route on which a member is connected."""
-        self._members = {
-            member: known for member, known in self._members.items() if now < known.since + MEMORY_S
-        }
-        self._members.setdefault(peer, _Measurements(now)).speeds[route] = bytes_per_s
+        for member, known in list(self._members.items()):
+            if now >= known.measured_at + MEMORY_S:
+                del self._members[member]
+        known = self._members.setdefault(peer, _Measurements())
+        known.measured_at = now
+        known.speeds[route] = bytes_per_s
 
     def choose(
         self, graph: Mapping[PeerId, Collection[PeerId]], peer: PeerId, current: Route, now: float

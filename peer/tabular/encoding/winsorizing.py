@@ -141,10 +141,13 @@ def find_largest_ordinary(values: Floats) -> float:
     has none. Missing values are NaN.
     """
     magnitudes = np.abs(values)
-    magnitudes = np.sort(magnitudes[magnitudes > 0.0])
+    magnitudes = magnitudes[magnitudes > 0.0]
     n_candidates = max(int(MAX_GROSS_SHARE * len(magnitudes)), 1)
     if len(magnitudes) <= n_candidates:
         return np.inf
+    if np.count_nonzero(magnitudes > magnitudes.max() / MIN_GAP) > n_candidates:
+        return np.inf  # No gap fits into the tail, so most columns need no sorting.
+    magnitudes.sort()
     tail = magnitudes[-n_candidates - 1 :]
     ordinary = tail[:-1]
     gaps = np.full(n_candidates, MAX_GAP)
