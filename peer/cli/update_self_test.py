@@ -124,7 +124,7 @@ async def exercise_runtime(home: Home) -> None:
         (table := home.path / "probation.csv").write_text(
             "x,y\n" + "".join(f"{k / 7},{k % 2}\n" for k in range(40)), "ascii"
         )
-        result = await runtime.read_file(ProfileFile(str(table), "y", NO_OVERRIDES))
+        result = await runtime.jobs.read_file(ProfileFile(str(table), "y", NO_OVERRIDES))
         if isinstance(result, JobFailed):
             raise RuntimeError(f"the trainer does not work: {result.error}")
         context = create_client_context(runtime.identity)

@@ -208,13 +208,13 @@ class Daemon:
             "port": self._active_runtime.port,
             "addresses": self.addresses(),
             "refused": self._active_runtime.refused(),
-            "relays": self._active_runtime.relays(),
+            "relays": self._active_runtime.brokers.relays(),
             "forwarding": asdict(self.node.forwarding.status),
             "members": self.node.extensions.get(Releases).add_software(
                 self.node.extensions.get(TaskLifecycle).versions.describe()
             ),
             "updates": self._active_runtime.updates.describe(),
-            "published": self._active_runtime.published(),
+            "published": self._active_runtime.brokers.published(),
             **self.node.extensions.get(VerticalCoordinator).describe_status(),
         }
         if self._feeds is not None:
@@ -224,7 +224,7 @@ class Daemon:
             {task["id"] for task in self.tasks() if task["declined"]} if self.declined else set()
         )
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
-        tasks = self._active_runtime.add_data_status(tasks)
+        tasks = self._active_runtime.jobs.add_data_status(tasks)
         status = {**result, "tasks": self._sources.add_serving(tasks), **own}
         status["membership"] = self.node.extensions.get(MembershipCommands).describe(
             status["members"], self.clock.now()
@@ -288,30 +288,30 @@ class Daemon:
 
         Raises ControlError with the problem and its fix.
         """
-        return _unwrap_result(await self._active_runtime.try_rows(task, table))
+        return _unwrap_result(await self._active_runtime.jobs.try_rows(task, table))
 
     async def read_appended_rows(self) -> list[TaskId]:
         """Start reading all appended rows that wait for more, and return their tasks."""
-        return await self._active_runtime.read_appended_rows()
+        return await self._active_runtime.jobs.read_appended_rows()
 
     async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | None:
         """Answer a query with a task's current model, or return None if there is no model yet.
         Raises ControlError on failure.
         """
-        result = await self._active_runtime.ask_model(task, query)
+        result = await self._active_runtime.jobs.ask_model(task, query)
         return None if result is None else _unwrap_result(result)
 
     @property
     def forecasts(self) -> ForecastCache:
         """The current forecasts of this device's forecast tasks."""
-        return self._active_runtime.forecasts
+        return self._active_runtime.jobs.forecasts
 
     async def read_file(self, job: Job[R_co]) -> R_co:
         """Run a job that belongs to no task, such as inspecting a file, and return its result.
 
         Raises ControlError if the file is unusable.
         """
-        return _unwrap_result(await self._active_runtime.read_file(job))
+        return _unwrap_result(await self._active_runtime.jobs.read_file(job))
 
     async def preview(self, task: TaskId, table: TaskTable) -> Mapping[str, Any]:
         """Return a preview of how a task would parse the data file configured in `table`. Raises

@@ -15,6 +15,7 @@ from peer.daemon.data_sources import DataSources
 from peer.daemon.data_watcher import MAX_DEBOUNCE_S, DataFileWatcher
 from peer.daemon.runtime import PeerRuntime
 from peer.daemon.trainer import OUT_OF_MEMORY
+from peer.daemon.trainer_jobs import TrainerJobs
 from peer.home.config import Config, Home, PeerTable, TaskTable
 
 TASK = TaskId(b"\x01" * 32)
@@ -27,28 +28,26 @@ class OutOfMemoryTrainer:
         return job.answer(OUT_OF_MEMORY)
 
 
+def make_jobs(folder, node):
+    sources = DataSources(Home(folder), Config(peer=PeerTable(name="pi")))
+    return TrainerJobs(Home(folder), sources, MonotonicWallClock(), node, Mock(), Mock(), Mock())
+
+
 def test_out_of_memory_job_schedules_reload(tmp_path: Path) -> None:
     now = [0.0]
-    runtime = PeerRuntime(
-        Home(tmp_path),
-        DataSources(Home(tmp_path), Config(peer=PeerTable(name="pi"))),
-        MonotonicWallClock(),
-        lambda *_: None,
-        "",
-    )
-    runtime._trainer, runtime._watch = OutOfMemoryTrainer(), DataFileWatcher(lambda: now[0])  # type: ignore[assignment]
-    assert asyncio.run(runtime._train(Train(TASK, ScoreModel()))).result == OUT_OF_MEMORY
-    assert runtime._watch.poll({TASK: TaskTable()}) == []
+    jobs = make_jobs(tmp_path, Mock())
+    jobs.trainer = OutOfMemoryTrainer()
+    jobs._watch = DataFileWatcher(lambda: now[0])
+    assert asyncio.run(jobs.run(Train(TASK, ScoreModel()))).result == OUT_OF_MEMORY
+    assert jobs._watch.poll({TASK: TaskTable()}) == []
     now[0] = MAX_DEBOUNCE_S
-    assert runtime._watch.poll({TASK: TaskTable()}) == [RowsChanged(TASK)]
+    assert jobs._watch.poll({TASK: TaskTable()}) == [RowsChanged(TASK)]
 
 
 def test_queued_load_of_a_superseded_revision_is_skipped(tmp_path):
-    runtime, loaded, superseded = (
-        PeerRuntime(Mock(path=tmp_path), Mock(), Mock(), Mock(), "test"),
-        [],
-        set(),
-    )
+    loaded = []
+    superseded = set()
+    jobs = make_jobs(tmp_path, Mock(lineage=Mock(is_superseded=superseded.__contains__)))
 
     async def load(job):
         await asyncio.sleep(0)
@@ -58,13 +57,10 @@ def test_queued_load_of_a_superseded_revision_is_skipped(tmp_path):
 
     async def load_all():
         await asyncio.gather(
-            *(runtime._train(Train(task, LoadRows())) for task in (b"first", b"second", b"third"))
+            *(jobs.run(Train(task, LoadRows())) for task in (b"first", b"second", b"third"))
         )
 
-    runtime.node, runtime._run_open_job = (
-        Mock(lineage=Mock(is_superseded=superseded.__contains__)),
-        load,
-    )
+    jobs._run_open_job = load
     asyncio.run(load_all())
     assert loaded == [b"first", b"third"]
 

@@ -1,0 +1,166 @@
+"""A running peer's MQTT brokers, which relay its connections and receive its predictions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from protocol.membership.identity import Identity
+
+from ..core.events import (
+    AddressSource,
+    Event,
+    Notify,
+    PublishToBroker,
+    TaskId,
+)
+from ..core.node import Node
+from ..core.tasks.status_fields import TaskStatus
+from ..home.config import Home
+from ..home.mqtt_settings import RETAINED_FILE, BrokerSettings, load_brokers
+from ..links.transport import Transport
+from ..tabular.io.source_spec import stat_source
+from .core_event_loop import MonotonicWallClock
+from .data_sources import DataSources
+from .trainer_jobs import TrainerJobs
+
+if TYPE_CHECKING:
+    from ..relay.member_discovery import RelayCarrier
+    from ..relay.prediction_publisher import LocalRows, PredictionPublishers
+
+
+class BrokerConnections:
+    """The relay, the broker that this device may host, and the publishers of predictions.
+
+    Their modules are imported on first use, so a device without a broker pays nothing for them.
+    """
+
+    def __init__(
+        self,
+        home: Home,
+        sources: DataSources,
+        clock: MonotonicWallClock,
+        node: Node,
+        transport: Transport,
+        jobs: TrainerJobs,
+        submit: Callable[[Event], Awaitable[tuple[Notify, ...]]],
+        add_candidate: Callable[..., None],
+    ) -> None:
+        self._home = home
+        self._sources = sources
+        self._clock = clock
+        self._node = node
+        self._transport = transport
+        self._jobs = jobs
+        self._submit = submit
+        self._add_candidate = add_candidate
+        self._brokers: tuple[BrokerSettings, ...] = ()
+        self._relay: RelayCarrier | None = None
+        self._publishers: PredictionPublishers | None = None
+        self._serving: list[asyncio.Task[None]] = []
+        """Tasks that run the MQTT broker hosted by this device, if any."""
+
+    def reconnect_from(self, vanished: frozenset[str]) -> None:
+        """Replace the connections from addresses that this device no longer has."""
+        if self._relay is not None:
+            self._relay.reconnect_from(vanished)
+
+    def publish(self, prediction: PublishToBroker) -> None:
+        """Send a prediction that has passed the egress gate."""
+        if self._publishers is not None:
+            self._publishers.publish(prediction)
+
+    async def connect(self, identity: Identity) -> bool:
+        """Reload the list of MQTT brokers that relay peer connections. If it changed, reconnect and
+        return True.
+
+        Raises ConfigError if the settings are invalid.
+        """
+        if (brokers := load_brokers(self._home.path)) == self._brokers:
+            return False
+        await self.disconnect()
+        self._brokers = brokers
+        if own := [broker for broker in brokers if broker.is_own]:
+            from ..relay.mosquitto import serve
+
+            self._serving = [
+                asyncio.create_task(serve(self._home.path, broker), name="own broker")
+                for broker in own
+            ]
+        if brokers:
+            from ..relay.member_discovery import KIND, RelayCarrier
+
+            self._relay = RelayCarrier(
+                identity,
+                lambda: self._node.record,
+                partial(self._add_candidate, AddressSource.BROKER),
+                self._node.is_linked,
+            )
+            await self._transport.add_carrier(KIND, self._relay)
+            self._relay.start(brokers)
+        return True
+
+    async def disconnect(self) -> None:
+        relay, self._relay = self._relay, None
+        if relay is not None:
+            await relay.stop()
+        serving, self._serving = self._serving, []
+        for task in serving:
+            task.cancel()
+        await asyncio.gather(*serving, return_exceptions=True)
+
+    def relays(self) -> list[dict[str, Any]]:
+        """Return the connection status of each MQTT broker that relays traffic to other peers."""
+        return self._relay.status() if self._relay is not None else []
+
+    async def update_publishers(self) -> None:
+        """Start or stop publishing each task's predictions over MQTT, according to the owner's
+        current consent terms.
+        """
+        cards = self._node.tasks()
+        is_publishing = any(card["grant"] and card["grant"]["publish"] for card in cards)
+        if self._publishers is None and (
+            is_publishing or (self._home.path / RETAINED_FILE).exists()
+        ):
+            from ..relay.prediction_publisher import PredictionPublishers
+
+            self._publishers = PredictionPublishers(
+                self._home.path,
+                self._node.membership.identity.peer.hex(),
+                self._sources.config.peer.name,
+                self._submit,
+                self._jobs.ask_model,
+                self._state,
+                self._source,
+                self._jobs.forecasts.peek,
+            )
+        if self._publishers is not None:
+            await self._publishers.reconcile(cards, self._brokers)
+
+    async def stop_publishers(self) -> None:
+        if self._publishers is not None:
+            await self._publishers.stop()
+
+    def published(self) -> list[dict[str, Any]]:
+        """Return the delivery status of each task whose predictions are published over MQTT."""
+        return self._publishers.status() if self._publishers is not None else []
+
+    def _state(self, task: TaskId) -> TaskStatus | None:
+        return next(
+            (
+                result
+                for result in self._node.status(self._clock.now())["tasks"]
+                if result["id"] == task.hex()
+            ),
+            None,
+        )
+
+    def _source(self, task: TaskId) -> LocalRows:
+        """Return the file whose newest row is predicted for a task."""
+        from ..relay.prediction_publisher import LocalRows
+
+        table = self._sources.table(task, self._jobs.find_name(task))
+        source = table.source or ""
+        return LocalRows(source, dict(table.map), (stat_source(source), table.serving))

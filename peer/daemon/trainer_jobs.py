@@ -1,0 +1,308 @@
+"""The jobs that a running peer gives to its trainer, and the data files that they read."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
+from typing import Any, Final, cast
+
+from protocol.tensors import Arrays
+
+from ..core.events import (
+    Event,
+    MergeBudgets,
+    TaskId,
+    Train,
+    Trained,
+)
+from ..core.jobs import Job, JobFailed, LoadRows, R_co, RowsOpened
+from ..core.model_jobs import ModelQuery, PredictNewest, Serving, UseModel
+from ..core.node import Node
+from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
+from ..core.software_distribution import ReleaseJob
+from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
+from ..core.tasks.class_coverage import describe_classes
+from ..core.tasks.latest_total import find_latest_total
+from ..home.config import Home, TaskTable
+from ..home.datasets import DatasetRegistry
+from ..home.uploads import is_upload
+from ..learning.embeddings import find_embedding
+from ..local_api.api_client import ControlError
+from ..worker.requests import ComputeForecast, OpenRows
+from .core_event_loop import MonotonicWallClock
+from .data_sources import DataSources, build_open_settings
+from .data_watcher import DataFileWatcher
+from .dataset_catalog import find_budget_aliases
+from .forecast_cache import ForecastCache, ForecastInputs
+from .newest_predictions import NewestPredictions
+from .software_updater import UpdateAgent
+from .trainer import Trainer
+
+NO_TASK: Final = TaskId(b"")
+"""Placeholder id for jobs that belong to no task."""
+
+Publish = Callable[[str, Mapping[str, Any]], None]
+
+
+class TrainerJobs:
+    """Runs the core's jobs and the owner's queries, and reports changes of the tasks' files.
+
+    `submit` passes an event to the core, and returns once its actions have finished.
+    """
+
+    def __init__(
+        self,
+        home: Home,
+        sources: DataSources,
+        clock: MonotonicWallClock,
+        node: Node,
+        updates: UpdateAgent,
+        submit: Callable[[Event], Awaitable[object]],
+        publish: Publish,
+    ) -> None:
+        self._home = home
+        self._sources = sources
+        self._clock = clock
+        self._node = node
+        self._updates = updates
+        self._submit = submit
+        self._publish = publish
+        self._tried: dict[TaskId, tuple[TaskTable, Trained]] = {}
+        self._watch = DataFileWatcher(is_paced=sources.config.peer.pace_updates)
+        self._open_lock = asyncio.Lock()
+        self._reading: set[TaskId] = set()
+        """Tasks whose data is being read. Changes are reported afterwards, because the core
+        requests one read at a time.
+        """
+        self.trainer = Trainer(
+            on_progress=self._publish_read_progress,
+            home=home.path,
+            memory_mb=sources.config.peer.trainer_memory_mb,
+            threads=sources.config.peer.trainer_threads,
+        )
+        self.forecasts = ForecastCache(
+            self._get_forecast_inputs, self.trainer.run, self._watch.observe
+        )
+        self._newest_predictions = NewestPredictions(self.trainer.run, self._watch.observe)
+
+    async def poll(self, tasks: list[dict[str, Any]], enqueue: Callable[[Event], None]) -> None:
+        """Report the changed files of the accepted `tasks`, and refresh their forecasts."""
+        for event in await asyncio.to_thread(self._watch.poll, self._list_tables(tasks)):
+            self._tried.pop(event.task, None)
+            enqueue(event)
+        self.forecasts.poll(
+            TaskId(bytes.fromhex(task["id"])) for task in tasks if "forecast" in task
+        )
+
+    async def read_appended_rows(self) -> list[TaskId]:
+        """Start reading all appended rows that wait for more, and return their tasks."""
+        events = await asyncio.to_thread(
+            self._watch.list_unread, self._list_tables(self._node.tasks())
+        )
+        for event in events:
+            self._tried.pop(event.task, None)
+            await self._submit(replace(event, is_urgent=True))
+        return [event.task for event in events]
+
+    def add_data_status(self, statuses: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """Return the task statuses with their forecasts, and with the entries `unread`,
+        `source_size` and `classes` where these apply.
+        """
+        now = self._clock.now()
+        completed = []
+        for status in self.forecasts.add_summaries(statuses, now):
+            task = TaskId(bytes.fromhex(status["id"]))
+            size = self._watch.describe_size(task)
+            entries = {
+                "unread": self._node.pacer.describe(task, now),
+                "source_size": size,
+                "classes": describe_classes(self._node.ledger.context.table, task),
+            }
+            if size is not None and size["size_bytes"] > size["limit_bytes"]:
+                del entries["unread"]  # These rows will not be read when they are due.
+            completed.append(
+                status | {key: entry for key, entry in entries.items() if entry is not None}
+            )
+        return completed
+
+    async def try_rows(self, task: TaskId, table: TaskTable) -> RowsOpened | JobFailed:
+        """Test-load a task's data in the trainer process and return the job's result, without
+        starting the task.
+
+        The result is reused if the task then starts with the same settings, so a large file is read
+        only once.
+        """
+        result = await self._open_rows(task, table, is_trial=True)
+        if result.error is None:
+            self._tried[task] = (table, result)
+            # The release rule expects the tasks on one file to hold the same rows.
+            await self.read_appended_rows()
+        return cast("RowsOpened | JobFailed", result.result)
+
+    async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | JobFailed | None:
+        """Answer a query with a task's current model, or return None if there is no model yet."""
+        arrays = self._get_served_arrays(task)
+        if arrays is None:
+            return None
+        serving = Serving(**self._sources.table(task, self.find_name(task)).serving)
+        request = Train(task, UseModel(self._node.card(task), serving, query), arrays)
+        if isinstance(query, PredictNewest):
+            response = await self._newest_predictions.run(request)
+        else:
+            response = await self.trainer.run(request)
+        return cast("R_co | JobFailed", response.result)
+
+    def _get_served_arrays(self, task: TaskId) -> Arrays | None:
+        """Return the arrays from which the trainer builds a task's models, or None if it cannot."""
+        table = self._node.ledger.context.table
+        total = find_latest_total(table, task)
+        if total is not None:
+            return total.to_arrays()
+        arrays = self._node.get_model_arrays(task)
+        participation = table.supported.get(task)
+        if arrays is not None or participation is None or participation.decision != "accepted":
+            return arrays
+        # An owner who teaches in the page expects answers before the examples suffice for a sum.
+        return None if find_embedding(participation.task) is None else {}
+
+    async def read_file(self, job: Job[R_co]) -> R_co | JobFailed:
+        """Run a job that belongs to no task, such as inspecting a file, and return its result."""
+        response = await self._run_job(Train(NO_TASK, job))
+        return cast("R_co | JobFailed", response.result)
+
+    def _get_forecast_inputs(self, task: TaskId) -> ForecastInputs:
+        table = self._sources.table(task, self.find_name(task))
+        source = table.source or ""
+        is_copy = is_upload(self._home.path, source)
+        job = ComputeForecast(
+            self._node.card(task), source, dict(table.map), table.serves_mixture, is_copy
+        )
+        return ForecastInputs(job, self._node.get_model_arrays(task) or {})
+
+    async def run(self, request: Train) -> Trained:
+        """Run a job of the core, and return its result."""
+        job = request.job
+        if isinstance(job, ReleaseJob):
+            return request.answer(await self._updates.run_job(job))
+        if isinstance(job, LoadLegacyRows):
+            return await self._run_open_job(request)
+        if isinstance(job, ReadStudyRows):
+            await self.read_appended_rows()
+        if isinstance(job, DeleteCopies):
+            for scope in job.scopes:
+                self._watch.skip_pacing(TaskId(scope))
+        if isinstance(job, LoadRows):
+            response = await self._open_unless_superseded(request)
+        else:
+            response = await self._run_job(request)
+        if _needs_another_read(response):
+            self._watch.schedule_retry(request.task)
+        elif isinstance(job, LoadRows):
+            self._watch.cancel_retry(request.task)
+        return response
+
+    async def _run_job(self, job: Train) -> Trained:
+        """Run a job in the trainer. If it has found that several datasets repeat each other's rows,
+        merge their privacy budgets.
+        """
+        result = await self.trainer.run(job)
+        if not isinstance(result.result, RowsOpened | StudyFileRegistered):
+            return result
+        # The core must know the merged spending before it receives the rows, because it may charge
+        # their budget at once.
+        try:
+            aliases = find_budget_aliases(
+                DatasetRegistry(self._home.path).load(), self._node.budgets
+            )
+            if aliases:
+                await self._submit(MergeBudgets(aliases))
+        except ControlError as error:
+            return job.answer(JobFailed(error.sentence))
+        return result
+
+    async def _open_unless_superseded(self, job: Train) -> Trained:
+        """Run a task's data loading job, one load at a time. Return an error result if the task was
+        revised while the job was waiting.
+        """
+        async with self._open_lock:
+            if self._node.lineage.is_superseded(job.task):  # The core would discard the result.
+                return job.answer(JobFailed("The task was revised before its data was read."))
+            return await self._run_open_job(job)
+
+    async def _run_open_job(self, job: Train) -> Trained:
+        while True:
+            table = self._sources.table(job.task, self.find_name(job.task))
+            tried = self._tried.pop(job.task, None)
+            if tried is not None and tried[0] == table:
+                result = tried[1]
+            else:
+                result = await self._open_rows(job.task, table)
+            if table == self._sources.table(job.task, self.find_name(job.task)):
+                return job.answer(result.result, result.arrays)
+
+    async def _open_rows(
+        self, task: TaskId, table: TaskTable, *, is_trial: bool = False
+    ) -> Trained:
+        is_growing = await asyncio.to_thread(self._watch.begin_read, task, table)
+        first_revision = [task, *self._node.lineage.list_former(task)][-1]
+        settings = build_open_settings(
+            table, self._node.membership.identity.peer, first_revision, self._home.path
+        )
+        settings["is_growing"] = is_growing
+        job = OpenRows(
+            card=self._node.card(task),
+            settings=settings,
+            tree_limits=self._sources.load_tree_limits(),
+            is_trial=is_trial,
+        )
+        self._reading.add(task)
+        try:
+            return await self._run_job(Train(task, job))
+        finally:
+            self._reading.discard(task)
+            self._watch.end_read(task)
+
+    def _publish_read_progress(self, task: TaskId, fraction: float) -> None:
+        if task == NO_TASK:
+            self._publish("data.reading", {"per_cent": round(100 * fraction)})
+            return
+        self._publish(
+            "task.reading", {"task": self.find_name(task), "per_cent": round(100 * fraction)}
+        )
+
+    def find_name(self, task: TaskId) -> str:
+        """Return the name of a task or of its latest revision."""
+        return next(
+            (
+                str(t["name"])
+                for t in self._node.tasks()
+                if task.hex() in (t["id"], *t["former_ids"])
+            ),
+            "",
+        )
+
+    def _list_tables(self, tasks: list[dict[str, Any]]) -> dict[TaskId, TaskTable]:
+        """Return the data settings of the accepted ones among `tasks`, except those whose data is
+        being read.
+        """
+        names = {
+            TaskId(bytes.fromhex(task["id"])): str(task["name"])
+            for task in tasks
+            if task["decision"] == "accepted"
+        }
+        return {
+            task: self._sources.table(task, name)
+            for task, name in names.items()
+            if task not in self._reading
+        }
+
+
+def _needs_another_read(response: Trained) -> bool:
+    """Return True if a job has shown that its task's file must be read again later."""
+    result = response.result
+    if isinstance(result, JobFailed):
+        return (
+            isinstance(response.job, LoadRows) or result.is_file_unusable or result.is_memory_short
+        )
+    return isinstance(result, RowsOpened) and bool(result.file_problem)
