@@ -131,8 +131,8 @@ def _read_version(feed: Feed, settings: MediaSettings, stamp: str, has_sites: bo
         load = partial(load_encoder, Path(settings.encoder_folder), settings.embedding)
         update = MediaTable(feed, settings).update(load)
         feed.save_state(update.state)
-        for line in filter(None, [*describe_skipped(update.skipped, 5), update.state.warning]):
-            warnings.warn(line, stacklevel=1)
+        for note in filter(None, [*describe_skipped(update.skipped, 5), update.state.warning]):
+            warnings.warn(note, stacklevel=1)
     with feed.table.open(encoding="utf-8", newline="") as file:
         reader = csv.reader(file)
         names = next(reader)[:-3]

@@ -31,11 +31,6 @@ STALL_BACKOFF_S: Final = 10.0
 a new one would stall too.
 """
 
-BYPASS_AFTER_S: Final = 5.0
-"""Seconds of failed exchanges with a forwarder after which gossip goes to the peers behind it. A
-forwarder that is merely busy completes one sooner.
-"""
-
 
 class AllReduceScheduler:
     """Chooses the neighbour with which this peer averages next during an all-reduce of a task's
@@ -46,45 +41,20 @@ class AllReduceScheduler:
         self._me, self._links, self._view = me, links, view
         self._plans: dict[Subject, AllReduceSchedule] = {}
         self._off_until: dict[Subject, float] = {}
-        self._failing_since: dict[Subject, dict[PeerId, float]] = {}
-        """The time of the first failed exchange with each partner since its last completed one."""
 
     def filter_partners(
         self, participation: Participation, part: Part, free: Sequence[PeerId], now: float
-    ) -> Sequence[PeerId]:
+    ) -> Sequence[PeerId] | None:
         """Narrow the available peers in `free` to the next partner in the all-reduce schedule.
-        If no schedule is active, return those that are neighbours for gossip.
+        Return None if no schedule is active.
         """
         plan = self._update_schedule(participation, part, now)
         if plan is None or plan.turn is None:
-            return self.keep_gossip_neighbours(Subject(participation.task_id, part.name), free, now)
+            return None
         if now < plan.begins:
             part.rounds.hurry(plan.begins)
             return ()
         return [peer for peer in free if peer == plan.turn.partner]
-
-    def keep_gossip_neighbours(
-        self, subject: Subject, peers: Sequence[PeerId], now: float
-    ) -> Sequence[PeerId]:
-        """Remove the peers that are connected only through a participant that passes gossip on.
-
-        A forwarder stays a participant while it rests or is stuck, but its exchanges fail.
-        """
-        if self._links.count_unforwarded() == len(self._links):
-            return peers
-        failing_since = self._failing_since.get(subject, {})
-        active = {
-            partner.peer
-            for partner in self._view.partners(subject.task)
-            if now < failing_since.get(partner.peer, now) + BYPASS_AFTER_S
-        }
-        return [
-            peer for peer in peers if self._links.is_gossip_neighbour(peer, active.__contains__)
-        ]
-
-    def record_failure(self, subject: Subject, partner: PeerId, now: float) -> None:
-        """Note that an exchange with `partner` was refused or cut off."""
-        self._failing_since.setdefault(subject, {}).setdefault(partner, now)
 
     def get_proposal_fields(
         self, participation: Participation, part: Part, link: Link, now: float
@@ -128,7 +98,6 @@ class AllReduceScheduler:
         """Advance the all-reduce schedule after averaging with `partner`. Return True if the
         schedule has further steps.
         """
-        self._failing_since.get(subject, {}).pop(partner, None)
         plan = self._plans.get(subject)
         if plan is not None:
             plan.record_exchange(partner, now)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from functools import cached_property
 from typing import Final
 
 from protocol.audit_checkpoints import WITNESS
@@ -18,13 +19,13 @@ from protocol.cards.task_requirements import (
     SUBMODEL_OPTIONS,
 )
 from protocol.cards.tasks import TASK
-from protocol.connection import Connection
+from protocol.connection import Closed, Connection
 from protocol.custom_models.app_steps import APPS
 from protocol.exchange import PLANS
 from protocol.forwarding.addresses import is_forwarded
 from protocol.forwarding.messages import FORWARDING
 from protocol.membership.identity import MemberCertificate, is_renewable
-from protocol.membership.peer_records import RECORD
+from protocol.membership.peer_records import RECORD, format_address
 from protocol.membership.revocations import REVOCATION
 from protocol.messages import (
     VERSION,
@@ -42,16 +43,13 @@ from protocol.secagg.session import SUMS
 
 from . import events as ev
 from .audit_witnesses import AuditWitnesses
-from .egress import EgressGate
-from .events import Action, Address, Disconnect, LinkId, Seconds, Send
+from .events import Action, Address, DialFailed, Disconnect, LinkId, Seconds, Send
 from .exchange_coordinator import ExchangeCoordinator
-from .notifications import FrameRefused, PeerConnected, PeerDisconnected
-from .overlay.connection_table import Link, Links
-from .overlay.membership import INVITER, Membership
-from .overlay.partial_view import View
-from .overlay.reputation import Reputation
-from .persisted_records import DeferredWrites
-from .tasks.table import TaskTable
+from .extension_router import ExtensionRouter
+from .notifications import DialFailure, FrameRefused, PeerConnected, PeerDisconnected
+from .overlay.connection_table import Link
+from .overlay.membership import INVITER
+from .protocol_extension import NodeContext
 
 MAX_LINKS: Final = 64
 """Maximum number of open connections in both directions, sized for the sockets and buffers of a
@@ -74,30 +72,25 @@ class ConnectionManager:
 
     def __init__(
         self,
-        membership: Membership,
-        view: View,
-        links: Links,
-        table: TaskTable,
-        gate: EgressGate,
+        context: NodeContext,
         exchanges: ExchangeCoordinator,
-        reputation: Reputation,
         witnesses: AuditWitnesses,
-        deferred: DeferredWrites,
-        agent: str,
+        extensions: ExtensionRouter,
+        forwards_renewals: Callable[[], bool],
     ) -> None:
-        self._membership = membership
-        self._view = view
-        self._links = links
-        self._table = table
-        self._gate = gate
+        self._membership = context.membership
+        self._view = context.view
+        self._links = context.links
+        self._table = context.table
+        self._gate = context.gate
         self._exchanges = exchanges
-        self._reputation = reputation
+        self._reputation = context.reputation
         self._witnesses = witnesses
-        self._deferred = deferred
-        self._agent = agent
-        self._me = membership.identity.peer
-        self.extension_capabilities: tuple[str, ...] = ()
-        self.forwards_renewals: Callable[[], bool] = lambda: False
+        self._deferred = context.deferred
+        self._agent = context.config.agent
+        self._extensions = extensions
+        self._me = context.me
+        self._forwards_renewals = forwards_renewals
         """Returns whether this device would pass a stream on to an inviter."""
         self.due = math.inf
         """Lower bound on the next connection timeout. Incoming data only postpones it, so it is
@@ -107,6 +100,41 @@ class ConnectionManager:
         """Time since which no connection has been established, or None while there is one."""
         self.last_error: str | None = None
         """Error from the last failed dial since a neighbour was connected."""
+
+    @cached_property
+    def extension_capabilities(self) -> tuple[str, ...]:
+        return self._extensions.capabilities
+
+    def start(self, now: Seconds) -> None:
+        """Begin to count the time without a connection."""
+        self.alone_since = now
+
+    def on_dial_failed(self, event: DialFailed, now: Seconds) -> list[Action]:
+        """Back off from an address, and release the exchanges that waited for its member."""
+        address = format_address(event.address)
+        self.last_error = f"{address}: {event.reason}"
+        peer = self._view.dial_failed(
+            event.address, now, event.reason, is_other_peer=event.is_other_peer
+        )
+        if peer is not None and not self._view.is_linked(peer):
+            self._exchanges.gossip.on_unreachable(peer, now)
+        return [DialFailure(address, event.reason)]
+
+    def tick(self, now: Seconds) -> list[Action]:
+        """Send the pings that are due, and drop the connections that have timed out."""
+        if now < self.due:
+            return []
+        actions: list[Action] = []
+        for link in self._links:
+            events, out = link.connection.tick(now)
+            actions += [Send(link.id, out)] if out else []
+            for event in events:
+                if isinstance(event, Closed):
+                    self._reputation.count_rejection(event.code)
+                    actions += self.drop(link.id, event.reason, now, is_cut=True)
+                    actions.append(Disconnect(link.id))
+        self.due = min((link.connection.next_deadline() for link in self._links), default=math.inf)
+        return actions
 
     def on_connected(self, event: ev.Connected, now: Seconds) -> list[Action]:
         """Admit or refuse a connection that has completed its TLS handshake."""
@@ -180,7 +208,7 @@ class ConnectionManager:
             return True
         if is_forwarded(remote[0]):
             return False
-        return is_renewable(certificate, now) and self.forwards_renewals()
+        return is_renewable(certificate, now) and self._forwards_renewals()
 
     def _admits_inbound(
         self, certificate: MemberCertificate | None, remote: Address, now: Seconds
@@ -225,9 +253,7 @@ class ConnectionManager:
                 if self._view.neighbours[peer].takes_part_in(participation.task_id):
                     participation.on_partner_seen(now, is_new=True)
         if (
-            evicted := self._links.choose_eviction(
-                link, self._exchanges.is_needed, self._view.has_exchanged
-            )
+            evicted := self._links.choose_eviction(link, self._is_needed, self._view.has_exchanged)
         ) is not None:
             actions += self.close(evicted, CloseCode.NORMAL, now)
         actions += self.notify_connected(link)
@@ -322,6 +348,10 @@ class ConnectionManager:
             self._view.reset_backoffs(now)
         return actions
 
+    def _is_needed(self, link: Link) -> bool:
+        """Return True if a connection must not be evicted."""
+        return self._exchanges.is_needed(link) or self._extensions.is_pinned(link.peer)
+
     def send_checkpoint(self, link: Link, now: Seconds) -> list[Action]:
         """Send the neighbour a checkpoint of the audit log if one is due."""
         assert link.peer is not None
@@ -395,7 +425,7 @@ class ConnectionManager:
             self._view.neighbours[link.certificate.peer].last_error = reason
         peer = link.certificate.peer
         self._view.on_disconnected(peer, link_id, now, is_cut=is_cut)
-        self._exchanges.on_unreachable(peer, now)
+        self._exchanges.gossip.on_unreachable(peer, now)
         if not self._links.get_established() and self.alone_since is None:
             self.alone_since = now
         if link.hello is not None and not self._view.is_linked(peer):

@@ -26,7 +26,6 @@ from protocol.tensors import Arrays, digest, encode
 from ..consent.audit_log import CARD, AuditEntry
 from ..consent.grants import (
     DenialReason,
-    DeviceConditions,
     DisclosureRequest,
     Grant,
     compute_retry_delay,
@@ -36,6 +35,7 @@ from ..consent.signed_grant import SignedGrant
 from .custom_models.checkpoints import StoreStep
 from .events import Action, Persist, Seconds, TaskId
 from .model_state import Part, Snapshot
+from .node_config import NodeConfig
 from .persisted_records import KeepGrant, Saved
 from .privacy_budgets import PrivacyBudgets
 from .tasks.participation import Participation
@@ -90,9 +90,10 @@ class EgressGate:
     def __init__(
         self,
         saved: Saved,
-        minute_of: Callable[[float], int],
+        config: NodeConfig,
         key: Ed25519PrivateKey,
         name_of: Callable[[bytes], str],
+        waiting: Container[PeerId],
     ) -> None:
         self._key, self._name_of = key, name_of
         self._records = {
@@ -108,16 +109,16 @@ class EgressGate:
         self._grant_names: dict[tuple[bytes | None, Subject], str] = {}
         """Name of the grant that authorized the latest payload for each recipient and part."""
         self.budgets = PrivacyBudgets(saved)
-        self.conditions = DeviceConditions()
+        self.conditions = config.around
         """Current power and network state."""
         self.paused_since = saved.paused_since
         self.started_at = Seconds(0.0)
         """Start time of this peer. Rate limits count from here because earlier disclosure times are
         unknown.
         """
-        self.waiting: Container[PeerId] = ()
+        self.waiting = waiting
         """Members awaiting the owner's confirmation. No data is sent to them."""
-        self._minute_of = minute_of
+        self._minute_of = config.minute_of
         self._last: dict[Subject, float] = {}
         self._sums: dict[Subject, tuple[int, float | None]] = {}
         """Number of each part's current aggregation session, and the time of the last disclosure
@@ -126,6 +127,10 @@ class EgressGate:
         self._lines: list[AuditEntry] = []
         self._exact_datasets: dict[str, str] = {}
         """The labels of datasets that were used without noise since the last write."""
+
+    def start(self, now: Seconds) -> None:
+        """Begin to count the rate limits of the grants."""
+        self.started_at = now
 
     # Grants
 

@@ -1,10 +1,7 @@
-"""The list of a peer's protocol extensions, such as federated analytics and software updates, and
-the routing of events to them.
-"""
+"""The routing of events to a peer's protocol extensions."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TypeVar
 
 from protocol.custom_models.messages import CONTROL_VARIATES, PACED_GOSSIP
@@ -16,56 +13,12 @@ from protocol.messages import Message
 from protocol.secagg.attendance import AWAY_DEVICES, RESTORED_DEVICES
 from protocol.studies.messages import LARGE_STUDIES, STUDIES_2, STUDIES_3, STUDIES_4
 
-from .custom_models.training_coordinator import CustomModels
-from .device_count_sync import DeviceCountSync
 from .events import Action, ExtensionCommand, Seconds, Trained
-from .exchange_coordinator import ExchangeCoordinator
-from .forwarding.coordinator import Forwarding
 from .jobs import Job, JobResult
 from .overlay.connection_table import Link
-from .overlay.membership_commands import MembershipCommands
-from .overlay.record_offers import RecordOffers
-from .owner_commands import OwnerCommands
-from .persisted_records import Saved
 from .protocol_extension import Extension, NodeContext
-from .release_rule.coordinator import LedgerCoordinator
-from .secagg.groups.group_runs import GroupRuns
-from .software_distribution import Releases
-from .statistics_forwarding import StatisticsForwarding
-from .studies.coordinator import Studies
-from .tasks.lifecycle import TaskLifecycle
-from .training_run_sync import TrainingRunSync
-from .vertical.coordinator import VerticalCoordinator
 
 E = TypeVar("E", bound=Extension)
-
-
-def create_extensions(
-    context: NodeContext, saved: Saved, exchanges: ExchangeCoordinator, commands: OwnerCommands
-) -> list[Extension]:
-    """Create a peer's protocol extensions, in the order in which they handle each event."""
-    lifecycle = TaskLifecycle(context, saved, exchanges, commands)
-    ledger = LedgerCoordinator(context, saved)
-    exchanges.secagg.attach_ledger(ledger, saved)
-    group_runs = GroupRuns(context, saved, exchanges.secagg)
-    exchanges.secagg.attach_group_runs(group_runs)
-    exchanges.training_runs = TrainingRunSync(context, saved)
-    exchanges.device_counts = DeviceCountSync(context, saved)
-    return [
-        lifecycle,
-        ledger,
-        group_runs,
-        Studies(context, saved, ledger),
-        VerticalCoordinator(context, saved),
-        CustomModels(context, saved),
-        Releases(context, saved),
-        StatisticsForwarding(context, saved),
-        exchanges.training_runs,
-        exchanges.device_counts,
-        RecordOffers(context, saved),
-        MembershipCommands(context, saved, commands),
-        Forwarding(context, saved),
-    ]
 
 
 class ExtensionRouter:
@@ -73,15 +26,21 @@ class ExtensionRouter:
     extensions.
     """
 
-    def __init__(self, context: NodeContext, extensions: Iterable[Extension]) -> None:
+    def __init__(self, context: NodeContext) -> None:
         self._context = context
-        self._by_name = {extension.name: extension for extension in extensions}
-        self._all = tuple(self._by_name.values())
-        self._by_message = {
-            kind: extension for extension in self._all for kind in extension.messages
-        }
-        self._by_job = {kind: extension for extension in self._all for kind in extension.jobs}
+        self._all: tuple[Extension, ...] = ()
+        self._by_name: dict[str, Extension] = {}
+        self._by_message: dict[type[Message], Extension] = {}
+        self._by_job: dict[type[Job[JobResult]], Extension] = {}
         self._links_version = (0, 0)
+
+    def register(self, *extensions: Extension) -> None:
+        """Add extensions, in the order in which they handle each event."""
+        self._all += extensions
+        for extension in extensions:
+            self._by_name[extension.name] = extension
+            self._by_message |= dict.fromkeys(extension.messages, extension)
+            self._by_job |= dict.fromkeys(extension.jobs, extension)
 
     @property
     def capabilities(self) -> tuple[str, ...]:

@@ -14,7 +14,6 @@ from protocol.messages import CloseCode
 from ..consent.grants import Grant
 from ..status.unsupported_tasks import describe_obstacle
 from .connections import ConnectionManager
-from .egress import EgressGate
 from .events import Action, Persist, Seconds, TaskId, merge_persists
 from .exchange_coordinator import ExchangeCoordinator
 from .notifications import (
@@ -26,12 +25,9 @@ from .notifications import (
     TaskAccepted,
     TaskLeft,
 )
-from .overlay.connection_table import Links
-from .overlay.membership import Membership
-from .overlay.partial_view import View
 from .persisted_records import EraseTask, KeepName, KeepPause, KeepTask
+from .protocol_extension import NodeContext
 from .signed_document_sync import CardSync
-from .tasks.table import TaskTable
 
 
 class OwnerCommands:
@@ -41,22 +37,20 @@ class OwnerCommands:
 
     def __init__(
         self,
-        membership: Membership,
-        view: View,
-        links: Links,
-        table: TaskTable,
-        gate: EgressGate,
+        context: NodeContext,
         connections: ConnectionManager,
         exchanges: ExchangeCoordinator,
         cards: CardSync,
     ) -> None:
-        self._membership = membership
-        self._view = view
-        self._links = links
-        self._table = table
-        self._gate = gate
-        self._connections, self._exchanges, self._cards = connections, exchanges, cards
-        self._me = membership.identity.peer
+        self._membership = context.membership
+        self._view = context.view
+        self._links = context.links
+        self._table = context.table
+        self._gate = context.gate
+        self._connections = connections
+        self._exchanges = exchanges
+        self._cards = cards
+        self._me = context.me
 
     def accept(
         self, task: TaskId, now: Seconds, *, at_once: bool, grant: Grant | None = None
@@ -104,7 +98,7 @@ class OwnerCommands:
         actions: list[Action] = []
         participation = self._table.supported.get(task)
         if participation is not None:
-            actions = self._exchanges.abandon(participation, participation.task.parts, now)
+            actions = self._exchanges.gossip.abandon(participation, participation.task.parts, now)
         known.leave(now, erase=erase)
         records: list[Any] = [KeepTask(task, known.card, "left")]
         if erase:
@@ -112,7 +106,7 @@ class OwnerCommands:
             records += map(EraseTask, self._table.lineage.list_former(task))
             if participation is not None:
                 records.append(participation.statistics.make_erasure_record())
-            self._exchanges.forget(task)
+            self._exchanges.gossip.forget(task)
         return merge_persists(
             [
                 *actions,
@@ -181,9 +175,11 @@ class OwnerCommands:
                 actions += participation.resume()
                 continue
             if reason.means_away:
-                actions += self._exchanges.interrupt(participation, now)
+                actions += self._exchanges.gossip.interrupt(participation, now)
             else:
-                actions += self._exchanges.abandon(participation, participation.task.parts, now)
+                actions += self._exchanges.gossip.abandon(
+                    participation, participation.task.parts, now
+                )
             participation.suspend(reason)
         return actions
 

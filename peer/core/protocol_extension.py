@@ -1,7 +1,7 @@
 """The base class of protocol extensions, which add features such as federated analytics and
 software updates to a peer.
 
-`extension_registry.py` lists them and routes events to them.
+`node_parts.py` lists them, and `extension_router.py` routes events to them.
 """
 
 from __future__ import annotations
@@ -22,11 +22,13 @@ from .jobs import Job, JobResult
 if TYPE_CHECKING:
     from .egress import EgressGate
     from .events import ExtensionCommand, Trained
+    from .node_config import NodeConfig
     from .overlay.connection_table import Link, Links
+    from .overlay.dissemination import Dissemination
     from .overlay.membership import Membership
     from .overlay.partial_view import View
     from .overlay.reputation import Reputation
-    from .persisted_records import Saved
+    from .persisted_records import DeferredWrites, Saved
     from .secagg.groups.group_assignment import GroupAssigner
     from .secagg.sum_runner import SumRunner
     from .tasks.table import TaskTable
@@ -35,13 +37,13 @@ if TYPE_CHECKING:
 @dataclass(frozen=True, slots=True)
 class NodeContext:
     """The peer's shared services, such as its connections, task table and consent checks, for use
-    by protocol extensions.
+    by its coordinators and protocol extensions.
 
-    None of them depends on an extension. An extension that needs another one, or a coordinator
-    above it, receives that as an argument.
+    None of them depends on either. A part that needs another one receives that as an argument.
     """
 
     me: PeerId
+    config: NodeConfig
     membership: Membership
     view: View
     links: Links
@@ -50,6 +52,8 @@ class NodeContext:
     sums: SumRunner
     grouping: GroupAssigner
     reputation: Reputation
+    dissemination: Dissemination
+    deferred: DeferredWrites
     random: Random
 
 

@@ -21,7 +21,6 @@ from protocol.wire import WireError
 
 from ..consent.audit_log import CARD, AuditEntry
 from .connections import ConnectionManager
-from .egress import EgressGate
 from .events import Action, Persist, Seconds, TaskId
 from .notifications import (
     CommandRejected,
@@ -31,13 +30,12 @@ from .notifications import (
     TaskOffered,
 )
 from .overlay.clone_detection import CloneVerdict
-from .overlay.connection_table import Link, Links
-from .overlay.dissemination import Dissemination
-from .overlay.membership import SELF_REVOKED, Membership
-from .overlay.partial_view import View
-from .overlay.reputation import RECORDS_PER_S, Reputation
-from .persisted_records import DeferredWrites, KeepName, KeepRecord, KeepTask, Saved
-from .tasks.table import TaskTable, check_definition, open_usable_task
+from .overlay.connection_table import Link
+from .overlay.membership import SELF_REVOKED
+from .overlay.reputation import RECORDS_PER_S
+from .persisted_records import KeepName, KeepRecord, KeepTask, Saved
+from .protocol_extension import NodeContext
+from .tasks.table import check_definition, open_usable_task
 
 LATEST_S: Final = 2**40
 """Largest timestamp in a signed document. Record sequence numbers follow the clock (SPEC 6.5.3), so
@@ -68,27 +66,20 @@ class CardSync:
 
     def __init__(
         self,
-        membership: Membership,
-        view: View,
-        links: Links,
-        table: TaskTable,
-        gate: EgressGate,
+        context: NodeContext,
         connections: ConnectionManager,
-        reputation: Reputation,
-        dissemination: Dissemination,
-        deferred: DeferredWrites,
     ) -> None:
-        self._membership = membership
-        self._view = view
-        self._links = links
-        self._table = table
-        self._gate = gate
+        self._membership = context.membership
+        self._view = context.view
+        self._links = context.links
+        self._table = context.table
+        self._gate = context.gate
         self._connections = connections
-        self._reputation = reputation
-        self._dissemination = dissemination
-        self._deferred = deferred
-        self._me = membership.identity.peer
-        self._key = raw_public_key(membership.identity.key)
+        self._reputation = context.reputation
+        self._dissemination = context.dissemination
+        self._deferred = context.deferred
+        self._me = context.me
+        self._key = raw_public_key(context.membership.identity.key)
         self._orphans: dict[TaskId, bytes] = {}
         self._held_records: dict[PeerId, _HeldRecord] = {}
 
@@ -201,7 +192,7 @@ class CardSync:
             return self._connections.announce_record(now)
         for participation in self._table.supported.values():
             if self._membership.is_silent(now):
-                participation.drop_request()
+                participation.epochs.cancel()
             else:
                 participation.request_own_epoch(now)
         actions = self._membership.close_restored_invites(now)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 from protocol.membership.identity import PeerId, format_short_id
@@ -12,14 +11,12 @@ from ..status.status_fields import WaitExplanation
 from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, choose_wait
 from ..status.wording import Subject, describe_task_wait, describe_wait
 from .connections import ConnectionManager
-from .egress import EgressGate
 from .events import Seconds
 from .exchange_coordinator import ExchangeCoordinator
+from .forwarding.coordinator import Forwarding
 from .forwarding.missing_links import LinkDiagnosis
-from .overlay.connection_table import Links
 from .overlay.member_fields import NeighbourFields
-from .overlay.membership import Membership
-from .overlay.partial_view import View
+from .protocol_extension import NodeContext
 from .release_rule.legacy_task_status import find_legacy_shortage
 from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .scale_notices import describe_scales
@@ -29,7 +26,6 @@ from .tasks.participation import Participation
 from .tasks.participation_status import describe_status, find_removal_wait, find_state
 from .tasks.status_fields import TaskStatus
 from .tasks.stored_coverage import describe_stored_coverage
-from .tasks.table import TaskTable
 from .tasks.unreadable_files import describe_unreadable_files
 
 
@@ -38,35 +34,32 @@ class StatusReporter:
 
     def __init__(
         self,
-        membership: Membership,
-        view: View,
-        links: Links,
-        table: TaskTable,
-        gate: EgressGate,
+        context: NodeContext,
         connections: ConnectionManager,
         exchanges: ExchangeCoordinator,
-        name: str,
+        forwarding: Forwarding,
     ) -> None:
-        self._membership = membership
-        self._view = view
-        self._links = links
-        self._table = table
-        self._gate = gate
-        self._connections, self._exchanges, self._name = connections, exchanges, name
-        self._me = membership.identity.peer
-        self.is_forwarding: Callable[[], bool] = lambda: True
-        """Returns whether this device forwards for others, which explains their missing links."""
+        self._membership = context.membership
+        self._view = context.view
+        self._links = context.links
+        self._table = context.table
+        self._gate = context.gate
+        self._connections = connections
+        self._exchanges = exchanges
+        self._forwarding = forwarding
+        self._name = context.config.name
+        self._me = context.me
 
     def describe_node(self, now: Seconds) -> dict[str, Any]:
         """Return the peer and task status shown by `chinwag status`, as JSON values."""
         diagnosis = LinkDiagnosis(
-            self._me, self._view, self._links, is_forwarding=self.is_forwarding()
+            self._me, self._view, self._links, is_forwarding=self._forwarding.state == "on"
         )
         tasks = []
         for p in self._table.supported.values():
             if self._table.lineage.is_superseded(p.task_id):
                 continue
-            in_doubt = self._exchanges.in_doubt(p.task_id)
+            in_doubt = self._exchanges.gossip.in_doubt(p.task_id)
             task_status = describe_status(p, in_doubt)
             task_status |= describe_scales(p, task_status, self._view)
             task_status = self._exchanges.secagg.describe(p, task_status, now)
@@ -83,7 +76,7 @@ class StatusReporter:
             empty_fields | run.status(diagnosis.explain) for run in self._table.custom.values()
         ]
         tasks += [empty_fields | offer.status() for offer in self._table.unsupported.values()]
-        last = self._exchanges.last
+        last = self._exchanges.gossip.last
         is_alone = self._connections.alone_since is not None
         return {
             "name": self._name,

@@ -34,7 +34,8 @@ from protocol.training_runs import (
 from ..learning.stats.sufficient_statistics import estimate_peer_count
 from ..learning.training import shared_scaling
 from .events import Action, LinkId, Notify, Persist, Seconds, TaskId
-from .model_state.weights import HANDOVER_EXCHANGES, WeightsPart
+from .model_state.run_handover import HANDOVER_EXCHANGES
+from .model_state.weights import WeightsPart
 from .notifications import TrainingRestarted
 from .overlay.connection_table import Link
 from .persisted_records import KeepResult, Saved

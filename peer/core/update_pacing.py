@@ -125,7 +125,7 @@ class UpdatePacer:
         if unread.is_urgent or now >= unread.due_at:
             return True
         progress = unread.measure_progress(now)
-        state = self._ledger.scopes.get(participation.task_id)
+        state = self._ledger.state.scopes.get(participation.task_id)
         if state is None:
             # In an open task, the average moves when another device has read its rows.
             is_moving = (
@@ -147,7 +147,7 @@ class UpdatePacer:
         """Estimate the number of appended rows below which the release rule would allow no
         update.
         """
-        state = self._ledger.scopes.get(participation.task_id)
+        state = self._ledger.state.scopes.get(participation.task_id)
         if state is None or state.terms.policy.reveals_edits or not participation.has_rows:
             return 1
         n_lacking = state.terms.min_rows - state.choice.waiting_rows
@@ -165,7 +165,7 @@ class UpdatePacer:
             return False
         if decision.is_removal:
             return True
-        for peer, offer in self._ledger.offers[state.terms.scope].items():
+        for peer, offer in self._ledger.state.offers[state.terms.scope].items():
             if offer.status in ACTIVE and peer not in state.record.members:
                 return True
             # A request also lists the corrections of other devices, whose rows may only be waiting
@@ -180,16 +180,16 @@ class UpdatePacer:
     def _is_another_device_reading(self, state: ScopeState) -> bool:
         if state.decision.cause != Cause.LOADING:
             return False
-        offers = self._ledger.offers[state.terms.scope]
+        offers = self._ledger.state.offers[state.terms.scope]
         return any(
             offers[peer].status == Status.LOADING for peer in state.decision.peers if peer in offers
         )
 
     def _announce_reading(self, task: TaskId, *, is_reading: bool) -> None:
-        state = self._ledger.scopes.get(task)
+        state = self._ledger.state.scopes.get(task)
         if state is not None and state.is_reading != is_reading:
             state.is_reading = is_reading
-            self._ledger.is_dirty = True
+            self._ledger.state.is_dirty = True
 
 
 def _can_use_more_rows(participation: Participation, state: ScopeState) -> bool:

@@ -34,7 +34,7 @@ def list_trained_tasks(node: Node) -> list[TrainedTask]:
     for task_id, task in node.built_in_tasks.items():
         if node.lineage.is_superseded(task_id):
             continue
-        offers = node.ledger.offers.get(task_id, {})
+        offers = node.ledger.state.offers.get(task_id, {})
         if offers and task.epsilon is None:
             contributors = _list_contributors(offers)
         else:

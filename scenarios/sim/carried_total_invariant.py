@@ -66,7 +66,7 @@ class CarriedExposureChecker(ExposureChecker):
         super()._add_input(host, task, session)
         assert host.node is not None
         run = host.node._exchanges.secagg.get_run(task)
-        scope = host.node.ledger.scopes.get(task)
+        scope = host.node.ledger.state.scopes.get(task)
         if run is None or scope is None or scope.running is None:
             return
         self._by_short_id[run.cohort.digest(task)[:16]] = session

@@ -83,7 +83,7 @@ class ExposureChecker:
         """
         if (node := self._hosts[number].node) is None:
             return
-        stages = {dataset.record.stage for dataset in node.ledger.datasets.all}
+        stages = {dataset.record.stage for dataset in node.ledger.state.datasets.all}
         self.waived |= {number} if "waived" in stages else set()
         self.waiving |= {number} if stages - {"protected"} else set()
         for record in records:
@@ -135,7 +135,7 @@ class ExposureChecker:
     def _add_input(self, host: SimulatedHost, task: TaskId, session: ObservedSession) -> None:
         assert host.node is not None
         ledger, part = host.node.ledger, host.node._tasks[task].statistics
-        if task not in ledger.scopes or (permit := ledger.scopes[task].running) is None:
+        if task not in ledger.state.scopes or (permit := ledger.state.scopes[task].running) is None:
             assert isinstance(part, SecureStatistics)
             assert part.contributions.own is not None
             session.inputs[host.number] = Counter(part.contributions.own["marks"].tolist())
@@ -149,9 +149,9 @@ class ExposureChecker:
         self.record_permit(host, permit, marks)
         if (
             permit.role == Role.WAIVED
-            and getattr(ledger.scopes[task].dataset, "policy", None) == PER_SITE
+            and getattr(ledger.state.scopes[task].dataset, "policy", None) == PER_SITE
         ):
-            self._record_site_total(host.number, ledger.scopes[task], permit, set(marks))
+            self._record_site_total(host.number, ledger.state.scopes[task], permit, set(marks))
 
     def _record_site_total(
         self, number: int, state: ScopeState, permit: Permit, rows: set[float]
@@ -192,7 +192,7 @@ class ExposureChecker:
         devices. `marks` holds the fingerprints of the rows that `host` contributes.
         """
         assert host.node is not None
-        graph = host.node.ledger.graph
+        graph = host.node.ledger.state.graph
         earlier = self._by_version.setdefault(
             (host.number, permit.version.id if permit.version is not None else b""), []
         )

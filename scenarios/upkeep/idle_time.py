@@ -42,7 +42,7 @@ def _count_activity(world: Consortium) -> int:
     towards an aggregate.
     """
     return sum(
-        device.node.ledger.statements._sequence
+        device.node.ledger.state.statements._sequence
         for device in world.devices
         if device.node is not None
     )
@@ -53,7 +53,7 @@ def _find_delay(device: SimulatedHost) -> float:
     assert device.node is not None
     ledger = device.node.ledger
     delay = math.inf
-    for state in ledger.scopes.values():
+    for state in ledger.state.scopes.values():
         if state.permit is not None or state.running is not None:
             return 0.0
         if state.decision.cause is not None:

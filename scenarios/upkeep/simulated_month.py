@@ -381,7 +381,7 @@ class Month:
             (device, state)
             for device in devices
             if device.node
-            for state in device.node.ledger.scopes.values()
+            for state in device.node.ledger.state.scopes.values()
         ]
         asking = [(device, state.terms.scope) for device, state in states if state.asks_owner]
         for device, scope in asking:

@@ -48,7 +48,7 @@ def fuzz_training_runs(data: bytes) -> None:
         assert (weights.run.number, weights.run.revision) >= before
         assert all(
             np.isfinite(array).all()
-            for array in (*weights.weights.values(), *weights.control.values())
+            for array in (*weights.replica.weights.values(), *weights.replica.control.values())
         )
 
 

@@ -256,7 +256,7 @@ def test_slow_members_do_not_renounce_while_their_run_is_forming(monkeypatch):
     assert not any(
         dataset.record.renounced
         for host in network.hosts
-        for dataset in host.node.ledger.datasets.all
+        for dataset in host.node.ledger.state.datasets.all
     )
 
 

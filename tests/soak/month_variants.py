@@ -249,7 +249,7 @@ class PartitionedMonth(CarryingMonth):
         super()._pause()
         for device in self.world.online:
             assert device.node is not None
-            has_history = any(dataset.releases for dataset in device.node.ledger.datasets.all)
+            has_history = any(dataset.releases for dataset in device.node.ledger.state.datasets.all)
             is_due = device not in self._backups or self._random.random() < 0.2
             if has_history and is_due and not device.is_released:
                 self._backups[device] = Backup(device)

@@ -57,7 +57,7 @@ def check_exposure(seed: int) -> Counter[str]:
 
     def approve(device: Device) -> None:
         assert device.node is not None
-        for scope, pending in list(device.node.ledger.pending.items()):
+        for scope, pending in list(device.node.ledger.state.pending.items()):
             if pending.kind is not None and random.random() < 0.5:
                 consenting.add(device.number)
                 device.feed(ev.Approve(ev.TaskId(scope)))

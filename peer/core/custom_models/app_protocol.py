@@ -7,7 +7,6 @@ is behind downloads the steps that it lacks, in order.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -17,7 +16,6 @@ import numpy as np
 from protocol.custom_models.app_steps import Buffer, StepRecord, StepRequest, pack_step, unpack_step
 from protocol.custom_models.messages import (
     MAX_HISTORY,
-    MAX_STEP_BYTES,
     Progress,
     Roster,
     RoundSummary,
@@ -37,6 +35,7 @@ from .aggregation import Aggregation
 from .checkpoints import Checkpoint, StoreStep
 from .peer_messaging import Channel
 from .step_aggregation import StepAggregation, StepUpdate, hash_contributors
+from .step_offers import LocalStep, StepOffers
 from .step_transfers import LENGTH_BYTES, StepTransfers
 from .synchronous_rounds import SynchronousProtocol
 from .training_run import CustomRun
@@ -56,10 +55,9 @@ class AppProtocol(SynchronousProtocol):
         super().__init__(run, channel)
         self.step_transfers = StepTransfers(run, channel, self._on_data)
         self.transfers = self.step_transfers
-        self.conflict: str | None = None
-        """The reason why this device's script must stop, if its step cannot be combined with the
-        other devices' steps.
-        """
+        self.offers = StepOffers(
+            run, channel, lambda: LocalStep(self._round_label, self._digest, self._offer)
+        )
         self._spent_with: bytes | None = None
         self._has_withheld_reply = False
         self._writes: list[Action] = []
@@ -71,9 +69,9 @@ class AppProtocol(SynchronousProtocol):
         super().set_attached(is_attached)
         if not is_attached:
             return
-        if self.conflict is not None:
+        if self.offers.conflict is not None:
             self.update = None
-            self.conflict = None
+            self.offers.clear_conflict()
             if self._attempt is not None:
                 self._attempt.failure = "the replies could not be averaged"
         if self.run.checkpoint is None:
@@ -115,8 +113,8 @@ class AppProtocol(SynchronousProtocol):
             self._set_checkpoint(checkpoint)
 
     def find_wait(self) -> Wait | None:
-        if self.conflict is not None:
-            return Wait(WaitCause.ERROR, detail=self.conflict)
+        if self.offers.conflict is not None:
+            return Wait(WaitCause.ERROR, detail=self.offers.conflict)
         if self._attempt is None and (
             ahead := [
                 peer
@@ -129,7 +127,7 @@ class AppProtocol(SynchronousProtocol):
             return Wait(WaitCause.CATCHING_UP, self.channel.list_names(ahead))
         if self.script == "training":
             return Wait(WaitCause.APP_RUNNING)
-        dissenters = self._list_dissenters()
+        dissenters = self.offers.list_dissenters()
         if dissenters and self._waiting_for is not None:
             return self._waiting_for._replace(others=self.channel.list_names(dissenters))
         return self._waiting_for
@@ -154,7 +152,9 @@ class AppProtocol(SynchronousProtocol):
 
     def _advance_round(self, now: Seconds) -> list[Action]:
         actions = self._attempt.advance(now) if isinstance(self._attempt, StepAggregation) else []
-        self._check_offers()
+        conflict = self.offers.check(self._attempt, self._list_awaited)
+        if conflict is not None:
+            self._writes.append(StepRefused(self.task.name, reason=conflict))
         actions += super()._advance_round(now)
         return actions
 
@@ -190,108 +190,33 @@ class AppProtocol(SynchronousProtocol):
     def _round_label(self) -> str:
         return f"step {self._round + 1}"
 
-    def _collect_offers(self) -> dict[PeerId, StepOffer]:
-        offers = {
-            peer: status.offer
-            for peer, status in self.channel.peers.items()
-            if status.offer and status.digest == self._digest
-        }
-        if self._offer is not None:
-            offers[self.me] = self._offer
-        return offers
-
-    def _list_dissenters(self) -> list[PeerId]:
-        """Return the peers whose apps have sent other messages in this step than the local one."""
-        if self._offer is None:
-            return []
-        return [
-            peer
-            for peer, offer in self._collect_offers().items()
-            if offer.request != self._offer.request
-        ]
-
-    def _collect_matching_offers(self) -> dict[PeerId, StepOffer]:
-        dissenters = self._list_dissenters()
-        return {
-            peer: offer for peer, offer in self._collect_offers().items() if peer not in dissenters
-        }
-
-    def _check_offers(self) -> None:
-        """Stop the script if it cannot take part in this step. The offer stays, so that the other
-        devices can name the cause.
-        """
-        if self._offer is None:
-            return
-        if self._attempt is None:
-            conflict = self._find_request_conflict() or self._find_reply_conflict()
-        elif isinstance(self._attempt, StepAggregation) and self._attempt.is_incompatible:
-            conflict = self._describe_tensor_conflict()
-        else:
-            return
-        if conflict is not None and self.conflict is None:
-            self._writes.append(StepRefused(self.task.name, reason=conflict))
-        self.conflict = conflict
-
-    def _find_request_conflict(self) -> str | None:
-        """Compare this device's messages with the author's or, while the author takes no part, with
-        those of the other devices.
-        """
-        dissenters = self._list_dissenters()
-        author = PeerId(self.task.author)
-        if not dissenters or author == self.me:
-            return None
-        problem = f"in {self._round_label}, the app sends other messages here than on"
-        if author in dissenters:
-            return f"{problem} {self.channel.format_names([author])}, the task's author"
-        offers = self._collect_offers()
-        if author in offers or author in self._list_awaited():
-            return None
-        counts = Counter(offer.request for offer in offers.values())
-        n_agreeing = counts.pop(offers[self.me].request)
-        if n_agreeing > max(counts.values()):
-            return None
-        return f"{problem} {self.channel.format_names(dissenters)}"
-
-    def _find_reply_conflict(self) -> str | None:
-        replies = [
-            offer for offer in self._collect_matching_offers().values() if offer.reply is not None
-        ]
-        if len({(offer.is_masked, offer.tensors, offer.values) for offer in replies}) > 1:
-            return self._describe_tensor_conflict()
-        if sum(offer.size for offer in replies) > MAX_STEP_BYTES:
-            return f"the replies in {self._round_label} exceed the limit of {MAX_STEP_BYTES >> 20:,} MiB"
-        return None
-
-    def _describe_tensor_conflict(self) -> str:
-        return f"in {self._round_label}, the devices' replies have different tensors, so they cannot be averaged"
-
     def _find_invitation(self) -> Roster | None:
         roster = super()._find_invitation()
         if (
             roster is None
-            or self.conflict is not None
-            or not set(roster.members) <= self._collect_matching_offers().keys()
+            or self.offers.conflict is not None
+            or not set(roster.members) <= self.offers.collect_matching().keys()
         ):
             return None
         return roster
 
     def _find_ready_peers(self) -> dict[PeerId, RunStatus]:
-        matching = self._collect_matching_offers()
+        matching = self.offers.collect_matching()
         return {
             peer: status for peer, status in super()._find_ready_peers().items() if peer in matching
         }
 
     def _list_outstanding(self, ready: dict[PeerId, RunStatus]) -> list[PeerId]:
-        dissenters = self._list_dissenters()
+        dissenters = self.offers.list_dissenters()
         return [peer for peer in super()._list_outstanding(ready) if peer not in dissenters]
 
     def _propose(self, now: Seconds) -> Roster | None:
-        return super()._propose(now) if self.conflict is None else None
+        return super()._propose(now) if self.offers.conflict is None else None
 
     def _create_attempt(self, roster: Roster, now: Seconds) -> Aggregation:
         assert isinstance(self.update, StepUpdate)
         offers = {
-            peer: offer for peer, offer in self._collect_offers().items() if peer in roster.members
+            peer: offer for peer, offer in self.offers.collect().items() if peer in roster.members
         }
         return StepAggregation(self, self.step_transfers, roster, self.update, offers, now)
 
@@ -375,7 +300,7 @@ class AppProtocol(SynchronousProtocol):
     def _move_to(self, progress: Progress) -> None:
         self._set_checkpoint(Checkpoint(progress, np.zeros((1, 1), np.float32)))
         self.update = None
-        self.conflict = None
+        self.offers.clear_conflict()
         self._spent_with = None
         if self.script == "training":
             self.script = "waiting"

@@ -66,13 +66,15 @@ class Forwarding(Extension):
     name: ClassVar[str] = FORWARDING
     messages: ClassVar[tuple[type[Message], ...]] = (Neighbours,)
 
-    def __init__(self, context: NodeContext, saved: Saved) -> None:
+    def __init__(
+        self, context: NodeContext, saved: Saved, get_wanted: Callable[[], set[PeerId]]
+    ) -> None:
         super().__init__(context, saved)
-        self.is_enabled = True
+        self.is_enabled = context.config.forwards
         """False if the owner has turned off forwarding for others."""
-        self.searches_routes = True
+        self.searches_routes = context.config.searches_routes
         """False in a simulation whose graph prescribes the gossip partners."""
-        self.get_wanted: Callable[[], set[PeerId]] = set
+        self._get_wanted = get_wanted
         """Returns the members that any protocol of this device is waiting for."""
         self.switch = StreamSwitch()
         self._search = RouteSearch(context)
@@ -287,7 +289,7 @@ class Forwarding(Extension):
         if self.searches_routes:
             graph = self._build_graph()
             streams = self.switch.list_destinations()
-            actions += self._search.update(graph, self.get_wanted(), streams, now)
+            actions += self._search.update(graph, self._get_wanted(), streams, now)
             actions += self._replace_slow_routes(graph, now)
         return actions + self._send_reports(is_forwarding=is_forwarding)
 

@@ -77,7 +77,7 @@ class DriftPart(AveragedPart):
         epoch = self.weights.epoch
         if epoch is None or self.weights.rows == 0 or self._epoch == epoch:
             return []
-        return self.begin(self.weights.rows, self.weights.control, epoch, now)
+        return self.begin(self.weights.rows, self.weights.replica.control, epoch, now)
 
     def begin(self, rows: int, control: Arrays, epoch: Epoch, now: float) -> list[Any]:
         """Start a new network average of the control variates with this peer's row-weighted value.

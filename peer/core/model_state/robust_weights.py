@@ -66,7 +66,7 @@ class RobustWeights(WeightsPart):
 
     def _mix(self, delta: Arrays) -> None:
         assert isinstance(self.rounds, GossipRounds)
-        own = self._flatten(self.weights)
+        own = self._flatten(self.replica.weights)
         self._partners.pop(self.rounds.partner_now, None)
         self._partners[self.rounds.partner_now] = own + 2 * self._flatten(delta)
         if len(self._partners) > MAX_PARTNERS:
@@ -75,7 +75,7 @@ class RobustWeights(WeightsPart):
             return  # A single partner cannot be outvoted, so wait for another.
         models = [own, *self._partners.values()]
         mixed = aggregate_robustly(models, own, ATTACKERS)
-        self.weights = {
+        self.replica.weights = {
             spec.name: mixed[start:stop].reshape(spec.shape)
             for spec, start, stop in self.manifest.pieces
         }

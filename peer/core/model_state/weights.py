@@ -1,16 +1,10 @@
-"""The `weights` part: parameters trained by gossip SGD with symmetric control variates
-(`gossip_sgd`).
+"""The `weights` part: the schedule, scaling and storage of a model that gossip SGD trains.
 
-Each round is a local update of K steps followed by one exchange. Two peers exchange weights only in
-the same feature scaling, which `peer.core.training_run_sync` supplies. A peer that adopts another
-scaling converts its weights without changing predictions. Weights are sent as int8, and both sides
-compute the update from the transmitted bytes.
-
-Within a training run, rows times control variate sums to zero over all contributors, including
-those that are switched off. The variates of the others then stand in for an absent device's
-gradient, which keeps its rows in the model. Nothing but an exchange may therefore change that
-product. A new run starts from the initial weights, and the previous model is served until it has
-caught up.
+`sgd_replica.py` has the update rule. Each round is a local update of K steps followed by one
+exchange. Two peers exchange weights only in the same feature scaling, which
+`peer.core.training_run_sync` supplies. Weights are sent as int8, and both sides compute the update
+from the transmitted bytes. A new run starts from the initial weights, and the previous model is
+served until it has caught up.
 """
 
 from __future__ import annotations
@@ -28,11 +22,10 @@ from protocol.membership.identity import PeerId
 from protocol.tensors import Array, Arrays
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
-from ...learning.local_statistics import MAX_ROWS, MAX_WEIGHT_NORM
+from ...learning.local_statistics import MAX_ROWS
 from ...learning.models import learner_of
 from ...learning.stats.sufficient_statistics import estimate_peer_count, pooled_rows
 from ...learning.training import gossip_sgd
-from ...learning.training.shared_scaling import limit_amplification
 from ..events import Train
 from ..jobs import UpdateWeights
 from ..persisted_records import HoldState, KeepResult
@@ -40,6 +33,8 @@ from .absence_anchor import AbsenceAnchor
 from .base import ModelInUse, Part, Snapshot, TaskContext
 from .device_sketch import DeviceSketch
 from .disagreement import Disagreement
+from .run_handover import HANDOVER_EXCHANGES, RunHandover
+from .sgd_replica import SgdReplica, add_prefix, select_prefix
 from .statistics import StatisticsPart
 from .training_run import TrainingRun
 
@@ -55,10 +50,6 @@ RETRAIN_EXCHANGES: Final = 80
 idle rate.
 """
 
-HANDOVER_EXCHANGES: Final = 80
-"""Exchanges for which the previous run's model stays in use, about ten seconds. Learning curves
-have flattened by then.
-"""
 
 MIN_ANCHORED_EXCHANGES: Final = 80
 """Exchanges before which a network is not held in place for absent devices, because it has not
@@ -130,18 +121,10 @@ class WeightsPart(Part):
         self.round = 0
         """The number of weight exchanges in all runs."""
         self.run = TrainingRun(follows_epochs=not self.has_runs)
-        self._control_rows = 0
-        """The row count to which the control variate refers. Unlike `rows`, it outlasts a restart
-        or a pause.
-        """
+        self.replica = SgdReplica(self._task)
         self._last_weight = 0
         """The averaging weight with which this peer took part in its last exchange."""
-        self._previous_scaling: Arrays = {}
-        """The scaling of `result` while that is the model of a previous run. Otherwise it is
-        empty.
-        """
-        self._handover_age = 0
-        self._previous_contributors: tuple[PeerId, ...] = ()
+        self._handover = RunHandover()
         self.n_unreachable = 0
         """The number of contributors to the run that this peer has failed to reconnect to."""
         self._known_statistics = context.results.get("statistics")
@@ -152,9 +135,7 @@ class WeightsPart(Part):
             self.run = TrainingRun.from_facts(context.states[RUN_STORAGE_NAME].facts)
 
     def _reset_training(self) -> None:
-        self.weights = gossip_sgd.initial_weights(self._task)
-        self.average = dict(self.weights)
-        self.control = gossip_sgd.zero_control_variate(self._task)
+        self.replica.reset()
         self.taken = gossip_sgd.zero_control_variate(self._task)
         self.preparation: KeepResult | None = None
         """The statistics with which features are standardized for training."""
@@ -177,26 +158,16 @@ class WeightsPart(Part):
         """
 
     def _restore(self, saved: HoldState) -> None:
-        self.weights = _select_prefix(saved.arrays, "weights/")
-        self.control = _select_prefix(saved.arrays, "control/")
-        self.average = _select_prefix(saved.arrays, "average/")
-        if not gossip_sgd.compute_norm(self.weights) <= MAX_WEIGHT_NORM:
-            # Older releases stored diverged weights, which no neighbour accepts.
-            self.weights = gossip_sgd.initial_weights(self._task)
-            self.average = dict(self.weights)
-        self.taken = _select_prefix(saved.arrays, "taken/") or self.taken
+        self.replica.restore(saved.arrays)
+        self.taken = select_prefix(saved.arrays, "taken/") or self.taken
         self.round = int(saved.facts["round"])
         self.eager = int(saved.facts.get("eager", 0))
         self.is_trained = bool(saved.facts["is_trained"])
-        self._control_rows = int(saved.facts.get("rows", 0))
-        self._handover_age = int(saved.facts.get("handover_age", 0))
-        previous = saved.facts.get("previous_contributors", ())
-        self._previous_contributors = tuple(PeerId(bytes.fromhex(peer)) for peer in previous)
+        self.replica.control_rows = int(saved.facts.get("rows", 0))
         self.devices = DeviceSketch.from_facts(saved.facts, self._me)
-        served = _select_prefix(saved.arrays, "preparation/")
-        training = _select_prefix(saved.arrays, "training/")
-        if training:
-            self._previous_scaling = served
+        served = select_prefix(saved.arrays, "preparation/")
+        training = select_prefix(saved.arrays, "training/")
+        self._handover = RunHandover.from_facts(saved.facts, served if training else {})
         facts = {"is_settled": True, "exchanges": 0, "peers": saved.facts["peers"]}
         self.preparation = KeepResult(
             self._task_id, "statistics", saved.epoch, training or served, facts
@@ -238,15 +209,15 @@ class WeightsPart(Part):
     @property
     def is_retraining(self) -> bool:
         """True if the model in use still holds a departed device, and is about to be replaced."""
-        return self.has_departures or (bool(self._previous_scaling) and self._handover_age > 0)
+        return self.has_departures or (bool(self._handover.scaling) and self._handover.age > 0)
 
     @property
     def served_contributors(self) -> Collection[PeerId]:
         """The known contributors to the model in use, which is the previous run's during a
         handover.
         """
-        if self._previous_scaling:
-            return self._previous_contributors
+        if self._handover.scaling:
+            return self._handover.contributors
         return self.run.contributors.keys()
 
     @property
@@ -269,15 +240,13 @@ class WeightsPart(Part):
             self._resume_full_rate(now)  # Corrected labels may leave all statistics as they were.
         if not self.run.follows_epochs:
             self.is_trained = False  # The next exchange should already reflect these rows.
-        earlier_rows = self._control_rows or rows
+        earlier_rows = self.replica.control_rows or rows
         self.rows = rows
-        self._control_rows = rows
+        self.replica.control_rows = rows
         if self.preparation is None or earlier_rows == rows:
             return []
         if not self.run.follows_epochs:
-            self.control = {
-                name: value * (earlier_rows / rows) for name, value in self.control.items()
-            }
+            self.replica.scale_control(earlier_rows / rows)
         return [self._make_state_record()]
 
     def withdraw(self) -> None:
@@ -330,12 +299,8 @@ class WeightsPart(Part):
         """Return to the initial weights, and keep the current model in use meanwhile. The caller
         must then call `prepare`.
         """
-        if self.result is not None and self.preparation is not None and not self._previous_scaling:
-            self._previous_scaling = self.preparation.arrays
-            # One entry more than status lists shows that there are too many.
-            contributors = tuple(self.run.contributors)
-            self._previous_contributors = contributors[: MAX_LISTED_CONTRIBUTORS + 1]
-            self._handover_age = min(self.age, HANDOVER_EXCHANGES)
+        if self.result is not None and self.preparation is not None and not self._handover.scaling:
+            self._handover.begin(self.preparation.arrays, self.run.contributors, self.age)
         if number != self.run.number:
             self.run = TrainingRun(number, first_round=self.round)
         self._reset_training()
@@ -347,7 +312,7 @@ class WeightsPart(Part):
         statistics = self._context.parts["statistics"].result
         assert statistics is not None
         self.begin_run(self.run.number + 1)
-        self._handover_age = 0
+        self._handover.age = 0
         return [*self.prepare(statistics, now), self.make_run_record()]
 
     def prepare(self, statistics: KeepResult, now: float) -> list[Any]:
@@ -362,16 +327,10 @@ class WeightsPart(Part):
                 return self._add_new_classes(statistics, now)
             before = self.preparation.arrays
             after = statistics.arrays
-            if (
-                self.run.revision > 0
-                and not self.run.follows_epochs
-                and self.age < HANDOVER_EXCHANGES
-            ):
-                self.weights = limit_amplification(self._task, self.weights, before, after)
-                self.average = limit_amplification(self._task, self.average, before, after)
-            self.weights = gossip_sgd.rescale_weights(self._task, self.weights, before, after)
-            self.average = gossip_sgd.rescale_weights(self._task, self.average, before, after)
-            self.control = gossip_sgd.rescale_control(self._task, self.control, before, after)
+            is_in_run = self.run.revision > 0 and not self.run.follows_epochs
+            self.replica.rescale(
+                before, after, is_young=is_in_run and self.age < HANDOVER_EXCHANGES
+            )
             if self._anchor.weights is not None:
                 self._anchor.weights = gossip_sgd.rescale_weights(
                     self._task, self._anchor.weights, before, after
@@ -381,7 +340,7 @@ class WeightsPart(Part):
             if (
                 self.result is not None
                 and self.result.epoch == self.preparation.epoch
-                and not self._previous_scaling
+                and not self._handover.scaling
             ):
                 # Rescale the published model too, so that its weights always match the stored
                 # scaling, even after a crash.
@@ -391,7 +350,7 @@ class WeightsPart(Part):
                 arrays = gossip_sgd.rescale_weights(self._task, self.result.arrays, before, after)
                 self.result = KeepResult(self._task_id, self.name, statistics.epoch, arrays, facts)
                 records.append(self.result)
-        if self.result is not None and self._previous_scaling:
+        if self.result is not None and self._handover.scaling:
             # Readers of the store pair a result with the state of the same epoch.
             self.result = replace(self.result, epoch=statistics.epoch)
             records.append(self.result)
@@ -423,8 +382,9 @@ class WeightsPart(Part):
         """
         if all(np.array_equal(shift[name], self.taken[name]) for name in shift):
             return []
-        self.control = {
-            name: value - (shift[name] - self.taken[name]) for name, value in self.control.items()
+        self.replica.control = {
+            name: value - (shift[name] - self.taken[name])
+            for name, value in self.replica.control.items()
         }
         self.taken = dict(shift)
         return [self._make_state_record()]
@@ -434,7 +394,7 @@ class WeightsPart(Part):
         """This peer's SGD control variate without centring, that is, with the estimated mean over
         all peers added back.
         """
-        return {name: value + self.taken[name] for name, value in self.control.items()}
+        return {name: value + self.taken[name] for name, value in self.replica.control.items()}
 
     # Training and exchanges
 
@@ -451,11 +411,11 @@ class WeightsPart(Part):
             return None
         self.is_training = True
         arrays = {
-            **_add_prefix("statistics/", self.preparation.arrays),
-            **_add_prefix("weights/", self.weights),
-            **_add_prefix("control/", self.control),
+            **add_prefix("statistics/", self.preparation.arrays),
+            **add_prefix("weights/", self.replica.weights),
+            **add_prefix("control/", self.replica.control),
         }
-        self._start = dict(self.weights)
+        self._start = dict(self.replica.weights)
         seed = self._random.getrandbits(63)
         number = min(self.age, FULL_RATE_EXCHANGES) or self.alone_rounds
         job = UpdateWeights(seed, number)
@@ -501,7 +461,7 @@ class WeightsPart(Part):
             # The list of contributors is incomplete.
             n_contributors = max(n_contributors, n_devices)
         n_present = min(round(present), n_contributors - self.n_unreachable)
-        self._anchor.update(self.average, n_present, n_contributors)
+        self._anchor.update(self.replica.average, n_present, n_contributors)
 
     def on_job_done(self, arrays: Arrays | None, now: float) -> list[Any]:
         """Add the change produced by a local update to the current weights.
@@ -511,7 +471,7 @@ class WeightsPart(Part):
         self.is_training = False
         if arrays is None or self._start is None:
             return []
-        trained = _select_prefix(arrays, "weights/")
+        trained = select_prefix(arrays, "weights/")
         if not math.isfinite(gossip_sgd.compute_norm(trained)):
             self._discarded_updates += 1
             if self._discarded_updates >= MAX_DISCARDED_UPDATES:
@@ -519,13 +479,12 @@ class WeightsPart(Part):
             return []
         self._discarded_updates = 0
         self._update_anchor()
-        after = self._anchor.pull(trained)
-        self.weights = {n: self.weights[n] + (after[n] - self._start[n]) for n in self.weights}
+        self.replica.add_local_update(self._start, self._anchor.pull(trained))
         self.is_trained = True
         # Without partners, no exchange would flag the new model.
         self.has_new_model |= self.scale is None
         if self.scale is None and self.age == 0:
-            self.average = gossip_sgd.update_average(self.average, self.weights)
+            self.replica.update_average()
             self.alone_rounds += 1
         return [self._make_state_record()]
 
@@ -535,7 +494,11 @@ class WeightsPart(Part):
         if not self.is_trained or self.is_training:
             return Refusal("busy", BUSY_MS)
         snapshot = Snapshot(
-            self.epoch, self.weights, self._task.encoding, self.rows, self._random.getrandbits(63)
+            self.epoch,
+            self.replica.weights,
+            self._task.encoding,
+            self.rows,
+            self._random.getrandbits(63),
         )
         if self.run.follows_epochs:
             return snapshot
@@ -547,7 +510,7 @@ class WeightsPart(Part):
         terms = {
             "run": np.array(float(self.run.number)),
             "weight": np.array(float(weight)),
-            **_add_prefix("scaling/", self.scale.arrays),
+            **add_prefix("scaling/", self.scale.arrays),
         }
         return replace(snapshot, weight=weight, terms=terms)
 
@@ -575,27 +538,17 @@ class WeightsPart(Part):
 
     def _mix(self, delta: Arrays) -> None:
         assert self.preparation is not None
-        terms = _select_prefix(delta, TERMS_PREFIX)
-        if not terms:
-            self._last_weight = self._control_rows
-            self.weights, self.control = gossip_sgd.apply_exchange(
-                self._task, self.weights, self.control, delta
-            )
+        replica = self.replica
+        terms = select_prefix(delta, TERMS_PREFIX)
+        if terms:
+            self._last_weight = int(terms["weight"])
+            replica.apply_exchange(delta, terms, self.preparation.arrays, self.rows)
             return
-        self._last_weight = int(terms["weight"])
-        share = self._last_weight / (self._control_rows or self.rows)
-        gains = gossip_sgd.gains(self._task, self._learner.run_steps)
-        control_change = {name: share * gain * delta[name] for name, gain in gains.items()}
-        scaling = _select_prefix(terms, "scaling/")
-        if all(np.array_equal(scaling[name], self.preparation.arrays[name]) for name in scaling):
-            self.weights = {name: value + delta[name] for name, value in self.weights.items()}
-        else:
-            # Training makes up for a lost update of the weights, but never for one of the control
-            # variate.
-            control_change = gossip_sgd.rescale_control(
-                self._task, control_change, scaling, self.preparation.arrays
-            )
-        self.control = {name: value + control_change[name] for name, value in self.control.items()}
+        # Beside a release without training runs, the earlier rule of SPEC 7.5.4 applies.
+        self._last_weight = replica.control_rows
+        replica.weights, replica.control = gossip_sgd.apply_exchange(
+            self._task, replica.weights, replica.control, delta
+        )
 
     def apply_exchange(self, delta: Arrays, took_s: float, now: float) -> list[Any]:
         if (
@@ -605,12 +558,14 @@ class WeightsPart(Part):
             return []
         self._mix(delta)
         if not self.run.follows_epochs:
-            self._disagreement.update(delta, self.weights, is_overtime=self._is_due_to_slow_down)
+            self._disagreement.update(
+                delta, self.replica.weights, is_overtime=self._is_due_to_slow_down
+            )
         is_catching_up = self._is_stale and self.age > 0
         if self._is_stale:
-            self.average = dict(self.weights)
+            self.replica.average = dict(self.replica.weights)
         else:
-            self.average = gossip_sgd.update_average(self.average, self.weights)
+            self.replica.update_average()
         self.round += 1
         self.eager = max(self.eager - 1, 0)
         self.is_trained = False
@@ -630,9 +585,9 @@ class WeightsPart(Part):
         """
         if self.preparation is None or self.age + self.alone_rounds == 0:
             return None
-        if self._previous_scaling and self.age < self._handover_age:
+        if self._handover.scaling and self.age < self._handover.age:
             return None
-        self._previous_scaling = {}
+        self._handover.end()
         peers = self.preparation.facts["peers"]
         facts = {"is_settled": self.has_plateaued, "exchanges": self.round, "peers": peers}
         if not self.run.follows_epochs:
@@ -643,7 +598,7 @@ class WeightsPart(Part):
             facts["is_peers_estimated"] = not is_exact
             facts["is_count_complete"] = not self.devices.is_partial
         self.result = KeepResult(
-            self._task_id, self.name, self.preparation.epoch, dict(self.average), facts
+            self._task_id, self.name, self.preparation.epoch, dict(self.replica.average), facts
         )
         return self.result
 
@@ -664,10 +619,10 @@ class WeightsPart(Part):
             # This device no longer has enough rows. If it gets them back, it joins like a newcomer.
             self.run = TrainingRun(first_round=self.round)
         self._reset_training()
-        self.weights = dict(arrays)
-        self.average = dict(arrays)
+        self.replica.weights = dict(arrays)
+        self.replica.average = dict(arrays)
         self.preparation = statistics
-        self._previous_scaling = {}
+        self._handover.end()
         facts = {"is_settled": True, "exchanges": 0, "peers": statistics.facts["peers"]}
         self.result = KeepResult(self._task_id, self.name, epoch, dict(arrays), facts)
         self.has_new_model = True
@@ -678,7 +633,7 @@ class WeightsPart(Part):
         does not train.
         """
         records: list[Any] = []
-        had_previous_model = bool(self._previous_scaling)
+        had_previous_model = bool(self._handover.scaling)
         if self.rows and self.publish() is not None:
             records.append(self.result)
             if had_previous_model:
@@ -701,7 +656,7 @@ class WeightsPart(Part):
         if self.result is None or self.preparation is None:
             return None
         return {
-            "statistics": self._previous_scaling or self.preparation.arrays,
+            "statistics": self._handover.scaling or self.preparation.arrays,
             self.name: self.result.arrays,
         }
 
@@ -710,7 +665,7 @@ class WeightsPart(Part):
         self.result = None
         self.round = 0
         self.run = TrainingRun(follows_epochs=not self.has_runs)
-        self._previous_scaling = {}
+        self._handover.end()
 
     @property
     def wants_exchange(self) -> bool:
@@ -721,7 +676,7 @@ class WeightsPart(Part):
 
     @property
     def published(self) -> KeepResult | None:
-        if self._previous_scaling:
+        if self._handover.scaling:
             return None
         if self.result is not None and self.round > 0 and is_shared(self.result):
             return self.result
@@ -748,30 +703,24 @@ class WeightsPart(Part):
 
     def _make_state_record(self) -> HoldState:
         assert self.preparation is not None
-        arrays = {
-            **_add_prefix("weights/", self.weights),
-            **_add_prefix("control/", self.control),
-            **_add_prefix("average/", self.average),
-        }
+        arrays = self.replica.to_arrays()
         if self.run.follows_epochs:
-            arrays |= _add_prefix("taken/", self.taken)
+            arrays |= add_prefix("taken/", self.taken)
         # "preparation/" is always the scaling of the model in use, because commands read it from
         # the store.
-        arrays |= _add_prefix("preparation/", self._previous_scaling or self.preparation.arrays)
-        if self._previous_scaling:
-            arrays |= _add_prefix("training/", self.preparation.arrays)
+        arrays |= add_prefix("preparation/", self._handover.scaling or self.preparation.arrays)
+        if self._handover.scaling:
+            arrays |= add_prefix("training/", self.preparation.arrays)
         facts = {
             "round": self.round,
             "eager": self.eager,
             "is_trained": self.is_trained,
             "peers": self.preparation.facts["peers"],
-            "rows": self._control_rows,
+            "rows": self.replica.control_rows,
             "last_weight": self._last_weight,
-            "handover_age": self._handover_age,
+            **self._handover.to_facts(),
             **self.devices.to_facts(),
         }
-        if self._previous_scaling:
-            facts["previous_contributors"] = [peer.hex() for peer in self._previous_contributors]
         return HoldState(self._task_id, self.name, self.preparation.epoch, arrays, facts)
 
 
@@ -794,15 +743,3 @@ def _has_data_changed(before: Arrays, after: Arrays) -> bool:
         for n in before
         if n != "starter"
     )
-
-
-def _add_prefix(prefix: str, arrays: Arrays) -> dict[str, Array]:
-    return {prefix + name: np.array(value) for name, value in arrays.items()}
-
-
-def _select_prefix(arrays: Arrays, prefix: str) -> dict[str, Array]:
-    return {
-        name.removeprefix(prefix): value
-        for name, value in arrays.items()
-        if name.startswith(prefix)
-    }

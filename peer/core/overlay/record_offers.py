@@ -28,7 +28,6 @@ from ..events import Action, LinkId, Seconds
 from ..persisted_records import Saved
 from ..protocol_extension import Extension, NodeContext
 from .connection_table import Link
-from .dissemination import Dissemination
 
 REQUEST_TIMEOUT_S: Final = 1.0
 """Least time for which a requested record is awaited. Deadlines are rounded up to whole seconds, so
@@ -64,12 +63,9 @@ class RecordOffers(Extension):
         """The records that each neighbour may still request, by tag and from oldest to newest."""
         self._requests: dict[bytes, PendingRequest] = {}
         self._retry_at = math.inf
-        self._dissemination: Dissemination
-
-    def attach(self, dissemination: Dissemination) -> None:
-        """Make `dissemination` offer its batches. The node calls this before the first event."""
-        self._dissemination = dissemination
-        dissemination.share = self.share
+        self._dissemination = context.dissemination
+        # Batches of records are offered, instead of being sent.
+        context.dissemination.share = self.share
 
     def share(self, link: Link, cards: Iterable[bytes]) -> list[Action]:
         """Offer records to a neighbour, or send them if it lacks the capability."""

@@ -14,12 +14,21 @@ from collections.abc import Collection, Iterable
 from typing import Final, Protocol
 
 from protocol.membership.identity import PeerId
+from protocol.messages import Message
 from protocol.release_rule.absence_planner import plan_aggregate, plan_without
 from protocol.release_rule.check import ReleaseRefused, may_omit
 from protocol.release_rule.comparison import Comparison
 from protocol.release_rule.plans import ACTIVE, Cause, Decision, Permit, Terms
 from protocol.release_rule.policies import PER_SITE
-from protocol.release_rule.statements import Account, Offer, Statement, Status, Version, get_scope
+from protocol.release_rule.statements import (
+    Account,
+    Offer,
+    Statement,
+    Statements,
+    Status,
+    Version,
+    get_scope,
+)
 from protocol.secagg.session_state import Holdouts
 
 from ...consent.audit_log import AuditEntry
@@ -28,8 +37,9 @@ from ..egress import Consent
 from ..events import Action, ExtensionCommand, Persist, Seconds, TaskId, Train, Trained
 from ..jobs import JobFailed, LoadRows
 from ..notifications import ApprovalGiven, CommandRejected, IdentityRestored
+from ..overlay.connection_table import Link
 from ..persisted_records import Saved
-from ..protocol_extension import NodeContext
+from ..protocol_extension import Extension, NodeContext
 from ..tasks.status_fields import LedgerStatus
 from . import accounts
 from .approval_notices import ApprovalNotices
@@ -72,7 +82,7 @@ class HistoryMigration(Protocol):
     def import_history(self, opened: Trained) -> list[Action]: ...
 
 
-class LedgerCoordinator(LedgerState):
+class LedgerCoordinator(Extension):
     """Runs the planner for each task and study, issues its permits, and commits them through the
     check.
 
@@ -80,23 +90,36 @@ class LedgerCoordinator(LedgerState):
     snapshot of the data.
     """
 
+    name = "ledger"
+    messages = (Statements,)
     jobs = (CompareRows, DeleteCopies, LoadLegacyRows)
 
     def __init__(self, context: NodeContext, saved: Saved) -> None:
         super().__init__(context, saved)
+        self.state = LedgerState(self, saved)
         self._due = math.inf
         self._now = Seconds(0.0)
         self._conditions: object = None
         self._wanted: set[PeerId] = set()
-        self._reporter = LedgerReporter(self)
-        self._notices = ApprovalNotices(self)
-        self._interrupted = InterruptedVersions(self)
+        self._reporter = LedgerReporter(self.state)
+        self._notices = ApprovalNotices(self.state)
+        self._interrupted = InterruptedVersions(self.state)
 
     def attach_migration(self, migration: HistoryMigration) -> None:
         """Set the component that imports the history of release 0.2.0. Call this before the first
         event.
         """
         self._migration = migration
+
+    def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
+        return self.state.statements.on_link_up(link, now)
+
+    def on_link_down(self, link: Link, now: Seconds) -> list[Action]:
+        return self.state.statements.on_link_down(link, now)
+
+    def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
+        assert isinstance(message, Statements)
+        return self.state.statements.receive(link, message, now, self.on_own_statement)
 
     # Interface for tasks and studies
 
@@ -106,14 +129,14 @@ class LedgerCoordinator(LedgerState):
         """Store a scope's terms, this device's readiness and its current rows. Return the scope's
         state.
         """
-        if terms.scope not in self.scopes:
-            self.scopes[terms.scope] = ScopeState(self.context.me, terms, self.datasets)
-            self.is_dirty = True
-        state = self.scopes[terms.scope]
+        if terms.scope not in self.state.scopes:
+            self.state.scopes[terms.scope] = ScopeState(self.context.me, terms, self.state.datasets)
+            self.state.is_dirty = True
+        state = self.state.scopes[terms.scope]
         state.consent = consent or state.consent
         if state.terms != terms:
             state.terms = terms
-            self.is_dirty = True
+            self.state.is_dirty = True
         view = view or ""
         if state.status != status or state.view != view:
             if state.is_reloading:
@@ -122,14 +145,14 @@ class LedgerCoordinator(LedgerState):
             state.withdraw_permits()
             state.status = status
             state.view = view
-            self.is_dirty = True
+            self.state.is_dirty = True
         return state
 
     def get_permit(self, scope: bytes) -> Permit | None:
         """Return the permit for a scope's next aggregate, or None if this device must wait."""
-        if scope not in self.scopes:
+        if scope not in self.state.scopes:
             return None
-        return self.scopes[scope].permit
+        return self.state.scopes[scope].permit
 
     def commit(
         self, scope: bytes, digest: bytes, session: Collection[bytes], *, announce: bool = True
@@ -144,7 +167,7 @@ class LedgerCoordinator(LedgerState):
         precede the input too. A client whose terms change with the commit thereby sends one offer
         instead of two.
         """
-        state = self.scopes[scope]
+        state = self.state.scopes[scope]
         state.refusal = None
         permit = state.find_valid_permit(digest)
         if permit is None:
@@ -154,7 +177,7 @@ class LedgerCoordinator(LedgerState):
             # cannot tell whether they carried it.
             return None
         try:
-            check_and_record(state, permit, session, self.graph, self.offers)
+            check_and_record(state, permit, session, self.state.graph, self.state.offers)
         except ReleaseRefused as refusal:
             state.refusal = f"{REFUSED}, because {refusal}"
             return None
@@ -162,18 +185,18 @@ class LedgerCoordinator(LedgerState):
         state.withdraw_permits()
         # A member that never returns cannot send its statements again, and without them its
         # snapshot could not be carried.
-        saved = self.statements.save_statements(self._now)
+        saved = self.state.statements.save_statements(self._now)
         return [*saved, *self._refresh(self._now, announce=announce)]
 
     def get_refusal(self, scope: bytes) -> str | None:
         """Return the reason why the check refused a scope's last permit, or None if it did not."""
-        if scope not in self.scopes:
+        if scope not in self.state.scopes:
             return None
-        return self.scopes[scope].refusal
+        return self.state.scopes[scope].refusal
 
     def complete(self, scope: bytes, number: int) -> None:
         """Record that a scope's running session has produced the aggregate with this number."""
-        state = self.scopes[scope]
+        state = self.state.scopes[scope]
         if state.running is not None:
             state.record.number = number
             state.record.members = state.running.contributors
@@ -184,10 +207,10 @@ class LedgerCoordinator(LedgerState):
         """Mark a scope's session as no longer running. Rows that were committed to it still count
         as released.
         """
-        state = self.scopes[scope]
+        state = self.state.scopes[scope]
         state.running = None
         state.failure = reason
-        self.is_dirty = True
+        self.state.is_dirty = True
 
     def record_unplanned(
         self, scope: bytes, view: str, version: Version, *, is_repeatable: bool
@@ -195,12 +218,12 @@ class LedgerCoordinator(LedgerState):
         """Record a contribution under the policy of release 0.2.0. `is_repeatable` is True if
         `view` holds exactly its rows.
         """
-        self.datasets.add_release(scope, view, version, is_repeatable=is_repeatable)
+        self.state.datasets.add_release(scope, view, version, is_repeatable=is_repeatable)
         return self._refresh(self._now)
 
     def may_omit(self, scope: bytes, peers: Iterable[bytes]) -> bool:
         """Return True if a study may ask a further question of its frozen rows without `peers`."""
-        return may_omit(scope, peers, self.graph)
+        return may_omit(scope, peers, self.state.graph)
 
     def describe(self, scope: bytes, now: Seconds) -> LedgerStatus:
         """Return why a task or study is blocked, any approval request and its contributors, as JSON
@@ -216,7 +239,7 @@ class LedgerCoordinator(LedgerState):
         """Record the members that keep a scope's permitted session from starting, or None if there
         are none.
         """
-        stall = self.scopes[scope].stall
+        stall = self.state.scopes[scope].stall
         stall.observe(holdouts, now)
         self._wake_at(stall.deadline, now)
 
@@ -230,11 +253,11 @@ class LedgerCoordinator(LedgerState):
         The waiver normally begins only if that aggregate needs it. With `is_eager`, it begins in
         any case.
         """
-        record = self.datasets.get_record(scope)
-        record.waiver_since, _ = self.get_latest(scope)
+        record = self.state.datasets.get_record(scope)
+        record.waiver_since, _ = self.state.get_latest(scope)
         record.is_eager = is_eager
         return self._log_approval(
-            scope, ApprovalKind.WAIVER.value, b"a" + self.datasets.get(scope).id, now
+            scope, ApprovalKind.WAIVER.value, b"a" + self.state.datasets.get(scope).id, now
         )
 
     def approve(self, scope: bytes, now: Seconds, *, is_per_site: bool = False) -> list[Action]:
@@ -243,20 +266,20 @@ class LedgerCoordinator(LedgerState):
         With `is_per_site`, a waiver moves the dataset to the per-site policy instead of exposing
         every edit.
         """
-        scope = self.find_requester(scope)
+        scope = self.state.find_requester(scope)
         pending = self.find_approval(scope)
         if pending is None or pending.kind is None:
             return [CommandRejected("nothing is waiting for this device's approval")]
         # The audit log holds the hash of the statement that announces the approval.
         subject = b"o" + scope
         if pending.is_correction:
-            self.datasets.get_record(scope).correctable_view = self.scopes[scope].view
+            self.state.datasets.get_record(scope).correctable_view = self.state.scopes[scope].view
         for own, lost in sorted(pending.lost):
-            self.datasets.get(get_scope(own)).record.abandoned.append(lost)
+            self.state.datasets.get(get_scope(own)).record.abandoned.append(lost)
             subject = b"a" + get_scope(own)
         for own in sorted(pending.waivers):
-            dataset = self.datasets.get(get_scope(own))
-            dataset.record.waivers[scope], _ = self.get_latest(scope)
+            dataset = self.state.datasets.get(get_scope(own))
+            dataset.record.waivers[scope], _ = self.state.get_latest(scope)
             dataset.set_local_rule(
                 is_per_site=is_per_site, has_immediate_scope=dataset.has_immediate_scope
             )
@@ -269,19 +292,19 @@ class LedgerCoordinator(LedgerState):
         """Return what the owner can approve for a scope: a pending request, or else whatever would
         end a wait for more rows.
         """
-        pending = self.pending.get(scope)
+        pending = self.state.pending.get(scope)
         if pending is not None and pending.kind is not None:
             return pending
-        state = self.scopes.get(scope)
+        state = self.state.scopes.get(scope)
         if state is None or state.status == Status.LEFT:
             return None
         if state.waits_for_rows and state.decision.request is not None:
             optional = find_pending_approval(
                 self.context.me,
                 [state.decision.request],
-                self.offers[scope],
-                self.graph,
-                self.absences.lost,
+                self.state.offers[scope],
+                self.state.graph,
+                self.state.absences.lost,
             )
             if optional.kind is not None:
                 optional.change = state.choice.change
@@ -294,22 +317,22 @@ class LedgerCoordinator(LedgerState):
         """Return the job that deletes the stored copies of a scope's data file. The hashes of
         released rows remain.
         """
-        dataset = self.datasets.by_scope.get(scope)
+        dataset = self.state.datasets.by_scope.get(scope)
         if dataset is None:
             return []
         # Comparisons and permits may name the copies.
         dataset.revision += 1
         dataset.generation += 1
         dataset.record.has_copy = False
-        for state in self.list_scopes(dataset):
+        for state in self.state.list_scopes(dataset):
             state.has_current_copy = False
-        self.is_dirty = True
+        self.state.is_dirty = True
         return [Train(TaskId(scope), DeleteCopies(list(dataset.record.scopes)))]
 
     def _log_approval(self, scope: bytes, kind: str, subject: bytes, now: Seconds) -> list[Action]:
         actions = self._refresh(now)
         name = self._reporter.get_name(scope)
-        card = self.statements.encode_declared(subject)
+        card = self.state.statements.encode_declared(subject)
         entry = AuditEntry(
             now, scope, name, f"{kind} approval", None, "", len(card), hashlib.sha256(card).digest()
         )
@@ -325,36 +348,42 @@ class LedgerCoordinator(LedgerState):
 
     def on_own_statement(self, statement: Statement, now: Seconds) -> list[Action]:
         offer = statement.offer
-        if offer is not None and offer.status != Status.LEFT and offer.scope not in self.scopes:
+        if (
+            offer is not None
+            and offer.status != Status.LEFT
+            and offer.scope not in self.state.scopes
+        ):
             # The backup predates the acceptance of this scope. Unless the offer is withdrawn, the
             # others wait for this device for ever.
-            self.is_dirty |= self.statements.declare(Offer(offer.scope, Status.LEFT, 0, ()))
-        if not recover_releases(self.datasets, statement):
+            self.state.is_dirty |= self.state.statements.declare(
+                Offer(offer.scope, Status.LEFT, 0, ())
+            )
+        if not recover_releases(self.state.datasets, statement):
             return []
         return [*self._refresh(now), IdentityRestored()]
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
         if isinstance(result.job, LoadLegacyRows):
-            self.is_dirty = True
+            self.state.is_dirty = True
             return self._migration.import_history(result)
         if isinstance(result.job, CompareRows):
-            self.is_dirty = True
-            return self._store_comparison(self.scopes[result.task], result, now)
+            self.state.is_dirty = True
+            return self._store_comparison(self.state.scopes[result.task], result, now)
         return []
 
     def advance(self, now: Seconds) -> list[Action]:
         self._now = now
-        if not (self.datasets.all or self.offers or self.scopes):
+        if not (self.state.datasets.all or self.state.offers or self.state.scopes):
             return []
         actions: list[Action] = []
         conditions = (len(self.context.membership.revocations), self.context.gate.paused_since)
-        if self.is_dirty or now >= self._due or conditions != self._conditions:
+        if self.state.is_dirty or now >= self._due or conditions != self._conditions:
             self._conditions = conditions
             actions += self._refresh(now)
-        return actions + self.statements.save_if_due(now)
+        return actions + self.state.statements.save_if_due(now)
 
     def next_deadline(self) -> float | None:
-        if self.is_dirty and self.scopes:
+        if self.state.is_dirty and self.state.scopes:
             return self._now
         return self._due
 
@@ -366,11 +395,13 @@ class LedgerCoordinator(LedgerState):
 
     def _refresh(self, now: Seconds, *, announce: bool = True) -> list[Action]:
         """Plan all scopes again, and return the resulting writes, statements, jobs and notices."""
-        self.is_dirty = False
-        self.absences, self._due = self.statements.get_absences(now)
-        before = [state.permit for state in self.scopes.values()]
+        self.state.is_dirty = False
+        self.state.absences, self._due = self.state.statements.get_absences(now)
+        before = [state.permit for state in self.state.scopes.values()]
         planned = [
-            state for _, state in sorted(self.scopes.items()) if state.status != Status.UNPLANNED
+            state
+            for _, state in sorted(self.state.scopes.items())
+            if state.status != Status.UNPLANNED
         ]
 
         # A request can begin a waiver, which changes an account and thereby the decisions.
@@ -382,21 +413,21 @@ class LedgerCoordinator(LedgerState):
                 has_changed |= self._decide(state, now)
 
         self._issue_permits(planned, now)
-        if before != [state.permit for state in self.scopes.values()]:
+        if before != [state.permit for state in self.state.scopes.values()]:
             self._due = now  # Clients that have already run for this event must see the new permit.
         needed = {peer for state in planned for peer in self._list_needed(state)}
-        self._wanted = needed - self.graph.online - self.absences.revoked
+        self._wanted = needed - self.state.graph.online - self.state.absences.revoked
 
         # The writes come first, so that no statement or masked input is ever ahead of the stored
         # ledger.
         actions: list[Action] = []
-        writes = self.datasets.take_writes()
+        writes = self.state.datasets.take_writes()
         if writes:
             actions.append(Persist(tuple(writes)))
         if announce:
-            actions += self.statements.publish(now, self._release_account)
+            actions += self.state.statements.publish(now, self._release_account)
         else:
-            self.is_dirty = True
+            self.state.is_dirty = True
         actions += self._request_comparisons(now)
         return actions + self._notices.update()
 
@@ -407,12 +438,12 @@ class LedgerCoordinator(LedgerState):
 
     def _update_accounts(self, planned: list[ScopeState], now: Seconds) -> None:
         datasets = [state.dataset for state in planned]
-        datasets += [dataset for dataset in self.datasets.all if dataset.is_used]
+        datasets += [dataset for dataset in self.state.datasets.all if dataset.is_used]
         for dataset in dict.fromkeys(datasets):
-            accounts.apply_policies(self, dataset)
-            accounts.expire_approvals(self, dataset)
+            accounts.apply_policies(self.state, dataset)
+            accounts.expire_approvals(self.state, dataset)
             self._wake_at(self._interrupted.resolve(dataset, now), now)
-            accounts.update_account(self, dataset)
+            accounts.update_account(self.state, dataset)
 
     def _decide(self, state: ScopeState, now: Seconds) -> bool:
         """Run the planner for a scope. Return True if this changes the request in this device's
@@ -420,32 +451,41 @@ class LedgerCoordinator(LedgerState):
         """
         terms = state.terms
         self._declare_offer(state, now)
-        state.stall.advance(self.graph.online, now)
+        state.stall.advance(self.state.graph.online, now)
         self._wake_at(state.stall.deadline, now)
         excluded = state.stall.excluded
         is_early = (now < terms.start_by, now < terms.wake_by)
         basis = (
-            self.graph,
+            self.state.graph,
             terms,
-            self.absences,
+            self.state.absences,
             is_early,
             excluded,
-            *self.offers[terms.scope].values(),
+            *self.state.offers[terms.scope].values(),
         )
         if state.basis != basis:
             state.basis = basis
-            state.latest, _ = self.get_latest(terms.scope)
+            state.latest, _ = self.state.get_latest(terms.scope)
             decision = Decision()
             if state.status != Status.FROZEN:
-                decision = plan_aggregate(terms, self.offers, self.graph, self.absences, now)
+                decision = plan_aggregate(
+                    terms, self.state.offers, self.state.graph, self.state.absences, now
+                )
             if excluded and decision.plan is not None:
                 decision = (
-                    plan_without(excluded, terms, self.offers, self.graph, self.absences, now)
+                    plan_without(
+                        excluded,
+                        terms,
+                        self.state.offers,
+                        self.state.graph,
+                        self.state.absences,
+                        now,
+                    )
                     or decision
                 )
             state.set_decision(decision, now)
 
-        state.waits_for_rows = state.can_wait_for_rows(self.graph)
+        state.waits_for_rows = state.can_wait_for_rows(self.state.graph)
         previous_request = state.request
         if state.status in ACTIVE:
             self._wake_at(state.update_request(now), now)
@@ -462,7 +502,7 @@ class LedgerCoordinator(LedgerState):
         reserved: set[DatasetLedger] = set()
         for state in states:
             permit = None
-            update_turn(self, state, now)
+            update_turn(self.state, state, now)
             if state.turn is not None:
                 self._wake_at(state.turn.until, now)
             elif state.decision.plan is not None:
@@ -479,9 +519,9 @@ class LedgerCoordinator(LedgerState):
         """Return a permit of this device under which another member has already committed its
         rows.
         """
-        for peer, offer in self.offers[state.terms.scope].items():
+        for peer, offer in self.state.offers[state.terms.scope].items():
             permit = state.find_valid_permit(offer.permit)
-            if permit is not None and peer in self.graph.online:
+            if permit is not None and peer in self.state.graph.online:
                 return permit
         return None
 
@@ -503,16 +543,16 @@ class LedgerCoordinator(LedgerState):
 
     def _release_account(self, account: Account, now: Seconds) -> bool:
         """Return True if an account may be announced now, and log any new disclosure."""
-        dataset = self.datasets.get(account.scopes[0])
-        states = self.list_scopes(dataset)
+        dataset = self.state.datasets.get(account.scopes[0])
+        states = self.state.list_scopes(dataset)
         is_needed = any(state.status in (*ACTIVE, Status.UNPLANNED) for state in states)
         if not is_needed and any(state.is_away for state in states):
             # The others treat this device as switched off, so the account can wait for its return.
             return False
         consent = Consent(dataset.id, self._reporter.get_name(dataset.id), None)
         for scope in account.scopes:
-            if scope in self.scopes:
-                consent = self.scopes[scope].consent  # The newest scope's consent applies.
+            if scope in self.state.scopes:
+                consent = self.state.scopes[scope].consent  # The newest scope's consent applies.
         has_new_facts = not account.row_facts <= dataset.disclosed
         if not self.context.gate.release_ledger_account(
             consent, account.encode(), now, has_new_facts=has_new_facts
@@ -525,7 +565,7 @@ class LedgerCoordinator(LedgerState):
         """Queue a scope's offer, and return True if it has changed. If the gate denies the offer,
         the device offers to be paused.
         """
-        offer = state.get_offer(self.graph)
+        offer = state.get_offer(self.state.graph)
         is_sitting_out = (
             state.status == Status.READY and state.is_compared and state.choice.view is None
         )
@@ -545,7 +585,7 @@ class LedgerCoordinator(LedgerState):
                     attendance=offer.attendance,
                 )
                 self._wake_at(now + GATE_RETRY_S, now)
-        return self.statements.declare(offer)
+        return self.state.statements.declare(offer)
 
     # Comparisons of rows
 
@@ -554,11 +594,11 @@ class LedgerCoordinator(LedgerState):
         ledger.
         """
         if not self._migration.is_migrated and any(
-            state.status == Status.READY for state in self.scopes.values()
+            state.status == Status.READY for state in self.state.scopes.values()
         ):
             return self._migration.start_migration()
         jobs: list[Action] = []
-        for scope, state in self.scopes.items():
+        for scope, state in self.state.scopes.items():
             self._wake_at(state.retry_at, now)
             is_due = not state.is_compared or now >= state.retry_at
             if (
@@ -577,7 +617,7 @@ class LedgerCoordinator(LedgerState):
         """
         in_use: list[str | None] = []
         idle = {}
-        for scope, other in self.scopes.items():
+        for scope, other in self.state.scopes.items():
             in_use += [
                 permit.view
                 for permit in (other.running, *other.issued.values())
@@ -595,14 +635,16 @@ class LedgerCoordinator(LedgerState):
             releases=[release.describe(self.context.me) for release in state.dataset.releases],
             in_use=in_use,
             idle=idle,
-            retired=[scope for scope, other in self.scopes.items() if other.status == Status.LEFT],
+            retired=[
+                scope for scope, other in self.state.scopes.items() if other.status == Status.LEFT
+            ],
         )
 
     def _store_comparison(self, state: ScopeState, event: Trained, now: Seconds) -> list[Action]:
         result = event.result
         if isinstance(result, RelatedScopes):
             # Other scopes read the same rows. The comparison is repeated against the merged ledger.
-            self.datasets.merge([*result.scopes, event.task])
+            self.state.datasets.merge([*result.scopes, event.task])
         else:
             state.error = event.error
             state.advice = result.next if isinstance(result, JobFailed) else None
@@ -617,7 +659,7 @@ class LedgerCoordinator(LedgerState):
             state.compared = state.comparing
             state.has_current_copy = result.has_current_copy
             state.dataset.record.has_copy = result.has_copy
-            self.datasets.forget_releases(state.dataset, result.forgettable)
+            self.state.datasets.forget_releases(state.dataset, result.forgettable)
         state.comparing = None
         state.retry_at = now + RETRY_S if event.error else math.inf
         if not isinstance(result, RowsCompared) or not result.must_reload:

@@ -5,33 +5,31 @@ scope's latest decision.
 from __future__ import annotations
 
 from protocol.membership.identity import PeerId
-from protocol.messages import Message
 from protocol.release_rule.plans import Absences, find_latest
-from protocol.release_rule.statements import Offer, Statement, Statements
+from protocol.release_rule.statements import Offer
 from protocol.release_rule.waivers import WaiverGraph
 from protocol.secagg.groups import ROOT_GROUP, is_in_group
 
-from ..events import Action, Seconds, TaskId
-from ..overlay.connection_table import Link
+from ..events import TaskId
 from ..persisted_records import Saved
-from ..protocol_extension import Extension, NodeContext
+from ..protocol_extension import Extension
 from .ledger import NAMESPACE, DatasetLedger, DatasetTable
 from .owner_approvals import PendingApproval
 from .replication import StatementGossip
 from .scope_state import ScopeState
 
 
-class LedgerState(Extension):
-    """The data of `LedgerCoordinator`, for the modules that read it without driving the rule."""
+class LedgerState:
+    """The data that `LedgerCoordinator` owns. Other modules read it without driving the rule.
 
-    name = "ledger"
-    messages = (Statements,)
+    The members' statements travel on the links of `extension`.
+    """
 
-    def __init__(self, context: NodeContext, saved: Saved) -> None:
-        super().__init__(context, saved)
+    def __init__(self, extension: Extension, saved: Saved) -> None:
+        self.context = extension.context
         self.is_dirty = True
         """True if something has changed since the release rule was last applied."""
-        self.statements = StatementGossip(self, saved, self._mark_dirty)
+        self.statements = StatementGossip(extension, saved, self._mark_dirty)
         self.datasets = DatasetTable(saved.values.get(NAMESPACE, {}))
         self.scopes: dict[bytes, ScopeState] = {}
         self.pending: dict[bytes, PendingApproval] = {}
@@ -48,20 +46,6 @@ class LedgerState(Extension):
 
     def _mark_dirty(self) -> None:
         self.is_dirty = True
-
-    def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
-        return self.statements.on_link_up(link, now)
-
-    def on_link_down(self, link: Link, now: Seconds) -> list[Action]:
-        return self.statements.on_link_down(link, now)
-
-    def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
-        assert isinstance(message, Statements)
-        return self.statements.receive(link, message, now, self.on_own_statement)
-
-    def on_own_statement(self, statement: Statement, now: Seconds) -> list[Action]:
-        """Handle a statement of this device that a member has returned."""
-        return []
 
     def list_scopes(self, dataset: DatasetLedger) -> list[ScopeState]:
         """Return the states of the tasks and studies that read a dataset."""

@@ -122,12 +122,14 @@ class LegacyTasks:
             last = part.contributions.last
         else:
             last = part.contributions.follow(leading.contributions)
-        state = self._ledger.scopes.get(participation.task_id)
+        state = self._ledger.state.scopes.get(participation.task_id)
         if (
             last is not None
             or state is None
             or all(
-                v.cohort for dataset in self._ledger.datasets.all for v in dataset.versions.values()
+                v.cohort
+                for dataset in self._ledger.state.datasets.all
+                for v in dataset.versions.values()
             )
         ):
             return last
@@ -140,7 +142,7 @@ class LegacyTasks:
         """Return True if a task in the 0.2.0 format reads rows that the release rule protects for a
         newer task or study.
         """
-        dataset = self._ledger.datasets.by_scope.get(participation.task_id)
+        dataset = self._ledger.state.datasets.by_scope.get(participation.task_id)
         return (
             dataset is not None
             and dataset.record.stage != Stage.WAIVED
@@ -299,7 +301,7 @@ class LegacyTasks:
         return actions
 
     def _is_in_ledger(self, task: TaskId, cohort: bytes) -> bool:
-        dataset = self._ledger.datasets.by_scope.get(task)
+        dataset = self._ledger.state.datasets.by_scope.get(task)
         return dataset is not None and any(
             version.cohort == cohort for version in dataset.versions.values()
         )

@@ -123,7 +123,7 @@ class LedgerTasks:
             and state.running is None
         ):
             self._announced[scope] = state.latest
-            participation.schedule_catch_up(0)
+            participation.fetches.schedule_catch_up(0)
 
     def _list_expected(self, participation: Participation) -> tuple[bytes, ...]:
         """Return the ids of the devices that a task must wait for before its first secure
@@ -132,7 +132,7 @@ class LedgerTasks:
         offers = (
             item
             for scope in participation.other_clusters
-            for item in self._ledger.offers.get(scope, {}).items()
+            for item in self._ledger.state.offers.get(scope, {}).items()
         )
         excused = participation.excused.union(
             peer for peer, offer in offers if offer.status in ACTIVE
@@ -156,7 +156,7 @@ class LedgerTasks:
         """
         if not participation.is_suspended or participation.task.epsilon is not None:
             return False
-        _, members = self._ledger.get_latest(participation.task_id)
+        _, members = self._ledger.state.get_latest(participation.task_id)
         return self._ledger.context.me in members
 
     def build_state(
@@ -170,7 +170,7 @@ class LedgerTasks:
         """
         task = participation.task
         scope = participation.task_id
-        state = self._ledger.scopes[scope]
+        state = self._ledger.state.scopes[scope]
         if state.status != Status.READY and not self.get_tracker(participation).can_subtract:
             return None
         permit = state.running or state.permit
@@ -230,17 +230,17 @@ class LedgerTasks:
         """Return why a task's next aggregate cannot run, or None if nothing holds it up."""
         wait = self._ledger.find_wait(participation.task_id, now)
         return refine_absence_wait(
-            wait, self._ledger, participation, self.get_tracker(participation), now
+            wait, self._ledger.state, participation, self.get_tracker(participation), now
         )
 
     def list_routine_waits(self, participation: Participation) -> list[Wait]:
         """Return the reasons why rows are missing from the model of a running task."""
-        state = self._ledger.scopes.get(participation.task_id)
+        state = self._ledger.state.scopes.get(participation.task_id)
         if state is None:
             return []
         context = self._ledger.context
         part = participation.statistics
-        _, members = self._ledger.get_latest(participation.task_id)
+        _, members = self._ledger.state.get_latest(participation.task_id)
         waits = []
         if state.choice.waiting_rows:
             waits.append(Wait(WaitCause.FEW_NEW_ROWS, progress=Progress(state.choice.waiting_rows)))
@@ -270,7 +270,7 @@ class LedgerTasks:
                 self._accepted.add(task)
             return []
         self._accepted.remove(task)
-        dataset = self._ledger.datasets.by_scope.get(task)
+        dataset = self._ledger.state.datasets.by_scope.get(task)
         readers = [
             other
             for other in self._tasks.values()
@@ -294,7 +294,7 @@ class LedgerTasks:
         names = sorted(
             other.task.name for other in accepted if origin is not None and other.origin == origin
         )
-        dataset = self._ledger.datasets.by_scope.get(participation.task_id)
+        dataset = self._ledger.state.datasets.by_scope.get(participation.task_id)
         if (
             origin is not None
             and dataset is not None

@@ -10,7 +10,6 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Sequence
 from dataclasses import replace
-from random import Random
 from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from protocol.exchange import Refusal, SendMessage, SendPayload, Subject
@@ -35,19 +34,18 @@ from protocol.tensors import BadTensor
 from ...learning.local_statistics import StateRefused
 from ...learning.secagg.multi_step_algorithm import Step, StepFailed
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
-from ..egress import EgressGate
 from ..events import Action, LinkId, Persist, Seconds, Send, TaskId, Trained, merge_persists
 from ..notifications import SumAborted, SumAdded, SumEntered, TaskChanged
-from ..overlay.connection_table import Link, Links
-from ..overlay.partial_view import View
+from ..overlay.connection_table import Link
 from ..persisted_records import Saved
+from ..protocol_extension import NodeContext
 from ..release_rule.legacy_task_status import find_legacy_wait
 from ..release_rule.legacy_tasks import LegacyTasks
 from ..release_rule.task_adapter import NO_LEDGER_STATUS, LedgerTasks, get_scope_status
-from ..tasks.participation import CATCH_UP_FETCHES, EPOCH_SLACK_S, Participation
+from ..tasks.participation import EPOCH_SLACK_S, Participation
+from ..tasks.result_fetches import CATCH_UP_FETCHES
 from ..tasks.status_fields import TaskStatus
 from .differential_privacy import NoisyTasks
-from .groups.group_assignment import GroupAssigner
 from .groups.group_run_status import describe_group_runs, refine_group_wait
 from .session_frames import choose_link, encode_sends, has_capability
 from .statistics import SecureEvaluation, SecureStatistics
@@ -78,19 +76,16 @@ class SecAggCoordinator:
     and stores the resulting models.
     """
 
-    def __init__(
-        self,
-        me: PeerId,
-        tasks: dict[TaskId, Participation],
-        links: Links,
-        view: View,
-        gate: EgressGate,
-        random: Random,
-    ) -> None:
-        self._me, self._tasks, self._links, self._view, self._gate = me, tasks, links, view, gate
-        self._noisy_tasks = NoisyTasks(gate.budgets, random.randbytes)
+    def __init__(self, context: NodeContext) -> None:
+        self._me = context.me
+        self._tasks = context.table.supported
+        self._links = context.links
+        self._view = context.view
+        self._gate = context.gate
+        random = context.random
+        self._noisy_tasks = NoisyTasks(context.gate.budgets, random.randbytes)
         self._sums = SecureAggregation(
-            me, self, lambda size: random.getrandbits(8 * size).to_bytes(size, "big")
+            context.me, self, lambda size: random.getrandbits(8 * size).to_bytes(size, "big")
         )
         self._now = Seconds(0.0)
         self._runs: dict[TaskId, TaskRun] = {}
@@ -102,7 +97,7 @@ class SecAggCoordinator:
         """The time at which each task's algorithm last failed, or -inf if that was its first
         failure since a success.
         """
-        self.grouping = GroupAssigner(me, links, view)
+        self.grouping = context.grouping
         self._wanted: tuple[tuple[int, list[Cohort]], set[PeerId]] = (-1, []), set()
         """Cache of unconnected cohort members, keyed by the link change counter and the joined
         cohorts.
@@ -281,7 +276,7 @@ class SecAggCoordinator:
             *(part.contributions.mark_aggregated() if run.has_total else ()),
         )
         if isinstance(output, Step):
-            history_records += tuple(run.retain(output, self.ledger.offers.get(task, {})))
+            history_records += tuple(run.retain(output, self.ledger.state.offers.get(task, {})))
             effects = self._sums.contribute(
                 task, output.part, run.assign_number(output), output.point, output.values, now
             )
@@ -347,7 +342,7 @@ class SecAggCoordinator:
             or participation.task.uses_ledger
             or self.legacy.shares_protected_rows(participation)
         ):
-            if self._me in self.ledger.get_latest(task)[1]:
+            if self._me in self.ledger.state.get_latest(task)[1]:
                 return self.approve_in_advance(task, now)
             return []
         return self._apply_effects(self._sums.leave(task), now)
@@ -435,7 +430,10 @@ class SecAggCoordinator:
         """Start or join a task's secure aggregation if the release rule permits it, or abort it on
         withdrawal.
         """
-        if participation.decision == "offered" and participation.task_id not in self.ledger.scopes:
+        if (
+            participation.decision == "offered"
+            and participation.task_id not in self.ledger.state.scopes
+        ):
             return []
         task = participation.task_id
         status = self._report(participation, part, now)
@@ -484,7 +482,7 @@ class SecAggCoordinator:
         """
         if now >= self._failed_at.get(task, -math.inf) + DISPUTED_RETRY_S:
             return False
-        latest, _ = self.ledger.get_latest(task)
+        latest, _ = self.ledger.state.get_latest(task)
         return latest >= self._runs[task].cohort.number
 
     def _may_form_session(self, participation: Participation, now: Seconds) -> bool:
@@ -597,9 +595,9 @@ class SecAggCoordinator:
                 case SessionAborted(task, cohort, reason):
                     self._interrupted_at[TaskId(task)] = now
                     self._gate.budgets.release(task)
-                    if task in self.ledger.scopes:
+                    if task in self.ledger.state.scopes:
                         self.ledger.abort(task, reason)
-                    self._tasks[TaskId(task)].schedule_catch_up(0)
+                    self._tasks[TaskId(task)].fetches.schedule_catch_up(0)
                     name = self._tasks[TaskId(task)].task.name
                     actions.append(SumAborted(name, cohort.number, reason))
                 case _:
@@ -622,7 +620,7 @@ class SecAggCoordinator:
         assert isinstance(part, SecureStatistics)
         if agreed.permit is not None:
             actions = self.ledger.commit(agreed.task, agreed.permit, cohort.members, announce=False)
-            permit = self.ledger.scopes[agreed.task].running
+            permit = self.ledger.state.scopes[agreed.task].running
         else:
             actions, permit = self.legacy.commit(participation, part, agreed), None
         if (
@@ -653,7 +651,7 @@ class SecAggCoordinator:
             [
                 *actions,
                 contribution,
-                Persist(tuple(run.enter(self.ledger.offers))),
+                Persist(tuple(run.enter(self.ledger.state.offers))),
                 notice,
             ]
         )
@@ -695,7 +693,7 @@ class SecAggCoordinator:
 
         The aggregation session ends unless model evaluation is still to come.
         """
-        participation.schedule_catch_up(CATCH_UP_FETCHES)
+        participation.fetches.schedule_catch_up(CATCH_UP_FETCHES)
         devices = run.remaining_devices if run.is_grouped else len(run.list_contributors())
         notice = SumAdded(participation.task.name, part, run.epoch.number, devices)
         actions: list[Action] = [Persist(tuple(records)), notice]

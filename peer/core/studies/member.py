@@ -180,9 +180,9 @@ class Member:
         if not self.has_data and self.log.record.enrolment is not None:
             self.log.record.enrolment = None
             actions.append(Train(self.log.id, DeleteStudyRows()))
-            if (dataset := self.ledger.datasets.by_scope.get(self.log.id)) is not None and len(
-                dataset.record.scopes
-            ) == 1:
+            if (
+                dataset := self.ledger.state.datasets.by_scope.get(self.log.id)
+            ) is not None and len(dataset.record.scopes) == 1:
                 actions += self.ledger.delete_copies(self.log.id)
         return actions + self.log.persist()
 
@@ -256,7 +256,7 @@ class Member:
         the knowledge of their number.
         """
         enrolment = self.log.record.enrolment
-        scope = self.ledger.scopes.get(self.log.id)
+        scope = self.ledger.state.scopes.get(self.log.id)
         if (
             enrolment is None
             or not enrolment.few_rows
@@ -290,7 +290,7 @@ class Member:
         if (
             permit is not None
             and number is not None
-            and self.ledger.scopes[log.id].decision.cause
+            and self.ledger.state.scopes[log.id].decision.cause
             and not log.questions[number].is_partial
         ):
             permit = None
@@ -401,7 +401,7 @@ class Member:
 
     def _find_permit(self, attempt: Attempt) -> Permit | None:
         """Return this device's valid permit among those that a discovery names."""
-        scope = self.ledger.scopes[self.log.id]
+        scope = self.ledger.state.scopes[self.log.id]
         digests = attempt.permits if self.log.card.is_large else (attempt.basis,)
         permits = (scope.find_valid_permit(digest) for digest in digests or ())
         return next(filter(None, permits), None)
@@ -410,7 +410,7 @@ class Member:
         """Return "earlier" or "none" if the per-site rule keeps the current rows out of the queued
         discovery, and otherwise None.
         """
-        scope = self.ledger.scopes.get(self.log.id)
+        scope = self.ledger.state.scopes.get(self.log.id)
         if (
             scope is None
             or not self.log.card.is_per_site
@@ -418,7 +418,7 @@ class Member:
             or not scope.is_compared
         ):
             return None
-        offer = self.ledger.offers.get(self.log.id, {}).get(self.context.me)
+        offer = self.ledger.state.offers.get(self.log.id, {}).get(self.context.me)
         if offer is None or offer.status == Status.PAUSED:
             # The egress gate has not allowed the device to say whether its rows have changed.
             return None
@@ -454,7 +454,7 @@ class Member:
         )
 
     def _may_join_discovery(self, attempt: Attempt) -> bool:
-        scope = self.ledger.scopes[self.log.id]
+        scope = self.ledger.state.scopes[self.log.id]
         permit = self._find_permit(attempt)
         if permit is None or not self._suits_policy(permit):
             return False

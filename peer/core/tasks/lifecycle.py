@@ -572,7 +572,7 @@ class TaskLifecycle(Extension):
         pruned = self._board.prune(current.original_id, task.author)
         actions: list[Action] = [Persist(tuple(pruned))] if pruned else []
         if not current.is_closed:
-            actions += self._exchanges.abandon(current, task.parts, now)
+            actions += self._exchanges.gossip.abandon(current, task.parts, now)
         successor = self._tasks.get(self._lineage.find_newest(TaskId(successor_id or b"")))
         if (
             successor is None
@@ -608,7 +608,7 @@ class TaskLifecycle(Extension):
             *self._lineage.supersede(old.task_id, new.task_id),
             KeepTask(old.task_id, old.card, "offered"),
         ]
-        actions = self._exchanges.abandon(old, old.task.parts, now)
+        actions = self._exchanges.gossip.abandon(old, old.task.parts, now)
         old.retire()
         self._update_flags()
         records += self._copy_restrictions(old, new, now)

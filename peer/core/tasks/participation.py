@@ -14,9 +14,9 @@ from random import Random
 from typing import Any, Final
 
 from protocol.cards.tasks import Task
-from protocol.exchange import Epoch, Subject
+from protocol.exchange import Epoch
 from protocol.membership.identity import PeerId
-from protocol.secagg.groups import is_in_group
+from protocol.result_download import Fetched
 from protocol.tensors import Arrays
 
 from ...consent.grants import DenialReason
@@ -26,22 +26,19 @@ from ..jobs import JobFailed, LoadRows, RowsOpened, ScoreModel
 from ..model_state import Part, TaskContext
 from ..model_state.gossip_average import EPOCH_S
 from ..model_state.iterative_statistics import IterativeStatistics
-from ..model_state.stored_statistics import StoredStatistics
 from ..model_state.weights import WeightsPart
 from ..notifications import (
     EpochBegan,
-    GroupTotalFetched,
-    ResultFetched,
     ResultPublished,
     TaskFailed,
-    TaskForgotten,
     TaskOpened,
 )
 from ..persisted_records import Saved
-from ..secagg.statistics import SecureStatistics
 from .consent_text import has_exact_unlearning
+from .epoch_schedule import EpochSchedule
 from .removal_wait import RemovalWait
 from .removed_rows import RemovedRowDetector, drop_row_fingerprints
+from .result_fetches import ResultFetches
 from .score_history import HISTORY_PART
 from .score_tracker import ScoreTracker
 from .state_factory import create_parts
@@ -49,39 +46,11 @@ from .summary import describe
 from .task_faults import stops_on_fault
 from .unlearning_status import UnlearningTracker
 
-DEBOUNCE_S: Final = 2.0
-"""Seconds between noticing a departure and starting a new epoch, so that concurrent departures and
-detections are merged.
-"""
-
-LISTEN_EVERY_S: Final = 30.0
-MIN_FETCH_INTERVAL_S: Final = 2.0
-MAX_FETCH_INTERVAL_S: Final = 10.0
-"""Fetch intervals in seconds: fixed for a listener that has a result, and doubling for a peer that
-has none.
-
-The backoff matters because, before the first convergence, every peer asks and none can answer.
-"""
-
 LOCAL_MODEL_AFTER_S: Final = 10.0
 """Seconds after which a device serves its local model while a secure task has no joint one. Fitting
 it sooner would delay that one.
 """
 
-CATCH_UP_FETCHES: Final = 6
-MAX_CATCH_UP_INTERVAL_S: Final = 3600.0
-"""Number of fetches, within two minutes, that look for an aggregate computed while this device was
-offline.
-
-A device whose data is in no aggregate keeps asking, doubling the interval up to one hour.
-"""
-
-EPOCH_SKIP_RANGE: Final = 256
-"""Range of the random increment added to the epoch number when a clone may also start an epoch.
-
-An epoch is identified by its number and initiator, so clones' epochs could collide. Hundreds of
-increments fit in EPOCH_SLACK_S.
-"""
 
 EPOCH_SLACK_S: Final = 86_400
 """Clock skew, in seconds, allowed when bounding epoch numbers.
@@ -110,7 +79,6 @@ class Participation:
         random: Random,
         saved: Saved,
     ):
-        self._me = me
         self.task_id = task_id
         self.card = card
         self.task = task
@@ -138,10 +106,9 @@ class Participation:
             self.removal_wait = RemovalWait(context, self.statistics, self.statistics)
         elif self.gossip_weights is not None and self.gossip_weights.has_runs:
             self.removal_wait = RemovalWait(context, self.gossip_weights, self.statistics)
-        self.epoch_partners: set[PeerId] = set()
-        """The peers with which this one has averaged its statistics in the current epoch."""
+        self.epochs = EpochSchedule(self.statistics, random)
         self._by_precedence = sorted(self.parts.values(), key=lambda part: part.precedence)
-        self._fetch_at = 0.0
+        self.fetches = ResultFetches(context, self.statistics, self.unlearning)
         if decision == "left":
             # Repeat the withdrawal so that local data is not counted twice after rejoining.
             self._withdraw()
@@ -162,15 +129,7 @@ class Participation:
         """
         self.unreadable: frozenset[PeerId] = frozenset()
         """The participants that have announced such a problem."""
-        self.restart_at: float | None = None
-        self._is_own = False
-        """True if this peer must start the pending epoch itself, even if another peer starts one
-        first.
-        """
-        self._random = random
         self._is_opening = False
-        self._asked = 0
-        """Number of consecutive result fetches."""
         self.is_alone = True
         self._unshared_since = math.inf
         """The time at which this device was first ready for a secure task that has no joint
@@ -213,7 +172,7 @@ class Participation:
         self.decision = "left"
         self._withdraw()
         self.unlearning.start_tracking()
-        self._fetch_at = now
+        self.fetches.due = now
         if erase:
             self._removed_rows.erase()
             for part in self.parts.values():
@@ -247,14 +206,14 @@ class Participation:
         """Stop contributing because of a fault in this task, until its data is loaded again."""
         self._withdraw()
         self.opened = None
-        self._fetch_at = 0.0
+        self.fetches.due = 0.0
         exception = type(error).__name__
         self.problem = f"This task has stopped because of a fault: {error} ({exception})."
         self.problem_next = "check its data, then chinwag stop and chinwag start"
         self._fault_notice = TaskFailed(self.task.name, self.problem, self.problem_next, exception)
 
     def _withdraw(self) -> None:
-        self.drop_request()
+        self.epochs.cancel()
         if self.statistics.is_taking_part:
             self.unlearning.record_withdrawal(
                 self.statistics.number, has_exchanged=self.statistics.has_contributed
@@ -379,7 +338,7 @@ class Participation:
         """Start a new averaging period (epoch), resetting the task's running average to this
         device's own statistics.
         """
-        self._clear_satisfied_request()
+        self.epochs.on_entered()
         return self._announce_epoch(epoch, self.statistics.enter(epoch, now))
 
     def restart(self, part: Part, epoch: Epoch, own: Arrays, now: float) -> list[Action]:
@@ -389,11 +348,10 @@ class Participation:
         records = part.restart(epoch, own, now)
         if part is not self.statistics:
             return [Persist(tuple(records))] if records else []
-        self._clear_satisfied_request()
+        self.epochs.on_entered()
         return self._announce_epoch(epoch, records)
 
     def _announce_epoch(self, epoch: Epoch, records: list[Any]) -> list[Action]:
-        self.epoch_partners.clear()
         return [
             Persist(tuple(records)),
             EpochBegan(self.task.name, epoch=epoch.number, by=epoch.starter.hex()),
@@ -403,18 +361,7 @@ class Participation:
         """Begin to remove the rows of a participant that has left, paused or been revoked."""
         if isinstance(self.statistics, IterativeStatistics):
             self.statistics.request_refit()
-        self.request_epoch(now)
-
-    def request_epoch(self, now: float, heard: float | None = None) -> None:
-        """Schedule a restart of gossip averaging to remove a departed peer's data.
-
-        Do nothing if averaging has already restarted since `heard`, the time of the last contact
-        with that peer.
-        """
-        is_mended = self.statistics.is_taking_part and self.statistics.begins_epochs
-        if is_mended and (heard is None or heard >= self.statistics.began):
-            soon = now + DEBOUNCE_S * (1 + self._random.random())
-            self.restart_at = min(self.restart_at or soon, soon)
+        self.epochs.request(now)
 
     def request_own_epoch(self, now: float) -> None:
         """Schedule a restart of gossip averaging after detecting that this device was cloned or
@@ -422,50 +369,13 @@ class Participation:
 
         Without a restart, its data could be missing from the average or counted twice.
         """
-        self.request_epoch(now)
-        self._is_own = self.restart_at is not None
+        self.epochs.request_own(now)
         if self.gossip_weights is not None and self.is_in_training_run:
             self.gossip_weights.request_refit()
 
-    def drop_request(self) -> None:
-        """Cancel the scheduled restart of averaging."""
-        self.restart_at, self._is_own = None, False
-
-    def _clear_satisfied_request(self) -> None:
-        if not self._is_own:
-            self.restart_at = None
-
-    def next_epoch(self) -> Epoch:
-        """Return the identifier of the next averaging period (epoch), and clear the scheduled
-        restart.
-        """
-        epoch = self.statistics.next_epoch()
-        skipped = self._random.randrange(EPOCH_SKIP_RANGE) if self._is_own else 0
-        self.drop_request()
-        return Epoch(epoch.number + skipped, epoch.starter)
-
     def is_epoch_due(self, partners: int, now: float, *, is_cut_off: bool) -> bool:
-        """Return True if averaging should restart now, either on request or because the periodic
-        restart is due.
-
-        A peer that can reach no partner never restarts, because it would lose the federated model.
-        """
-        if not (self.statistics.is_taking_part and self.statistics.begins_epochs):
-            return False
-        if self.is_away:
-            return False
-        if is_cut_off:
-            self.restart_at = self.restart_at and max(self.restart_at, now + DEBOUNCE_S)
-            return False
-        if (
-            self.restart_at is not None
-            and self.restart_at <= now
-            and partners > 0
-            and self.statistics.is_protected(now)
-        ):
-            self.restart_at = now + DEBOUNCE_S
-        is_old = partners > 0 and now - self.statistics.began >= EPOCH_S
-        return is_old or (self.restart_at is not None and self.restart_at <= now)
+        """Return True if averaging should restart now. It never does while this device is away."""
+        return not self.is_away and self.epochs.is_due(partners, now, is_cut_off=is_cut_off)
 
     def on_partner_seen(self, now: float, *, is_new: bool) -> None:
         """Schedule an early averaging exchange if a task participant is new or has reconnected
@@ -475,16 +385,7 @@ class Participation:
         """
         if is_new and self.statistics.is_taking_part:
             self.statistics.rounds.start(now)
-            self.schedule_catch_up(0)
-
-    def schedule_catch_up(self, asked: int) -> None:
-        """Reschedule the polling of neighbours for a securely aggregated model that this device may
-        have missed.
-
-        `asked` is the number of attempts to count as already used, out of `CATCH_UP_FETCHES`.
-        """
-        if self.task.has_private_sums and self.statistics.is_shared:
-            self._asked, self._fetch_at = asked, 0.0
+            self.fetches.schedule_catch_up(0)
 
     @stops_on_fault
     def on_job_done(self, event: Trained, now: float) -> list[Action]:
@@ -602,9 +503,9 @@ class Participation:
         records: list[Any] = []
         if self.removal_wait is not None:
             records += self.removal_wait.advance(now)
-        if self.restart_at is None and self._needs_epoch(now):
+        if self.epochs.restart_at is None and self._needs_epoch(now):
             # Another peer's epoch cancels the request even if it does not start from step 0.
-            self.request_epoch(now)
+            self.epochs.request(now)
         actions = self._publish(partners, now) if self.statistics.is_taking_part else []
         for part in self.parts.values():
             records += part.synchronize(now)
@@ -683,7 +584,7 @@ class Participation:
 
     def next_deadline(self, partners: int) -> float | None:
         if self.decision == "left" and self.unlearning.is_polling:
-            return self._fetch_at or None
+            return self.fetches.due or None
         if self.decision != "accepted" or self.denial is not None:
             return None
         waits = [part.rounds.due for part in self.parts.values() if part.wants_exchange]
@@ -691,115 +592,40 @@ class Participation:
             waits.append(self.statistics.began + EPOCH_S)
         if self._is_score_wanted and self.opened is not None and not self.problem:
             waits.append(self.scoring.not_before)
-        waits += [w for w in (self.restart_at, self._fetch_at) if w]
+        waits += [w for w in (self.epochs.restart_at, self.fetches.due) if w]
         return min(waits, default=None)
 
     # Fetching results
 
     def wants_to_fetch(self, now: float) -> bool:
-        """Return True if this peer should ask a neighbour for the task's current result now.
-
-        Peers that contribute no data ask periodically. New peers ask until they have a converged
-        result, and peers that left the task ask until the result no longer includes their data.
-        """
+        """Return True if this peer should ask a neighbour for the task's current result now."""
         if self.decision == "left":
-            return self.unlearning.is_polling and now >= self._fetch_at
-        if (
-            self.decision != "accepted"
-            or self.denial is not None
-            or self.opened is None
-            or now < self._fetch_at
-        ):
+            return self.unlearning.is_polling and now >= self.fetches.due
+        if self.decision != "accepted" or self.denial is not None or self.opened is None:
             return False
-        if self.task.has_private_sums:
-            is_content = self._asked >= CATCH_UP_FETCHES and self.statistics.is_counted
-        else:
-            is_content = True
-        if self.has_rows and (self.statistics.is_shared or self.is_in_training_run) and is_content:
-            self._fetch_at = 0.0
-            return False
-        return True
+        has_own_result = self.has_rows and (self.statistics.is_shared or self.is_in_training_run)
+        return self.fetches.is_wanted(now, has_own_result=has_own_result)
 
-    def plan_fetches(self, now: float, *, can_ask: bool) -> list[Subject]:
-        """Return the names of the results, such as weights, to download from a neighbour, and
-        schedule the next download.
-
-        If no neighbour is available (`can_ask` is false), return an empty list and retry as soon as
-        one connects.
-        """
-        if not can_ask:
-            self._fetch_at = 0.0  # A deadline in the past would fire forever.
-            return []
+    def plan_fetches(self, now: float) -> list[str]:
+        """Schedule the next download, and return the names of the parts to download now."""
         if self.decision == "left":
-            self._fetch_at = self.unlearning.schedule_poll(now)
-            return [Subject(self.task_id, self.statistics.name)]
-        if self.has_rows and self.statistics.is_shared:
-            longest_s = MAX_CATCH_UP_INTERVAL_S
-        else:
-            longest_s = MAX_FETCH_INTERVAL_S
-        is_listener = self.statistics.is_shared and not self.has_rows
-        if is_listener:
-            wait_s = LISTEN_EVERY_S
-        else:
-            wait_s = min(MIN_FETCH_INTERVAL_S * 2.0**self._asked, longest_s)
-        self._asked = min(self._asked + 1, 16)
-        self._fetch_at = now + wait_s
-        return [Subject(self.task_id, name) for name, part in self.parts.items() if part.is_fetched]
+            return self.fetches.plan_poll(now)
+        return self.fetches.plan(now, has_rows=self.has_rows)
 
     @stops_on_fault
-    def on_fetched(
-        self, part: str, epoch: Epoch, arrays: Arrays, now: float, group: str | None = None
-    ) -> list[Action]:
-        """Validate and adopt statistics or weights downloaded from a neighbour.
-
-        In large networks, devices aggregate in groups. `group` is set if the arrays cover only one
-        of them.
-        """
-        if self.check_state(part, arrays, 1) is not None or not self.is_plausible_epoch(epoch, now):
+    def on_fetched(self, fetched: Fetched, now: float) -> list[Action]:
+        """Validate and adopt statistics or weights downloaded from a neighbour."""
+        epoch = fetched.epoch
+        objection = self.check_state(fetched.subject.part, fetched.arrays, 1)
+        if objection is not None or not self.is_plausible_epoch(epoch, now):
             return []
-        if group is not None:
-            return self._on_group_total(group, epoch, arrays)
+        if fetched.group is not None:
+            if self.decision != "accepted":
+                return []
+            return self.fetches.adopt_group_total(fetched.group, epoch, fetched.arrays)
         if self.decision == "left":
-            return self._observe_unlearning(epoch)
-        records = self.parts[part].on_fetched(epoch, arrays, now, is_listening=not self.has_rows)
-        if records:
-            return [
-                Persist(tuple(records)),
-                ResultFetched(self.task.name, epoch=epoch.number, part=part),
-            ]
-        return []
-
-    def _on_group_total(self, group: str, epoch: Epoch, arrays: Arrays) -> list[Action]:
-        if self.decision != "accepted" or not isinstance(part := self.statistics, SecureStatistics):
-            return []
-        records = part.store_group_total(group, epoch, arrays)
-        if records:
-            return [
-                Persist(tuple(records)),
-                GroupTotalFetched(self.task.name, epoch=epoch.number, group=group),
-            ]
-        return []
-
-    def on_total_announced(self, group: str, epoch: Epoch) -> list[Action]:
-        """Notify the owner that unlearning is complete if a newly announced secure aggregate no
-        longer includes this device's data.
-        """
-        return self._observe_unlearning(epoch) if is_in_group(group, self._me) else []
-
-    def _observe_unlearning(self, epoch: Epoch) -> list[Action]:
-        """Notify the owner if the result of `epoch` is the first that excludes this device's
-        data.
-        """
-        if (
-            isinstance(self.statistics, SecureStatistics)
-            and epoch.number <= self.statistics.carried_through
-        ):
-            return []
-        if isinstance(self.statistics, StoredStatistics) and self.statistics.uses_cards:
-            # Any device's new card raises the epoch. Only a neighbour's index shows that it holds
-            # this device's withdrawal.
-            return []
-        return [TaskForgotten(self.task.name)] if self.unlearning.observe_epoch(epoch) else []
+            return self.fetches.observe_unlearning(epoch)
+        return self.fetches.adopt(fetched, now, is_listening=not self.has_rows)
 
     # Status
 

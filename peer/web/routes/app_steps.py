@@ -169,7 +169,7 @@ class StepApi:
         instruction = {
             "action": action,
             "state": state,
-            "why": protocol.conflict or reason,
+            "why": protocol.offers.conflict or reason,
             "next": command,
             "base": progress.digest.hex() if progress else None,
         }
@@ -200,7 +200,7 @@ def _choose_action(protocol: AppProtocol, step: int) -> str:
         return "read"
     if run.is_closed or progress.stopped:
         return "stop"
-    if protocol.conflict is not None:
+    if protocol.offers.conflict is not None:
         return "conflict"
     is_due = run.is_active and protocol.script == "training" and progress.round == step - 1
     return "submit" if is_due else "wait"

@@ -187,7 +187,7 @@ async def _compare_appended_rows(daemon: Daemon) -> None:
     """Read the appended rows that wait for more, and wait until the release rule has compared them
     with the released ones.
     """
-    scopes = daemon.node.ledger.scopes
+    scopes = daemon.node.ledger.state.scopes
     states = [scopes[task] for task in await daemon.read_appended_rows() if task in scopes]
     deadline = time.monotonic() + MAX_READ_S
     while time.monotonic() < deadline:
@@ -209,9 +209,9 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[OpenAp
     being asked.
     """
     ledger = daemon.node.ledger
-    reporter = LedgerReporter(ledger)
+    reporter = LedgerReporter(ledger.state)
     approvals = []
-    for scope in ledger.pending:
+    for scope in ledger.state.pending:
         report = reporter.describe(scope, daemon.clock.now())
         approval = report["approval"]
         if not is_requested:
@@ -275,9 +275,9 @@ def _find_dataset_name(daemon: Daemon, scope: bytes) -> str | None:
     is the one asked to waive.
     """
     scopes = {scope.hex()}
-    if (pending := daemon.node.ledger.pending.get(scope)) is not None:
+    if (pending := daemon.node.ledger.state.pending.get(scope)) is not None:
         waived_ids = {own[32:] for own in pending.waivers}
-        for history in daemon.node.ledger.datasets.all:
+        for history in daemon.node.ledger.state.datasets.all:
             if waived_ids.intersection(history.record.scopes):
                 scopes.update(key.hex() for key in history.record.scopes)
     for dataset in daemon.datasets.describe():

@@ -87,20 +87,16 @@ JOIN_ENDPOINT = (
     ),
     Mutant(
         "leaks-invite-refusal-reason",
-        NODE,
-        "*self._connections.close_for_offense(link, CloseCode.INVITE_REFUSED, now),",
-        '*self._connections.close_for_offense(link, CloseCode.PROTOCOL if "proof" in str(error) else CloseCode.INVITE_REFUSED, now),',
+        "peer/core/message_dispatch.py",
+        "close_for_offense(link, CloseCode.INVITE_REFUSED, now),",
+        'close_for_offense(link, CloseCode.PROTOCOL if "proof" in str(error) else CloseCode.INVITE_REFUSED, now),',
         ("3.8.4",),
     ),
     Mutant(
         "stays-open-after-joined",
-        NODE,
-        "        return [\n"
-        "            *actions,\n"
-        "            self._links.send_message(link, joined),\n"
-        "            *self._connections.close(link, CloseCode.NORMAL, now),\n"
-        "        ]\n",
-        "        return [*actions, self._links.send_message(link, joined)]\n",
+        "peer/core/message_dispatch.py",
+        "joined),\n            *self._parts.connections.close(link, CloseCode.NORMAL, now),\n",
+        "joined),\n",
         ("3.4.2",),
     ),
     Mutant(
@@ -247,14 +243,9 @@ CERTIFIED = (
     ),
     Mutant(
         "keeps-expired-connections",
-        NODE,
-        "        for link in [\n"
-        "            k\n"
-        "            for k in self._links\n"
-        "            if k.certificate is not None\n"
-        "            and max(k.certificate.not_after, k.opened_at + RENEWAL_GRACE_S) <= now\n"
-        "        ]:\n",
-        "        for link in [k for k in self._links if False]:\n",
+        "peer/core/housekeeping.py",
+        "and max(k.certificate.not_after, k.opened_at + RENEWAL_GRACE_S) <= now",
+        "and False",
         ("6.2.7",),
     ),
     Mutant(
@@ -266,16 +257,14 @@ CERTIFIED = (
     ),
     Mutant(
         "ignores-renewal-requests",
-        NODE,
-        "                    answer: list[Action] = (\n"
-        "                        [self._links.send_message(link, renewed)] if renewed else []\n"
-        "                    )\n",
-        "                    answer: list[Action] = []\n",
+        "peer/core/message_dispatch.py",
+        "[self._context.links.send_message(link, renewed)] if renewed else []",
+        "[]",
         ("6.7.2",),
     ),
     Mutant(
         "serves-expired-peers",
-        NODE,
+        "peer/core/message_dispatch.py",
         "if has_ended and not isinstance(message, Renew):",
         "if False:",
         ("6.7.4",),
@@ -380,8 +369,8 @@ DISSEMINATED_CARDS = (
     ),
     Mutant(
         "tolerates-invalid-cards",
-        NODE,
-        "*self._connections.close_for_offense(link, CloseCode.PROTOCOL, now),",
+        "peer/core/message_dispatch.py",
+        "*self._parts.connections.close_for_offense(link, CloseCode.PROTOCOL, now),",
         "",
         ("4.5.1", "4.6.1", "4.7.1"),
     ),
@@ -737,7 +726,7 @@ TASK_CARDS = (
     ),
     Mutant(
         "accepts-unknown-part",
-        EXCHANGING,
+        "peer/core/state_disclosure.py",
         '        if part is None:\n            return Refusal("schema")',
         "        part = part or participation.statistics",
         ("7.6.1",),
@@ -817,8 +806,8 @@ RESULTS = (
     Mutant(
         "results-of-any-epoch",
         PARTICIPATION,
-        "if self.check_state(part, arrays, 1) is not None or not self.is_plausible_epoch(epoch, now):",
-        "if self.check_state(part, arrays, 1) is not None:",
+        "if objection is not None or not self.is_plausible_epoch(epoch, now):",
+        "if objection is not None:",
         ("5.7.3",),
     ),
     Mutant(
@@ -851,9 +840,9 @@ RESULTS = (
     ),
     Mutant(
         "uses-constant-xid",
-        EXCHANGING,
-        '        return self._random.getrandbits(128).to_bytes(16, "big")',
-        '        return b"x" * 16',
+        "peer/core/gossip_exchanges.py",
+        'return random.getrandbits(128).to_bytes(16, "big")',
+        'return b"x" * 16',
         ("5.2.2",),
     ),
     Mutant(

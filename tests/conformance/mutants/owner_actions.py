@@ -39,7 +39,7 @@ ROWS = (
     Mutant(
         "keeps-erased-task-exchanges",
         "peer/core/owner_commands.py",
-        "            self._exchanges.forget(task)",
+        "            self._exchanges.gossip.forget(task)",
         "            pass",
         ("5.5.5",),
     ),
@@ -142,10 +142,9 @@ LEARNING = (
     Mutant("rounds-to-the-nearest", TENSORS, "generator.random(values.shape)", "0.5", ("5.3.7",)),
     Mutant(
         "skips-weight-rescaling",
-        WEIGHTS,
-        "            self.weights = gossip_sgd.rescale_weights(self._task, self.weights, before, after)\n"
-        "            self.average = gossip_sgd.rescale_weights(self._task, self.average, before, after)\n",
-        "            pass\n",
+        "peer/core/model_state/sgd_replica.py",
+        "        self.weights = gossip_sgd.rescale_weights(task, self.weights, before, after)\n        self.average = gossip_sgd.rescale_weights(task, self.average, before, after)\n",
+        "",
         ("7.5.5",),
     ),
     Mutant(

@@ -553,7 +553,7 @@ EXCHANGES = (
     ),
     Mutant(
         "ignores-read-credit",
-        NODE,
+        "peer/core/message_dispatch.py",
         "link.credit_bytes -= len(piece)",
         "link.credit_bytes -= 0",
         ("5.6.6",),

@@ -69,7 +69,9 @@ def test_timer_ends_a_deferral_and_is_not_postponed(backlog):
 def test_command_sees_the_work_of_earlier_reads(backlog, monkeypatch):
     passes_at_command = []
     monkeypatch.setattr(
-        backlog.node._commands, "pause", lambda now: passes_at_command.append(backlog.passes) or []
+        backlog.node._parts.commands,
+        "pause",
+        lambda now: passes_at_command.append(backlog.passes) or [],
     )
     backlog.read()
     backlog.node.handle(ev.PauseSharing(), backlog.now, has_backlog=True)

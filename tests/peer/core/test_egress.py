@@ -85,7 +85,7 @@ def test_paused_peer_refuses_fetches_and_new_tasks() -> None:
     group.run(30.0)
     assert not count_sent_bytes(group, before)
     node: Any = group.hosts[0].node  # A direct request is refused too.
-    assert node._exchanges.result(Subject(group.task, "statistics")).reason == "policy"
+    assert node._exchanges.disclosure.result(Subject(group.task, "statistics")).reason == "policy"
     result = group.tell(group.hosts[0], ev.AddTask(group.card))
     assert [event["kind"] for event in result] == ["command.refused"]
 

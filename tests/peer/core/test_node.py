@@ -575,8 +575,11 @@ def test_excessive_averaging_weight_is_rejected() -> None:
     assert node is not None
     for part, fair, unfair in (("statistics", 1, 2), ("weights", 80, 481)):
         arrays = group.hosts[1].disk.results[group.task, part].arrays
-        assert node._exchanges.objection(Subject(group.task, part), arrays, fair) is None
-        assert node._exchanges.objection(Subject(group.task, part), arrays, unfair) == "weight"
+        assert node._exchanges.disclosure.objection(Subject(group.task, part), arrays, fair) is None
+        assert (
+            node._exchanges.disclosure.objection(Subject(group.task, part), arrays, unfair)
+            == "weight"
+        )
 
 
 def test_partners_retry_delay_is_respected() -> None:
@@ -591,7 +594,7 @@ def test_partners_retry_delay_is_respected() -> None:
             for n in group.notices(first)
         )
 
-    first.node._exchanges._asked_to_wait[
+    first.node._exchanges.gossip.partners._asked_to_wait[
         second.identity.peer, Subject(group.task, "statistics")
     ] = first.now() + 10.0
     before = begun()

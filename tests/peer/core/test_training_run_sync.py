@@ -159,12 +159,12 @@ def test_model_counts_a_single_new_row():
 
 def test_much_wider_scaling_does_not_inflate_a_young_model():
     weights = Network().get_weights(0)
-    before = np.linalg.norm(weights.weights["coef"])
+    before = np.linalg.norm(weights.replica.weights["coef"])
     wider = {**weights.scale.arrays, "squares": 1e4 * weights.scale.arrays["squares"]}
     weights.prepare(
         replace(weights.scale, epoch=weights.epoch._replace(starter=bytes(32)), arrays=wider), 0.0
     )
-    assert np.linalg.norm(weights.weights["coef"]) < 2.0 * before
+    assert np.linalg.norm(weights.replica.weights["coef"]) < 2.0 * before
 
 
 def test_last_device_forgets_all_others():

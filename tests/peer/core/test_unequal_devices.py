@@ -6,7 +6,8 @@ import pytest
 from peer.core import events as ev
 from peer.core.jobs import ComputeStatistics
 from peer.core.model_state.disagreement import MAX_EXTRA_EXCHANGES, Disagreement
-from peer.core.model_state.weights import FULL_RATE_EXCHANGES, HANDOVER_EXCHANGES
+from peer.core.model_state.run_handover import HANDOVER_EXCHANGES
+from peer.core.model_state.weights import FULL_RATE_EXCHANGES
 from peer.learning.encoded_dataset import Rows
 from peer.learning.training import gossip_sgd
 from scenarios.sim.simulator import START, NetworkConditions, PeerPlan, Simulation, World
@@ -89,7 +90,9 @@ def test_fault_stops_only_its_task_and_says_why(fault, monkeypatch):
         snapshot = weights.snapshot
 
         def spoil():
-            weights.weights = {name: a * np.nan for name, a in weights.weights.items()}
+            weights.replica.weights = {
+                name: a * np.nan for name, a in weights.replica.weights.items()
+            }
             return snapshot()
 
         monkeypatch.setattr(weights, "snapshot", spoil)
@@ -113,7 +116,7 @@ def test_diverged_weights_of_an_older_release_are_reset():
     host.power_off(is_silent=False, is_durable=True)
     host.disk.states[simulation.task_id, "weights"].arrays["weights/coef"] = np.full((2, 1), np.nan)
     simulation.start(host)
-    assert np.isfinite(get_weights(simulation).weights["coef"]).all()
+    assert np.isfinite(get_weights(simulation).replica.weights["coef"]).all()
 
 
 def test_only_a_lasting_pull_counts_as_disagreement():
@@ -136,7 +139,7 @@ def test_run_does_not_slow_down_while_devices_disagree():
     weights = get_weights(start_regression())
     weights.round += FULL_RATE_EXCHANGES
     weights.eager = 0
-    pull = {name: np.full_like(value, 0.05) for name, value in weights.weights.items()}
+    pull = {name: np.full_like(value, 0.05) for name, value in weights.replica.weights.items()}
     for _ in range(20):
         weights.apply_exchange(pull, 0.01, START + 1.0)
     assert not weights.has_plateaued

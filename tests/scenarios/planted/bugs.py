@@ -15,7 +15,7 @@ import pytest
 
 from peer.core import exchange_coordinator, owner_commands
 from peer.core.events import Persist
-from peer.core.exchange_coordinator import ExchangeCoordinator
+from peer.core.gossip_exchanges import GossipExchanges
 from peer.core.model_state import gossip_average
 from peer.core.model_state.statistics import StatisticsPart
 from peer.core.overlay.connection_table import Links
@@ -24,7 +24,7 @@ from peer.core.persisted_records import Apply
 from peer.core.secagg.contribution_history import ContributionHistory
 from peer.core.secagg.groups.group_totals import GroupTotals
 from peer.core.secagg.statistics import SecureStatistics
-from peer.core.tasks.participation import Participation
+from peer.core.tasks.epoch_schedule import EpochSchedule
 from peer.core.training_run_sync import TrainingRunSync
 from protocol.exchange import Exchanges
 from protocol.messages import Aborted, Done
@@ -44,9 +44,9 @@ class Bug:
 
 
 def send_done_before_persisting(patch: pytest.MonkeyPatch) -> None:
-    original = ExchangeCoordinator._apply_effects
+    original = GossipExchanges.apply
 
-    def patched(self: ExchangeCoordinator, *arguments: Any) -> list[Any]:
+    def patched(self: GossipExchanges, *arguments: Any) -> list[Any]:
         actions = original(self, *arguments)
         late = [
             a
@@ -55,7 +55,7 @@ def send_done_before_persisting(patch: pytest.MonkeyPatch) -> None:
         ]
         return [a for a in actions if a not in late] + late if late else actions
 
-    patch.setattr(ExchangeCoordinator, "_apply_effects", patched)
+    patch.setattr(GossipExchanges, "apply", patched)
 
 
 def forget_applied_exchanges(patch: pytest.MonkeyPatch) -> None:
@@ -129,7 +129,7 @@ def never_resolve_in_doubt(patch: pytest.MonkeyPatch) -> None:
 
 
 def keep_departed_peers(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Participation, "request_epoch", lambda self, *_: None)
+    patch.setattr(EpochSchedule, "request", lambda self, *_: None)
 
 
 def split_epoch_transaction(patch: pytest.MonkeyPatch) -> None:

@@ -105,7 +105,7 @@ class AbsenceTracker:
                 if link.hello is not None and capability not in link.hello.capabilities
             ]
             self._older_peers[capability] = {link.peer for link in older if link.peer is not None}
-        offers = self._ledger.offers.get(self._scope, {})
+        offers = self._ledger.state.offers.get(self._scope, {})
         return not any(
             peer in offers and offers[peer].status in ACTIVE
             for peer in self._older_peers[capability]
@@ -115,9 +115,9 @@ class AbsenceTracker:
         """Return the time until which a restored device is carried, or None if its wait has not
         begun or cannot end.
         """
-        offer = self._ledger.offers[self._scope][peer]
+        offer = self._ledger.state.offers[self._scope][peer]
         wait = offer.attendance.wait if offer.attendance is not None else None
-        state = self._ledger.scopes.get(self._scope)
+        state = self._ledger.state.scopes.get(self._scope)
         if wait is None or state is None or not self._is_supported(RESTORED_DEVICES):
             return None
         if (
@@ -130,7 +130,7 @@ class AbsenceTracker:
     def _list_overdue(self, now: float) -> frozenset[PeerId]:
         if not self._task.carries_totals:
             return frozenset()
-        offers = self._ledger.offers.get(self._scope, {})
+        offers = self._ledger.state.offers.get(self._scope, {})
         waiting = [
             peer
             for peer, offer in offers.items()
@@ -143,7 +143,7 @@ class AbsenceTracker:
 
     def get_wait(self) -> Wait | None:
         """Return the wait of the pending update, or None if it has not begun."""
-        state = self._ledger.scopes.get(self._scope)
+        state = self._ledger.state.scopes.get(self._scope)
         wait = self._part.attendance.current.wait
         if state is None or wait is None or wait.after != state.latest:
             return None
@@ -156,7 +156,7 @@ class AbsenceTracker:
         elif now >= self._ranked_at + RANKING_INTERVAL_S or self._ranked_group != self._part.group:
             self._rank(max_members, now)
         if self._participation.decision == "left" and self._task.carries_totals:
-            number, members = self._ledger.get_latest(self._scope)
+            number, members = self._ledger.state.get_latest(self._scope)
             if self._ledger.context.me in members:
                 self._part.carried_through = number
         self.can_subtract = self._is_able_to_subtract()
@@ -182,7 +182,7 @@ class AbsenceTracker:
         """Return the other devices that may not share for now, and therefore count as switched
         off.
         """
-        offers = self._ledger.offers.get(self._scope, {})
+        offers = self._ledger.state.offers.get(self._scope, {})
         away = frozenset(peer for peer, offer in offers.items() if offer.is_away)
         if not away or not self._is_supported(AWAY_DEVICES):
             return frozenset()
@@ -223,26 +223,28 @@ class AbsenceTracker:
     def _has_absent_contributor(self) -> bool:
         """Return True if an update now would lose the rows of a device that is switched off."""
         if self._task.carries_totals:
-            return self._ledger.scopes[self._scope].decision.cause == Cause.ABSENT
+            return self._ledger.state.scopes[self._scope].decision.cause == Cause.ABSENT
         return bool(self.list_absent_contributors())
 
     def list_absent_contributors(self) -> list[PeerId]:
         """Return the devices in the latest aggregate that are offline, but have neither left nor
         been revoked.
         """
-        _, members = self._ledger.get_latest(self._scope)
-        offers = self._ledger.offers.get(self._scope, {})
+        _, members = self._ledger.state.get_latest(self._scope)
+        offers = self._ledger.state.offers.get(self._scope, {})
         active = {peer for peer, offer in offers.items() if offer.status in ACTIVE}
-        absent = (active - self._ledger.graph.online) | self.find_away_devices()
+        absent = (active - self._ledger.state.graph.online) | self.find_away_devices()
         return [
-            peer for peer in members if peer in absent and peer not in self._ledger.absences.revoked
+            peer
+            for peer in members
+            if peer in absent and peer not in self._ledger.state.absences.revoked
         ]
 
     def update_wait(self, now: float) -> list[HoldState]:
         """Begin the wait when an update first lacks absent devices, and adopt the earliest
         beginning that any member reports.
         """
-        state = self._ledger.scopes[self._scope]
+        state = self._ledger.state.scopes[self._scope]
         decision = state.decision
         wait = self.get_wait()
         if self._ledger.context.me in decision.restored:
@@ -265,7 +267,7 @@ class AbsenceTracker:
 
     def _continue_wait(self, wait: Wait) -> list[HoldState]:
         since = wait.since
-        for offer in self._ledger.offers[self._scope].values():
+        for offer in self._ledger.state.offers[self._scope].values():
             reported = offer.attendance.wait if offer.attendance is not None else None
             if reported is not None and reported.after >= wait.after:
                 since = min(since, reported.since)
@@ -275,13 +277,13 @@ class AbsenceTracker:
         """End the wait on the owner's request. Return the records to persist, or [] if no update is
         waiting.
         """
-        state = self._ledger.scopes.get(self._scope)
+        state = self._ledger.state.scopes.get(self._scope)
         if state is None or (self.get_wait() is None and not state.decision.restored):
             return []
         return self._part.attendance.set_wait(Wait(state.latest, 0))
 
     def _rank(self, max_members: int, now: float) -> None:
-        offers = self._ledger.offers.get(self._scope, {})
+        offers = self._ledger.state.offers.get(self._scope, {})
         if len(offers) <= min(MESH_SIZE, max_members):
             return
         self._ranked_at = now

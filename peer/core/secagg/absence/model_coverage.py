@@ -37,7 +37,7 @@ class CoverageReporter:
         self._part = participation.statistics
         self._tracker = tracker
         self._now = now
-        self._offers = ledger.offers.get(participation.task_id, {})
+        self._offers = ledger.state.offers.get(participation.task_id, {})
         self._facts = self._part.result.facts if self._part.result is not None else {}
 
     def describe(self, status: TaskStatus) -> TaskStatus:
@@ -53,7 +53,9 @@ class CoverageReporter:
         if "unfinished_after" in self._facts:
             changes["contributors"] = self._list_names(times)
         if self._is_carried():
-            changes["is_current"] = self._ledger.scopes[self._participation.task_id].is_current
+            changes["is_current"] = self._ledger.state.scopes[
+                self._participation.task_id
+            ].is_current
         return changes
 
     def _is_carried(self) -> bool:
@@ -62,7 +64,7 @@ class CoverageReporter:
         """
         me = self._ledger.context.me
         own = self._part.attendance.current.find_snapshot(me)
-        number, _ = self._ledger.get_latest(self._participation.task_id)
+        number, _ = self._ledger.state.get_latest(self._participation.task_id)
         latest = [
             offer.attendance
             for offer in self._offers.values()
@@ -82,7 +84,7 @@ class CoverageReporter:
                 PeerId(bytes.fromhex(peer)): self._facts["at"]
                 for peer in self._facts["contributors"]
             }
-        number, members = self._ledger.get_latest(self._participation.task_id)
+        number, members = self._ledger.state.get_latest(self._participation.task_id)
         times: dict[PeerId, int | None] = dict.fromkeys(members)
         for offer in self._offers.values():
             if offer.attendance is not None and (offer.number, offer.members) == (number, members):
@@ -105,14 +107,14 @@ class CoverageReporter:
         }
 
     def _select_offline(self, peers: Iterable[PeerId]) -> list[PeerId]:
-        present = self._ledger.graph.online - self._tracker.find_away_devices()
+        present = self._ledger.state.graph.online - self._tracker.find_away_devices()
         return [peer for peer in peers if peer not in present]
 
     def _find_missing(self, contributors: Mapping[PeerId, int | None]) -> set[PeerId]:
         """Return the devices that take part in the task but whose rows the model lacks."""
         taking_part = {peer for peer, offer in self._offers.items() if offer.status in ACTIVE}
         taking_part = {peer for peer in taking_part if is_in_group(self._part.group, peer)}
-        return taking_part - contributors.keys() - set(self._ledger.absences.revoked)
+        return taking_part - contributors.keys() - set(self._ledger.state.absences.revoked)
 
     def _summarize(self, offline: Mapping[PeerId, int | None], missing: set[PeerId]) -> str | None:
         """Return a sentence about everything that keeps the model from holding everybody's present
@@ -148,7 +150,7 @@ class CoverageReporter:
         return f"{clause} (offline); a device is added when it is back"
 
     def _is_included(self) -> bool:
-        _, members = self._ledger.get_latest(self._participation.task_id)
+        _, members = self._ledger.state.get_latest(self._participation.task_id)
         return self._ledger.context.me in members
 
     def _list_names(self, peers: Iterable[PeerId]) -> list[str]:

@@ -97,7 +97,7 @@ class GroupSync:
         if self._has(*key, epoch):
             return []
         if participation.decision == "left":
-            forgotten = participation.on_total_announced(total.group, epoch)
+            forgotten = participation.fetches.on_total_announced(total.group, epoch)
         else:
             forgotten = []
         return [*forgotten, *self._request_total(participation, total.group, now)]

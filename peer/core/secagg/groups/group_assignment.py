@@ -13,7 +13,7 @@ from typing import Final
 
 from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId
-from protocol.secagg.cohort import MAX_COHORT_SIZE, min_group_size
+from protocol.secagg.cohort import min_group_size
 from protocol.secagg.groups import GROUPS, ROOT_GROUP, are_in_group, assign_group, is_in_group
 
 from ...events import Seconds, TaskId
@@ -68,12 +68,12 @@ class GroupAssigner:
     members.
     """
 
-    def __init__(self, me: PeerId, links: Links, view: View) -> None:
+    def __init__(self, me: PeerId, links: Links, view: View, max_cohort_size: int) -> None:
         self._me, self._links, self._view = me, links, view
         self._groups: dict[TaskId, _Group] = {}
         self.refresh_at = math.inf
         """Time of the next recomputation after the membership of a large task has changed."""
-        self.max_cohort_size = MAX_COHORT_SIZE
+        self.max_cohort_size = max_cohort_size
         """Maximum number of devices in a cohort."""
 
     def members(

@@ -71,22 +71,22 @@ class GroupReadiness:
         """Return True if this device speaks for its group: it has the lowest id in the planned
         cohort, or else among those online.
         """
-        state = self._ledger.scopes.get(self._task)
+        state = self._ledger.state.scopes.get(self._task)
         if state is None or state.status != Status.READY:
             return False
         if state.decision.plan is not None:
             return min(state.decision.plan.roles) == self._context.me
-        online = self._ledger.graph.online
+        online = self._ledger.state.graph.online
         lower = (
             peer
-            for peer, offer in self._ledger.offers.get(self._task, {}).items()
+            for peer, offer in self._ledger.state.offers.get(self._task, {}).items()
             if peer < self._context.me and offer.status == Status.READY
         )
         return not any(peer in online and is_in_group(self._part.group, peer) for peer in lower)
 
     def get_state(self, now: float) -> str | None:
         """Return READY, URGENT or UNABLE, or None if the answer will be known shortly."""
-        state = self._ledger.scopes[self._task]
+        state = self._ledger.state.scopes[self._task]
         if now < self.settled_at or not self._is_assembled(now):
             return None
         if state.permit is not None:
@@ -94,7 +94,7 @@ class GroupReadiness:
         decision = state.decision
         is_in_grace = (
             decision.cause == Cause.OFFLINE
-            and not self._ledger.absences.awaited.isdisjoint(decision.peers)
+            and not self._ledger.state.absences.awaited.isdisjoint(decision.peers)
         )
         if decision.plan is not None or decision.cause in TRANSIENT_CAUSES or is_in_grace:
             return None
@@ -111,15 +111,15 @@ class GroupReadiness:
         answered |= {self._context.me, *self._participation.excused}
         awaited = [PeerId(peer) for peer in task.expected or () if peer not in answered]
         if now >= task.wake_deadline:
-            return [peer for peer in awaited if peer in self._ledger.graph.online]
+            return [peer for peer in awaited if peer in self._ledger.state.graph.online]
         return awaited
 
     def _is_assembled(self, now: float) -> bool:
         """Return True if every participant in the group is connected and has made an offer, or has
         had its time to do so.
         """
-        offers = self._ledger.offers.get(self._task, {})
-        online = self._ledger.graph.online
+        offers = self._ledger.state.offers.get(self._task, {})
+        online = self._ledger.state.graph.online
         unheard = [
             peer for peer in self.list_participants() if peer not in online or peer not in offers
         ]
@@ -131,7 +131,9 @@ class GroupReadiness:
         """Return True if a device in the group's latest aggregate has left the task or was
         revoked.
         """
-        offers = self._ledger.offers.get(self._task, {})
-        _, members = self._ledger.get_latest(self._task)
+        offers = self._ledger.state.offers.get(self._task, {})
+        _, members = self._ledger.state.get_latest(self._task)
         left = {peer for peer, offer in offers.items() if offer.status == Status.LEFT}
-        return not left.isdisjoint(members) or not self._ledger.absences.revoked.isdisjoint(members)
+        return not left.isdisjoint(members) or not self._ledger.state.absences.revoked.isdisjoint(
+            members
+        )

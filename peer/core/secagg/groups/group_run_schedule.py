@@ -232,7 +232,7 @@ class RunSchedule:
         self.outcome = outcome
         self.contributors = outcome.list_short_ids()
         if self._part.result is None or self._part.result.epoch < outcome.epoch:
-            self.participation.schedule_catch_up(0)
+            self.participation.fetches.schedule_catch_up(0)
         return True
 
     def expects(self, sender: PeerId, message: GroupTotal | RunStep) -> bool:
@@ -405,7 +405,7 @@ class RunSchedule:
         """
         if self.is_outcome_current or self._part.result is None or not self._part.is_shared:
             return self.contributors
-        offers = self._ledger.offers.get(self._task, {}).values()
+        offers = self._ledger.state.offers.get(self._task, {}).values()
         latest = [offer for offer in offers if offer.number == self._part.result.epoch.number]
         return frozenset(shorten_id(member) for offer in latest for member in offer.members)
 

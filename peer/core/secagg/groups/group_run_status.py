@@ -68,7 +68,7 @@ def refine_group_wait(
     """
     context = ledger.context
     participation = schedule.participation
-    state = ledger.scopes[participation.task_id]
+    state = ledger.state.scopes[participation.task_id]
     if schedule.membership is not None:
         return wait
     if schedule.is_final:

@@ -9,7 +9,7 @@ import pytest
 from peer.core import events as ev
 from peer.core.custom_models.gossip_replica import GossipRecord, Replica
 from peer.core.custom_models.task_forms import is_unpaced_pair
-from peer.core.extension_registry import ExtensionRouter
+from peer.core.extension_router import ExtensionRouter
 from protocol.custom_models.messages import CUSTOM, PACED_GOSSIP
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import SharedTensor

@@ -40,12 +40,12 @@ def measure_travel(parts, present, step=1.0):
     """
     parts["statistics"].mixed = make_statistics(2, present).arrays
     weights = parts["weights"]
-    start = weights.weights["intercept"][0]
+    start = weights.replica.weights["intercept"][0]
     for _ in range(UPDATES):
         weights.is_trained = False
         job = weights.next_job()
         weights.on_job_done({name: value + step for name, value in job.arrays.items()}, 0.0)
-    return weights.weights["intercept"][0] - start
+    return weights.replica.weights["intercept"][0] - start
 
 
 def test_network_is_held_until_the_absent_devices_return():
@@ -94,8 +94,8 @@ def test_control_gain_matches_the_local_steps(follows_epochs, steps):
     weights.run.follows_epochs = follows_epochs
     job = weights.next_job()
     weights.on_job_done(job.arrays, 0.0)
-    delta = {name: np.ones_like(value) for name, value in weights.weights.items()}
+    delta = {name: np.ones_like(value) for name, value in weights.replica.weights.items()}
     terms = {TERMS_PREFIX + name: value for name, value in (weights.snapshot().terms or {}).items()}
     weights.apply_exchange(delta | terms, 0.01, 0.0)
     assert (job.job.steps or 40) == steps
-    np.testing.assert_allclose(weights.control["coef"], 0.5 / (0.2 * steps))
+    np.testing.assert_allclose(weights.replica.control["coef"], 0.5 / (0.2 * steps))

@@ -104,7 +104,9 @@ def exchange(a: Any, b: Any) -> None:
 def exchange_weights(a: Peer, b: Peer, random: np.random.Generator) -> None:
     """Apply a weight exchange with a random difference between the peers."""
     n, m = a.weights.rows, b.weights.rows
-    apart = {name: random.normal(size=value.shape) for name, value in a.weights.weights.items()}
+    apart = {
+        name: random.normal(size=value.shape) for name, value in a.weights.replica.weights.items()
+    }
     a.keep(a.weights.apply_exchange({name: m / (n + m) * d for name, d in apart.items()}, 0.0, 0.0))
     b.keep(
         b.weights.apply_exchange({name: -n / (n + m) * d for name, d in apart.items()}, 0.0, 0.0)
@@ -114,7 +116,7 @@ def exchange_weights(a: Peer, b: Peer, random: np.random.Generator) -> None:
 def compute_relative_drift(peers: list[Peer]) -> float:
     """Return the norm of the sum of n * h, relative to the sum of the norms."""
     each = [
-        p.weights.rows * np.concatenate([np.ravel(v) for v in p.weights.control.values()])
+        p.weights.rows * np.concatenate([np.ravel(v) for v in p.weights.replica.control.values()])
         for p in peers
     ]
     return float(np.linalg.norm(sum(each)) / sum(np.linalg.norm(v) for v in each))
@@ -124,8 +126,8 @@ def make_peers(count: int, random: np.random.Generator) -> list[Peer]:
     """Create peers whose control variates do not sum to zero, as after a departure."""
     peers = [Peer(k + 1, int(random.integers(2, 60))) for k in range(count)]
     for peer in peers:
-        peer.weights.control = {
-            n: random.normal(size=v.shape) for n, v in peer.weights.control.items()
+        peer.weights.replica.control = {
+            n: random.normal(size=v.shape) for n, v in peer.weights.replica.control.items()
         }
     return peers
 
@@ -164,7 +166,9 @@ def test_drift_correction_handles_staggered_epoch_entry() -> None:
     peers[6].enter_epoch()
     average(peers[:7], random)
     # This peer is new.
-    peers[7].weights.control = {n: np.zeros_like(v) for n, v in peers[7].weights.control.items()}
+    peers[7].weights.replica.control = {
+        n: np.zeros_like(v) for n, v in peers[7].weights.replica.control.items()
+    }
     peers[7].enter_epoch()
     average(peers, random)
     assert compute_relative_drift(peers) < 1e-5
@@ -200,18 +204,19 @@ def test_zero_drift_converges_without_changing_control_variates() -> None:
     random = np.random.default_rng(5)
     peers = make_peers(6, random)
     rest = {
-        n: -sum(p.weights.rows * p.weights.control[n] for p in peers[1:]) / peers[0].weights.rows
-        for n in peers[0].weights.control
+        n: -sum(p.weights.rows * p.weights.replica.control[n] for p in peers[1:])
+        / peers[0].weights.rows
+        for n in peers[0].weights.replica.control
     }
-    peers[0].weights.control = rest
-    before = [dict(p.weights.control) for p in peers]
+    peers[0].weights.replica.control = rest
+    before = [dict(p.weights.replica.control) for p in peers]
     for peer in peers:
         peer.enter_epoch()
     average(peers, random, are_weights_exchanged=False)
     assert all(p.drift.shift is not None for p in peers)
     for peer, control in zip(peers, before, strict=True):
         for name, value in control.items():
-            np.testing.assert_allclose(peer.weights.control[name], value, atol=1e-2)
+            np.testing.assert_allclose(peer.weights.replica.control[name], value, atol=1e-2)
 
 
 def test_new_epoch_corrects_remaining_drift() -> None:

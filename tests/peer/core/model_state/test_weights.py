@@ -64,7 +64,7 @@ def test_rescaling_preserves_published_predictions() -> None:
     random = np.random.default_rng(1)
     persist(
         part.apply_exchange(
-            {name: random.normal(size=value.shape) for name, value in part.weights.items()},
+            {name: random.normal(size=value.shape) for name, value in part.replica.weights.items()},
             0.0,
             0.0,
         ),

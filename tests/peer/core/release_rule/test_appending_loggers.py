@@ -21,7 +21,9 @@ def run_loggers(updates, task_count, update_count):
     ]
     world.run()
     for step in range(20 * update_count):
-        if all(world.devices[0].node.ledger.get_latest(task)[0] > update_count for task in tasks):
+        if all(
+            world.devices[0].node.ledger.state.get_latest(task)[0] > update_count for task in tasks
+        ):
             return world
         [logger] = random.choices(world.devices, (3, 2, 1))
         world.edit(logger, add=random.randrange(1, MIN_ROWS))

@@ -149,7 +149,7 @@ def test_every_member_of_a_task_with_submodels_must_be_fresh(monkeypatch):
     monkeypatch.setattr(ReleasePlanner, "_plan_subset_sums", lambda self: plan_version(self, fresh))
     task = world.create_task(world.devices, sums_subsets=True)
     world.run()
-    assert world.devices[0].node.ledger.get_latest(task)[0] == 0
+    assert world.devices[0].node.ledger.state.get_latest(task)[0] == 0
     assert list_refusals(world) == {"a subset could lack fresh rows"}
 
 
@@ -251,7 +251,7 @@ def rewrite_plans(patch, rewrite):
 def test_version_is_no_way_around_the_per_site_policy(monkeypatch, is_checked):
     world, task = start(monkeypatch, "batched", is_checked)
     *others, site = world.devices
-    site.node.ledger.datasets.get(task).record.is_per_site = True
+    site.node.ledger.state.datasets.get(task).record.is_per_site = True
     site._execute_actions(
         site.node.ledger.approve_in_advance(task, site.now(), is_eager=True), 0, site.boots
     )
@@ -302,7 +302,10 @@ def test_check_stops_a_version_that_misstates_its_terms(monkeypatch, changes, re
     )
     task = world.create_task(world.devices)
     world.run()
-    assert (world.devices[0].node.ledger.get_latest(task)[0], list_refusals(world)) == (0, {reason})
+    assert (world.devices[0].node.ledger.state.get_latest(task)[0], list_refusals(world)) == (
+        0,
+        {reason},
+    )
 
 
 def test_check_stops_a_plan_that_hides_a_snapshot_in_the_total(monkeypatch):

@@ -158,7 +158,7 @@ def test_denied_offer_has_no_data_change_fields_and_is_retried(monkeypatch):
         patch.setattr(context.gate, "find_denial", lambda *_: DenialReason.OTHER_HOURS)
         world.edit(b, add=20)
         world.run(6)
-    offer = a.node.ledger.offers[task][context.me]
+    offer = a.node.ledger.state.offers[task][context.me]
     assert (offer.status, any(offer.data_change_fields), rows(a, task), logged_offers(b)) == (
         "paused",
         False,
@@ -207,7 +207,7 @@ def test_leaving_the_last_task_deletes_the_copy_but_not_the_history():
     world.run()
     assert not b.trainer.snapshots.copies
     assert block(a, task) == ("quorum", "ac")
-    assert b.node.ledger.datasets.all[0].releases
+    assert b.node.ledger.state.datasets.all[0].releases
 
 
 def test_first_aggregate_waits_for_expected_devices_for_a_day():
@@ -356,10 +356,10 @@ def test_account_is_logged_and_waits_for_the_end_of_a_pause():
     b.feed(ev.PauseSharing())
     b.feed(ev.LeaveTask(task, erase=False, at_once=True))
     world.run()
-    assert a.node.ledger.graph.get_stage(b.peer + task) == "protected"
+    assert a.node.ledger.state.graph.get_stage(b.peer + task) == "protected"
     b.feed(ev.ResumeSharing())
     world.run()
-    assert a.node.ledger.graph.get_stage(b.peer + task) == "approved"
+    assert a.node.ledger.state.graph.get_stage(b.peer + task) == "approved"
 
 
 def test_card_without_update_policy_reports_its_blocks():

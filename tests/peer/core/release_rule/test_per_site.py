@@ -150,7 +150,7 @@ def test_old_releases_are_forgotten_but_their_rows_stay_released(updates):
             world.edit(device, add=5, remove=5)
         world.run(2)
     a = world.devices[0]
-    assert len(a.node.ledger.datasets.all[0].releases) < 12
+    assert len(a.node.ledger.state.datasets.all[0].releases) < 12
     world.skip_days(1)
     world.run()
     count = len(world.exposure.sessions)

@@ -64,9 +64,9 @@ def test_forgotten_waiver_and_task_are_taken_into_account():
     task = world.create_task(world.devices, "immediate")
     world.run()
     restore(world, backup)
-    assert [dataset.record.stage for dataset in world.devices[0].node.ledger.datasets.all] == [
-        "waived"
-    ]
+    assert [
+        dataset.record.stage for dataset in world.devices[0].node.ledger.state.datasets.all
+    ] == ["waived"]
     assert world.devices[1].get_status(task)["contributors"] == ["b", "c", "d"]
 
 

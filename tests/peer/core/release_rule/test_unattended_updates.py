@@ -7,7 +7,7 @@ from itertools import combinations
 import pytest
 
 from peer.core import events as ev
-from peer.core.extension_registry import ExtensionRouter
+from peer.core.extension_router import ExtensionRouter
 from protocol.cards.task_notices import NOTICES
 from protocol.connection import DEAD_S
 from protocol.secagg.attendance import RESTORED_DEVICES

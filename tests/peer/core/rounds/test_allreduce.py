@@ -230,7 +230,7 @@ def test_schedule_fields_are_omitted_without_capability():
     node = run.hosts[0].node
     participation, planning_, now = (
         node._tasks[run.task_id],
-        node._exchanges._scheduler,
+        node._exchanges.gossip.partners.scheduler,
         run.hosts[0].now(),
     )
     participation.statistics.disturbed += 1

@@ -392,11 +392,13 @@ def test_statements_with_attendance_are_withheld_from_older_peers():
     _, _, a, *_ = start(3)
     ledger = a.node.ledger
     link = next(iter(ledger.links.values()))
-    cards = list(ledger.statements._own_cards.values())
+    cards = list(ledger.state.statements._own_cards.values())
     [offer] = [card for card in cards if open_statement(card)[1].offer is not None]
-    assert offer in b"".join(send.data for send in ledger.statements._send_cards([link], cards))
+    assert offer in b"".join(
+        send.data for send in ledger.state.statements._send_cards([link], cards)
+    )
     object.__setattr__(link.hello, "capabilities", ("ledger",))
-    sent = b"".join(send.data for send in ledger.statements._send_cards([link], cards))
+    sent = b"".join(send.data for send in ledger.state.statements._send_cards([link], cards))
     assert [card in sent for card in cards] == [card != offer for card in cards]
 
 

@@ -198,7 +198,7 @@ def test_private_study_needs_only_a_quorum_and_respects_both_limits():
         device.feed(ev.SetBudgetCap("rows", 0.8, ""))
     assert "privacy budget" in study.wait(study.ask(kind="count", spend=0.4))
     assert study.analyst.node.budgets.get_spent(study.id) == pytest.approx(epsilon_to_rho(1.0) / 2)
-    assert not any(device.node.ledger.offers for device in world.online)
+    assert not any(device.node.ledger.state.offers for device in world.online)
 
 
 def interrupt_third_sum(study, device, spend):

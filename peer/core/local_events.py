@@ -1,0 +1,105 @@
+"""The routing of the owner's commands, and of changes on this device, to the parts of a node."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+from . import events as ev
+from .events import (
+    Action,
+    Seconds,
+)
+from .node_parts import NodeParts
+from .notifications import CommandRejected
+from .protocol_extension import NodeContext
+
+LocalEvent = (
+    ev.AddTask
+    | ev.AcceptTask
+    | ev.Approve
+    | ev.DeleteSnapshots
+    | ev.LeaveTask
+    | ev.PauseSharing
+    | ev.ResumeSharing
+    | ev.MergeBudgets
+    | ev.SetBudgetCap
+    | ev.SetGrant
+    | ev.Publish
+    | ev.OpenInvite
+    | ev.ConfirmMember
+    | ev.RevokePeer
+    | ev.NamePeer
+    | ev.AddressesChanged
+    | ev.ConditionsChanged
+    | ev.LogGrew
+)
+
+
+def route_local_event(
+    context: NodeContext, parts: NodeParts, event: LocalEvent, now: Seconds
+) -> list[Action]:
+    """Pass an event to the part that handles it, and return the resulting actions."""
+    match event:
+        case ev.AddTask(card):
+            if context.gate.paused_since is not None:
+                return [
+                    CommandRejected(
+                        "sharing is paused, and a new task would be announced to all devices"
+                    )
+                ]
+            return parts.cards.add_task(card, None, now)
+        case ev.AcceptTask(task, at_once, grant):
+            approval = parts.exchanges.secagg.approve_in_advance(task, now) if at_once else []
+            return [*approval, *parts.commands.accept(task, now, at_once=at_once, grant=grant)]
+        case ev.Approve(task):
+            return parts.ledger.approve(task, now)
+        case ev.DeleteSnapshots(task):
+            return parts.ledger.delete_copies(task)
+        case ev.LeaveTask(task, erase, at_once):
+            close_frame = parts.exchanges.secagg.leave(task, now) if at_once else []
+            return [*close_frame, *parts.commands.leave(task, erase, now)]
+        case ev.PauseSharing():
+            return parts.commands.pause(now)
+        case ev.ResumeSharing():
+            return parts.commands.resume(now)
+        case ev.MergeBudgets(aliases):
+            return [ev.Persist(context.gate.budgets.merge(aliases))]
+        case ev.SetBudgetCap():
+            return [
+                ev.Persist(
+                    (context.gate.budgets.set_cap(event.dataset, event.epsilon, event.label),)
+                )
+            ]
+        case ev.SetGrant(task, grant):
+            return parts.commands.set_grant(task, grant, now)
+        case ev.Publish(task, part, facts):
+            participation = context.table.supported.get(task)
+            messages = (
+                context.gate.publish(participation, part, facts, now) if participation else None
+            )
+            if isinstance(messages, dict):
+                return [
+                    ev.PublishToBroker(task, topic, message) for topic, message in messages.items()
+                ]
+            return []
+        case ev.OpenInvite(token, expires, may_invite, is_compared, devices):
+            return context.membership.open_invite(
+                token, expires, may_invite=may_invite, is_compared=is_compared, devices=devices
+            )
+        case ev.ConfirmMember(peer, is_same):
+            return parts.commands.confirm_member(peer, is_same, now)
+        case ev.RevokePeer(peer):
+            return parts.commands.revoke(peer, now)
+        case ev.NamePeer(peer, name):
+            return parts.commands.name_peer(peer, name)
+        case ev.AddressesChanged(addresses):
+            if context.membership.addresses:
+                context.view.reset_backoffs(now)
+            context.membership.addresses = addresses
+        case ev.ConditionsChanged(around):
+            context.gate.conditions = around
+        case ev.LogGrew(number, hash):
+            parts.witnesses.set_latest_line(number, hash)
+        case _:
+            assert_never(event)
+    return []
