@@ -85,6 +85,39 @@ def _add_setting_options(command: Any) -> Any:
     return command
 
 
+APP_OPTIONS: Final = (
+    click.option(
+        "--open",
+        "is_open",
+        is_flag=True,
+        help="Send every reply, unmasked, to every device. Medians and queries need this.",
+    ),
+    click.option(
+        "--open-metrics",
+        "has_open_metrics",
+        is_flag=True,
+        help="Mask the weights, but show each device's metrics and count.",
+    ),
+    click.option(
+        "--seed",
+        type=click.IntRange(0, 2**32 - 1),
+        help="Seed of the ServerApp's random numbers (default: a random one).",
+    ),
+    click.option(
+        "--run-config",
+        multiple=True,
+        metavar=CONFIG_METAVAR,
+        help="Override the run configuration of pyproject.toml.",
+    ),
+)
+
+
+def _add_app_options(command: Any) -> Any:
+    for option in reversed(APP_OPTIONS):
+        command = option(command)
+    return command
+
+
 def _add_script_options(command: Any) -> Any:
     metavar = "COMMAND"
     client_help = "A Flower script that calls start_client, and its arguments. If repeated, the partition-id selects one."
@@ -139,29 +172,7 @@ def _take_scripts(
     "--flower", "app", metavar="FOLDER|MODULE:APP", help="A Flower app, or a client in this folder."
 )
 @_add_script_options
-@click.option(
-    "--open",
-    "is_open",
-    is_flag=True,
-    help="Send every reply, unmasked, to every device. Medians and queries need this.",
-)
-@click.option(
-    "--open-metrics",
-    "has_open_metrics",
-    is_flag=True,
-    help="Mask the weights, but show each device's metrics and count.",
-)
-@click.option(
-    "--seed",
-    type=click.IntRange(0, 2**32 - 1),
-    help="Seed of the ServerApp's random numbers (default: a random one).",
-)
-@click.option(
-    "--run-config",
-    multiple=True,
-    metavar=CONFIG_METAVAR,
-    help="Override the run configuration of pyproject.toml.",
-)
+@_add_app_options
 @click.option(
     "--node-config", multiple=True, metavar=CONFIG_METAVAR, help="This device's node configuration."
 )
@@ -294,26 +305,7 @@ def run(
     help="Run this Flower app instead. Arguments after -- go to `chinwag run`.",
 )
 @_add_script_options
-@click.option(
-    "--open", "is_open", is_flag=True, help="Run the Flower app in the open mode, without masks."
-)
-@click.option(
-    "--open-metrics",
-    "has_open_metrics",
-    is_flag=True,
-    help="Mask the weights, but show each device's metrics and count.",
-)
-@click.option(
-    "--seed",
-    type=click.IntRange(0, 2**32 - 1),
-    help="Seed of the ServerApp's random numbers (default: a random one).",
-)
-@click.option(
-    "--run-config",
-    multiple=True,
-    metavar=CONFIG_METAVAR,
-    help="Override the run configuration of pyproject.toml.",
-)
+@_add_app_options
 @click.option(
     "--node-config",
     multiple=True,

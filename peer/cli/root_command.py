@@ -198,6 +198,11 @@ def _make_global_options(is_root: bool) -> list[click.Parameter]:
     ]
 
 
+yes_option: Final = click.option(
+    "--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation."
+)
+
+
 class Command(click.Command):
     """A command that takes the global options as well as its own."""
 

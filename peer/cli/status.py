@@ -14,10 +14,9 @@ from ..client.responses import unwrap_response
 from ..terminal.output import CommandOutput, format_time, get_output, truncate_text
 from ..terminal.status_blocks import format_block, format_commands
 from ..terminal.vertical_tasks import build_offer_blocks
-from ..text.formatting import format_duration, plural
+from ..text.formatting import format_bytes, format_duration, plural
 from .activity_handlers import create_handler
 from .feed_status import format_feed
-from .forwarding_status import format_forwarding
 from .inbox import list_waiting
 from .membership.membership_diagnostics import find_membership_problems
 from .root_command import Command
@@ -27,6 +26,7 @@ from .tasks.resolve import decode_activities, fetch_studies
 
 if TYPE_CHECKING:
     from ..web.responses import Status
+    from ..web.responses.device_status import ForwardingStatus
     from ..web.routes.devices import Peer
 
 
@@ -171,7 +171,7 @@ def _format_status(out: CommandOutput, response: Status, now: float) -> list[str
         if lost.why not in explained:
             lines += [f"  {lost.why}", *format_commands(out, [lost.next])]
     if response.forwarding:
-        lines += format_forwarding(response.forwarding)
+        lines += _format_forwarding(response.forwarding)
     for feed in response.feeds or []:
         lines += format_feed(out, feed, f"feed {out.strong(feed.dataset)}   ", now)
     return lines
@@ -187,3 +187,16 @@ def describe_connectivity(response: Status, now: float) -> str:
         why = f"; last tried {response.why_alone}" if response.why_alone else ""
         return f"alone since {format_time(response.alone_since, now)}{known}{why}"
     return f"peers {response.live_peers} of {response.known_peers} live"
+
+
+def _format_forwarding(forwarding: ForwardingStatus) -> list[str]:
+    """Return the line, or no line if forwarding is on and nobody has used it."""
+    if forwarding.state == "off":
+        return ["  forwards nothing for other devices (forward = false in config.toml)"]
+    if forwarding.state == "metered":
+        return ["  forwards nothing for other devices, because this network may be metered"]
+    if not forwarding.forwarded_bytes:
+        return []
+    connections = plural(forwarding.n_streams, "encrypted connection")
+    size = format_bytes(forwarding.forwarded_bytes)
+    return [f"  forwards {connections} between other devices, {size} so far"]

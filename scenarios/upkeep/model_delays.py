@@ -12,8 +12,7 @@ from peer.learning.secagg.row_fingerprints import fingerprint_rows
 from protocol.release_rule.plans import Cause
 
 from .logger_fleet import Logger, LoggerFleet
-from .secagg_test_network import DAY_S, MIN_ROWS
-from .simulated_month import QUORUM
+from .secagg_test_network import DAY_S, MIN_ROWS, QUORUM
 
 TOLERANCE_S: Final = 1800.0
 """Seconds that a delay may exceed its documented wait. This covers the grace period for offline

@@ -34,6 +34,7 @@ from ..sim.network import SimulatedNetwork
 from ..sim.simulator import make_member_identity
 from ..sim.trainer import SimulatedTrainer
 
+QUORUM: Final = 3
 MIN_ROWS: Final = 5
 INITIAL_ROWS: Final = 20
 DAY_S: Final = 86_400.0

@@ -29,8 +29,7 @@ from .idle_time import run_skipping_idle
 from .logger_fleet import Logger, LoggerFleet
 from .model_delays import DelayChecker
 from .row_isolation import count_isolated_rows
-from .secagg_test_network import DAY_S, MIN_ROWS
-from .simulated_month import QUORUM
+from .secagg_test_network import DAY_S, MIN_ROWS, QUORUM
 
 INVARIANTS: Final = ("unasked", "timely", "named", "hidden")
 

@@ -39,7 +39,7 @@ from protocol.release_rule.statements import get_owner
 from protocol.release_rule.waivers import WaiverGraph
 from scenarios.sim.differencing_attacks import ExposureChecker, ObservedSession
 from scenarios.upkeep.row_isolation import count_isolated_rows
-from scenarios.upkeep.simulated_month import InvariantViolation
+from tests.soak.simulated_month import InvariantViolation
 
 from .file_analyses import MIN_ROWS, Analysis, AnalysisGenerator
 from .file_sites import FileSite, Summed, find_altered

@@ -15,7 +15,7 @@ import time
 from collections import Counter
 from typing import Final
 
-from scenarios.upkeep.simulated_month import InvariantViolation, Month
+from tests.soak.simulated_month import InvariantViolation, Month
 
 from .month_variants import (
     CarryingMonth,

@@ -18,14 +18,14 @@ from scenarios.sim.network import Barrier
 from scenarios.upkeep.backups import Backup
 from scenarios.upkeep.row_isolation import count_isolated_rows
 from scenarios.upkeep.secagg_test_network import DAY_S, MIN_ROWS, Device, DeviceFactory
-from scenarios.upkeep.simulated_month import (
+from scenarios.upkeep.unattended_fleet import UnattendedFleet, UpkeepPlan
+from tests.soak.simulated_month import (
     QUORUM,
     SETTLE_S,
     WAIT_FOR_ABSENT_S,
     InvariantViolation,
     Month,
 )
-from scenarios.upkeep.unattended_fleet import UnattendedFleet, UpkeepPlan
 
 from .released_devices import is_release_available, make_released_device
 

@@ -32,7 +32,7 @@ from protocol.release_rule.plans import Absences, Permit, Plan, Role, Terms
 from protocol.release_rule.statements import Account, Input, Request, Status
 from protocol.release_rule.waivers import WaiverGraph
 from scenarios.sim.differencing_attacks import ExposureChecker, ObservedSession
-from scenarios.upkeep.simulated_month import InvariantViolation
+from tests.soak.simulated_month import InvariantViolation
 
 STEPS: Final = 8
 QUORUM: Final = 3

@@ -29,7 +29,7 @@ from protocol.messages import Share
 from protocol.studies.messages import Attempt
 from protocol.wire import decode
 from scenarios.upkeep.secagg_test_network import INITIAL_ROWS, Consortium, Device
-from scenarios.upkeep.simulated_month import InvariantViolation, check_planning
+from tests.soak.simulated_month import InvariantViolation, check_planning
 
 from .file_differencing_check import check_files
 from .studies import SimulatedStudy

@@ -13,8 +13,8 @@ from peer.worker.dataset_snapshots import SnapshotStore
 from peer.worker.release_rule.release_history import ReleaseHistory
 from peer.worker.release_rule.row_comparison import RowComparison
 from scenarios.upkeep.row_isolation import count_isolated_rows
-from scenarios.upkeep.simulated_month import InvariantViolation
 from tests.soak.file_differencing_check import PARTLY_LABELLED, check_files
+from tests.soak.simulated_month import InvariantViolation
 
 
 def selects_a_subset(history, ours, theirs):

@@ -15,7 +15,7 @@ from ...client.task_lookup import match_entries
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_request
 from ..activity_lists import describe_other_request, list_other_requests, review_other_request
-from ..root_command import Command
+from ..root_command import Command, yes_option
 from .own_columns import fetch_mappings, name_own_columns
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ KIND_LABELS = {
     is_flag=True,
     help="Instead of a waiver, expose this site's totals, and keep mixing edits with new rows.",
 )
-@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     """Approve the update of TASK that waits for this device. Without TASK, list the requests.
 

@@ -25,7 +25,7 @@ from ...local_api.api_client import Control, ControlError
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...terminal.short_form import format_request
 from ...text.formatting import escape_unprintable
-from ..root_command import Command
+from ..root_command import Command, yes_option
 from ..tasks.display import require_consent
 from .deadline_option import DeadlineOption
 
@@ -88,7 +88,7 @@ if TYPE_CHECKING:
 @click.option(
     "--dry-run", "is_dry_run", is_flag=True, help="Show the terms in full, but allow nothing."
 )
-@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 def allow(
     device: str,
     source: str | None,

@@ -17,6 +17,7 @@ import click
 from ...client import routes
 from ...client.sources import resolve_dataset_name, resolve_storable_source
 from ...terminal.output import CommandOutput
+from ..root_command import yes_option
 from ..tasks.evaluation_options import add_evaluation_options, get_evaluation_fields
 from .profile_cache import is_large
 
@@ -95,7 +96,7 @@ def add_dataset_options(command: Any) -> Any:
     """
     for option in (
         add_evaluation_options,
-        click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation."),
+        yes_option,
         click.option(
             "--holdout",
             type=click.FloatRange(0, 1, max_open=True),

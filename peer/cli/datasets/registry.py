@@ -18,7 +18,7 @@ from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ..duration_option import DurationOption
 from ..feed_status import format_feed
-from ..root_command import Command
+from ..root_command import Command, yes_option
 from .media_options import describe_unread_media
 from .options import select_sheet, sheet_option
 
@@ -231,7 +231,7 @@ def refresh(name: str, new_password: bool, password_file: str | None, new_column
 
 @click.command(cls=Command, short_help="Remove a dataset from the list.")
 @click.argument("name")
-@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 def remove(name: str, is_sure: bool) -> None:
     """Remove the dataset NAME, which no task or study may still use, and forget its mapping.
 

@@ -13,7 +13,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...terminal.output import CommandOutput, get_output
-from ..root_command import Command
+from ..root_command import Command, yes_option
 
 if TYPE_CHECKING:
     from ...core.events import Address
@@ -275,7 +275,7 @@ def name(device: str, name: str | None) -> None:
     is_flag=True,
     help="Keep PEER instead, and dismiss the revocation of it that waits in the founder's inbox.",
 )
-@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 def revoke(peer: str, dismiss: bool, is_sure: bool) -> None:
     """Permanently remove a device from the network.
 

@@ -14,7 +14,7 @@ from ...client.responses import unwrap_response
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...terminal.short_form import format_request
 from ..duration_option import DurationOption
-from ..root_command import Command
+from ..root_command import Command, yes_option
 from ..system.start import ensure_daemon
 from ..tasks.display import require_consent
 from .inviter_consent import (
@@ -48,7 +48,7 @@ KEPT: Final = "its id, datasets, consent, ledgers, privacy budgets and models"
 @allow_option
 @trees_option
 @exact_answers_option
-@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 def recover(
     link: tuple[str, ...],
     ttl: int | None,

@@ -17,7 +17,7 @@ from ...client.sources import is_empty_feed, is_feed_table
 from ...terminal.output import CommandOutput, get_output
 from ..datasets.options import select_sheet, sheet_option
 from ..duration_option import DurationOption
-from ..root_command import Command
+from ..root_command import Command, yes_option
 from ..system.service import install_service, starts_at_boot
 from ..system.start import ensure_daemon
 from .commands import at_option, format_membership, format_verification_words
@@ -106,7 +106,7 @@ Tasmota sensor.
     type=DurationOption(),
     help="With --devices: time until the invite expires (default: 1d).",
 )
-@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 def setup(
     link: tuple[str, ...],
     at: tuple[str, ...],

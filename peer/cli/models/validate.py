@@ -16,7 +16,7 @@ import click
 
 from ...client.validation import DEFAULT_TIMEOUT_S, validate_task
 from ...terminal.output import CommandOutput, align_columns, get_output
-from ..root_command import Command
+from ..root_command import Command, yes_option
 from ..studies.display import output_option
 from ..tasks.display import require_consent
 
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     metavar="SECONDS",
     help="How long to wait for the result. The validation goes on afterwards.",
 )
-@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 def validate(name: str, outputs: tuple[Path, ...], timeout_s: float, is_sure: bool) -> None:
     """Run leave-one-site-out validation of TASK, and show the AUC, Brier score and calibration by
     site and pooled.

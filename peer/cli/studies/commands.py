@@ -19,7 +19,7 @@ from ...text.formatting import plural
 from ..consent.own_columns import name_own_columns
 from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
 from ..datasets.options import ColumnValueParam, select_sheet, sheet_option
-from ..root_command import Group
+from ..root_command import Group, yes_option
 from .analysis import ANALYSIS_COMMANDS
 from .display import (
     connect,
@@ -56,9 +56,6 @@ data_option = click.option(
     "source",
     metavar="FILE",
     help="Data file or dataset name (default: the one given to init).",
-)
-yes_option = click.option(
-    "--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation."
 )
 partial_option = click.option(
     "--partial",

@@ -21,7 +21,7 @@ from ...software_updates.installation import (
     is_externally_managed,
 )
 from ...terminal.output import CommandOutput, format_time, get_output
-from ..root_command import Group
+from ..root_command import Group, yes_option
 
 if TYPE_CHECKING:
     from ...web.responses import Status
@@ -33,8 +33,6 @@ SWITCH_TIMEOUT_S: Final = 1000.0
 """Time to wait for a switch: five minutes each for a running aggregation and for the two halves of
 probation, plus a restart.
 """
-
-yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
 
 
 def parse_fingerprint(text: str) -> str:
@@ -71,7 +69,7 @@ def update() -> None:
     "--metered", is_flag=True, help="Also transfer wheels over metered networks and relays."
 )
 @yes_option
-def trust(fingerprint: str, auto: bool, all_platforms: bool, metered: bool, yes: bool) -> None:
+def trust(fingerprint: str, auto: bool, all_platforms: bool, metered: bool, is_sure: bool) -> None:
     """Pin a publisher's release key. Get its FINGERPRINT from the publisher, through a channel that
     you trust.
     """
@@ -90,7 +88,7 @@ def trust(fingerprint: str, auto: bool, all_platforms: bool, metered: bool, yes:
         policy = "Releases are installed without asking."
     else:
         policy = "Each installation needs your confirmation."
-    _confirm(out, f"{CONSENT} {policy}", "Pin this key?", yes)
+    _confirm(out, f"{CONSENT} {policy}", "Pin this key?", is_sure)
     installation = Installation(out.home)
     installation.delete("request")
     installation.write("trust", Trust(root, auto, all_platforms, metered))
@@ -130,7 +128,7 @@ def import_command(bundle: Path) -> None:
     help="Install the release even if it lacks extras or model packages that are installed now.",
 )
 @yes_option
-def apply(drop_extras: bool, yes: bool) -> None:
+def apply(drop_extras: bool, is_sure: bool) -> None:
     """Install the newest release beside the running version, and switch to it if it passes
     probation.
     """
@@ -152,7 +150,7 @@ def apply(drop_extras: bool, yes: bool) -> None:
         out,
         f"Chinwag {version} will replace the active version. Data, consent decisions and models are kept.",
         "Install it?",
-        yes,
+        is_sure,
     )
     with out.busy(f"installing Chinwag {version} …"):
         stage_release(installation, version)
@@ -224,12 +222,12 @@ def _print_status(out: CommandOutput) -> None:
     out.next(status["next"])
 
 
-def _confirm(out: CommandOutput, consequence: str, question: str, yes: bool) -> None:
-    if not yes and not out.is_terminal:
+def _confirm(out: CommandOutput, consequence: str, question: str, is_sure: bool) -> None:
+    if not is_sure and not out.is_terminal:
         raise ControlError(
             f"{consequence} Confirm with --yes.", out.settings.extend_command("--yes"), Exit.USAGE
         )
-    if yes:
+    if is_sure:
         out.note(consequence)
     else:
         click.confirm(f"{consequence}\n{question}", abort=True, err=True)

@@ -7,7 +7,7 @@ import click
 from ...terminal.output import get_output
 from ..activity_handlers import create_handler
 from ..consent.standing_consent import offer_to_end_standing_consent
-from ..root_command import Command
+from ..root_command import Command, yes_option
 from .resolve import resolve_activity
 
 
@@ -33,7 +33,7 @@ from .resolve import resolve_activity
     is_flag=True,
     help="With secure aggregation, waive the release rule: do not wait for new rows elsewhere.",
 )
-@click.option("--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation.")
+@yes_option
 def leave(task: str, erase: bool, at_once: bool, is_sure: bool) -> None:
     """Stop contributing to TASK.
 

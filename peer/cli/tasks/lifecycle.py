@@ -5,7 +5,7 @@ snapshot of its rows.
 from __future__ import annotations
 
 import shlex
-from typing import Any, Final
+from typing import Any
 
 import click
 
@@ -16,15 +16,11 @@ from ...terminal.output import get_output
 from ..activity_handlers import create_handler
 from ..datasets.options import ColumnValueParam, accept_task
 from ..membership.commands import unneeded_yes_option
-from ..root_command import Command
+from ..root_command import Command, yes_option
 from .display import format_task_card, require_consent
 from .options import updates_option
 from .parameter_types import EndDateParam, ModelParam
 from .resolve import resolve_activity
-
-yes_option: Final = click.option(
-    "--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation."
-)
 
 
 @click.command(cls=Command)

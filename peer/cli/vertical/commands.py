@@ -18,17 +18,13 @@ from ...terminal.output import get_output
 from ...terminal.short_form import format_request
 from ...terminal.vertical_tasks import describe_request, format_offer
 from ..datasets.options import column_type_option, select_sheet, sheet_option
-from ..root_command import Command
+from ..root_command import Command, yes_option
 from ..tasks.display import require_consent
 from .options import bucket_option, duplicates_option, id_kind_option, timezone_option
 from .selection import find_vertical_task
 
 if TYPE_CHECKING:
     from ...web.responses import VerticalTaskStatus
-
-yes_option = click.option(
-    "--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation."
-)
 
 
 def post_from_cli(path: str, **body: Any) -> dict[str, Any]:

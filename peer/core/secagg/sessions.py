@@ -33,7 +33,7 @@ from protocol.tensors import BadTensor
 
 from ...learning.local_statistics import StateRefused
 from ...learning.secagg.multi_step_algorithm import Step, StepFailed
-from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
+from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
 from ..events import Action, LinkId, Persist, Seconds, Send, TaskId, Trained, merge_persists
 from ..notifications import SumAborted, SumAdded, SumEntered, TaskChanged
 from ..overlay.connection_table import Link
@@ -51,7 +51,6 @@ from .session_frames import choose_link, encode_sends, has_capability
 from .statistics import SecureEvaluation, SecureStatistics
 from .trainer_jobs import Failed, Finished
 from .training_run import Roster, TaskRun
-from .training_status import find_training_wait
 
 if TYPE_CHECKING:
     from ..release_rule.coordinator import LedgerCoordinator
@@ -379,7 +378,7 @@ class SecAggCoordinator:
         """
         if not participation.task.has_private_sums:
             return []
-        waits = [find_training_wait(participation, self.get_run(participation.task_id))]
+        waits = [_find_training_wait(participation, self.get_run(participation.task_id))]
         if not participation.task.uses_ledger:
             if is_running:
                 shortfall = self._sums.get_shortfall(participation.task_id)
@@ -750,3 +749,19 @@ def _lacks_finished_model(participation: Participation) -> bool:
 def supports_secagg(link: Link) -> bool:
     """Return True if the remote peer advertises support for secure aggregation."""
     return has_capability(link, SUMS)
+
+
+def _find_training_wait(participation: Participation, run: TaskRun | None) -> Wait | None:
+    """Return the progress of a task's secure training, or None if none is under way."""
+    part = participation.statistics
+    if (
+        run is None
+        or not run.has_total
+        or not isinstance(part, SecureStatistics)
+        or not part.is_aggregating
+    ):
+        return None
+    progress = Progress(run.progress["sums"])
+    if "round" in run.progress:
+        progress = Progress(run.progress["round"], run.progress["rounds"])
+    return Wait(WaitCause.TRAINING, progress=progress, n_devices=run.remaining_devices)

@@ -25,11 +25,17 @@ from peer.learning.secagg.row_fingerprints import fingerprint_rows
 from protocol.cards.task_notices import NOTICES
 from protocol.connection import DEAD_S
 from protocol.release_rule.plans import LOST_AFTER_S, Cause
+from scenarios.sim.inputs_and_results import Latency
+from scenarios.upkeep.secagg_test_network import (
+    DAY_S,
+    INITIAL_ROWS,
+    MIN_ROWS,
+    QUORUM,
+    Consortium,
+    Device,
+    DeviceFactory,
+)
 
-from ..sim.inputs_and_results import Latency
-from .secagg_test_network import DAY_S, INITIAL_ROWS, MIN_ROWS, Consortium, Device, DeviceFactory
-
-QUORUM: Final = 3
 STEPS: Final = 10
 UNBATCHED: Final = ("immediate", "per-site")
 MAX_TASKS: Final = 3
