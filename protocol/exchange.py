@@ -410,6 +410,7 @@ class Exchanges:
         commit = Commit(
             xid=active.xid, digest=combine_digests(active.mine.digest, active.their_digest)
         )
+        # The update is stored before COMMIT leaves, so it can still be applied after a crash.
         return [prepared, SendMessage(active.link, commit, active.subject)]
 
     def _handle_outcome(self, link: int, partner: PeerId, message: Done | Aborted) -> list[Effect]:
@@ -421,6 +422,7 @@ class Exchanges:
         prepared = self._prepared.get(message.xid)
         if prepared is None or prepared.partner != partner:
             return []
+        # The record goes with the first answer, so a repeated DONE applies nothing.
         del self._prepared[message.xid]
         has_terms = any(name.startswith(TERMS_PREFIX) for name in prepared.delta)
         if isinstance(message, Done) and (
@@ -439,6 +441,7 @@ class Exchanges:
         subject = Subject(message.task, message.part)
         effects = self._break_tie(partner, subject)
         offer: Offer | Refusal
+        # With one exchange per part at a time, the state cannot change under an update.
         if self.is_busy(subject) or self._active_on(link):
             offer = Refusal("busy", BUSY_RETRY_MS)
         elif self._is_xid_used(message.xid):
@@ -503,6 +506,7 @@ class Exchanges:
                 )
             ]
         del self._active[active.subject]
+        # Equal digests show that both sides compute their updates from the same bytes.
         is_valid = active.arrived is not None and message.digest == combine_digests(
             active.their_digest, active.mine.digest
         )
@@ -512,6 +516,7 @@ class Exchanges:
         moved = UpdateCommitted(
             active.xid, active.subject, partner, self._compute_delta(active), False
         )
+        # This is the commit point. DONE follows the write, so it never announces a lost update.
         return [moved, SendMessage(link, Done(xid=active.xid), active.subject)]
 
     def _handle_resolve(self, link: int, partner: PeerId, message: Resolve) -> list[Effect]:
@@ -521,6 +526,7 @@ class Exchanges:
             for key, xid in self._applied.items()
         ):
             return [SendMessage(link, Done(xid=message.xid), subject)]
+        # The exchange ends before ABORTED is sent, so a late COMMIT cannot contradict that answer.
         effects: list[Effect] = []
         for active in [
             f
@@ -569,6 +575,7 @@ class Exchanges:
     def _compute_delta(self, active: ActiveExchange) -> Arrays:
         assert active.arrived is not None, "an update requires a complete, validated snapshot"
         share = active.share or active.their_weight / (active.mine.weight + active.their_weight)
+        # The rounded payload stands in for the own state, so that both updates cancel exactly.
         own = decode(active.mine.manifest, active.mine.payload, active.mine.encoding)
         increments = compute_increments(active.mine.manifest, own, active.arrived, share)
         terms = {TERMS_PREFIX + name: value for name, value in (active.mine.terms or {}).items()}

@@ -39,3 +39,11 @@ def test_event_table_lists_every_event() -> None:
     documented = set(re.findall(r"`([a-z_.]+)`", table))
     assert sorted(emitted - documented) == []
     assert sorted(name for name in documented if f'"{name}"' not in sources) == []
+
+
+def test_reading_list_can_be_read_in_an_afternoon():
+    page = (ROOT / "docs/development/architecture.md").read_text("utf-8")
+    section = page.partition("## Where to start reading")[2].partition("\n## ")[0]
+    files = re.findall(r"\| `(\S+\.py)` \|", section)
+    assert 0 < len(files) <= 12
+    assert sum(len((ROOT / file).read_text("utf-8").splitlines()) for file in files) <= 3500

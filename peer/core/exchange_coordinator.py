@@ -208,11 +208,9 @@ class ExchangeCoordinator:
         actions: list[Action] = []
         for part in participation.parts.values():
             if (ready := part.take_ready()) is not None:
-                dropped = (
-                    self.gossip.abandon(participation, (part.name,), now)
-                    if ready[0] != part.epoch
-                    else []
-                )
+                dropped = []
+                if ready[0] != part.epoch:
+                    dropped = self.gossip.abandon(participation, (part.name,), now)
                 actions += merge_persists([*dropped, *participation.restart(part, *ready, now)])
         return actions
 

@@ -194,11 +194,9 @@ class MessageDispatcher:
                     record = self._parts.witnesses.receive_checkpoint(
                         card, peer, self._context.view.name(peer), now
                     )
-                    return (
-                        self._context.deferred.defer(Persist((record,)))
-                        if record is not None
-                        else []
-                    )
+                    if record is None:
+                        return []
+                    return self._context.deferred.defer(Persist((record,)))
                 case _:
                     return self._parts.extensions.on_message(link, message, now)
         except WireError as error:
