@@ -55,6 +55,7 @@ from ..routing import (
 
 if TYPE_CHECKING:
     from ...core.custom_models.base import RoundProtocol
+    from ...core.overlay.member_fields import MemberFields
     from ...daemon.process_lifecycle import Daemon
 
 BINARY: Final = "application/octet-stream"
@@ -484,7 +485,7 @@ class ScriptApi:
                 await send_command(self._daemon, protocol.run.task_id, "attach", False)
 
 
-def _list_lacking(members: Sequence[dict[str, Any]], capability: str) -> list[str]:
+def _list_lacking(members: Sequence[MemberFields], capability: str) -> list[str]:
     """Return the names of the members that can train custom models, but lack a capability."""
     trainers = [member for member in members if CUSTOM in member["capabilities"]]
     return [member["name"] for member in trainers if capability not in member["capabilities"]]
