@@ -244,6 +244,9 @@ class Replica:
 
     def _limit_correction(self, change: Weights) -> float:
         """Return the factor with which the control variate is added to the update `change`."""
+        if len(self.table.list_members()) <= 2:
+            # A pair trains in step, so its two control variates cancel unless one is shortened.
+            return 1.0
         limit = MAX_CORRECTION * math.sqrt(sum_squares(self._layout, change))
         norm = math.sqrt(sum_squares(self._layout, self.control))
         return limit / norm if norm > limit else 1.0

@@ -67,6 +67,12 @@ def test_pair_computes_federated_averaging_whatever_its_speeds(deadline):
     assert get_weight(run) == pytest.approx(6 * (1 - 0.8**8), abs=1e-3)
 
 
+def test_small_update_in_a_pair_counts_only_by_its_examples():
+    small = Script(lambda w: (w + 0.2, {}), examples=20, seconds=0.1)
+    run = simulate([make_counter(0.1), small], protocol="gossip", rounds=15, seconds=3)
+    assert get_weight(run) == pytest.approx(15 * (100 + 0.2 * 20) / 120, rel=1e-4)
+
+
 def test_pair_waits_only_while_no_third_device_trains():
     scripts = [make_counter(0.1), make_counter(1.0), make_counter(0.1, joins_at=3.5)]
     run = simulate(scripts, protocol="gossip", rounds=1000, seconds=6)
