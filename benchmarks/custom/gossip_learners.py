@@ -87,7 +87,7 @@ class Perceptron:
             if tensor.ndim == 2:
                 tensor[:] = self._random.uniform(-1, 1, tensor.shape) / len(tensor) ** 0.5
 
-    def train(self, device: int, weights: Weights, number: int | None = None) -> Weights:
+    def train(self, device: int, weights: Weights) -> Weights:
         weights = weights.copy()
         a, b, c, d = self._layout.split(weights).values()
         order = self._random.permutation(self.examples[device])
@@ -136,7 +136,7 @@ class TorchLearner:
         self.examples = [len(share.labels) for share in shares]
         self.initial = self._read()
 
-    def train(self, device: int, weights: Weights, number: int | None = None) -> Weights:
+    def train(self, device: int, weights: Weights) -> Weights:
         self._adapter.write(self._layout.split(weights))
         train_epoch(self._model, self._optimizers[device], self._shares[device], self._batch_size)
         return self._read()

@@ -73,6 +73,7 @@ class TrialLearner:
     """A network with one hidden layer. Its score is the accuracy or R², in per cent."""
 
     def __init__(self, trial: Trial, seed: int) -> None:
+        self.round_number: int | None = None
         self._trial = trial
         self._random = np.random.default_rng(seed)
         training, self._test = load_table(trial.table, trial.rows)
@@ -112,12 +113,14 @@ class TrialLearner:
             shares.append(training.take(part.inputs[:n_rows]))
         return shares
 
-    def train(self, device: int, weights: Weights, number: int | None = None) -> Weights:
+    def train(self, device: int, weights: Weights) -> Weights:
         trial = self._trial
         state = self._states[device]
         rate = trial.rate
         if trial.schedule is not None:
-            done = state.turns if trial.schedule == "turns" or number is None else number - 1
+            done = state.turns
+            if trial.schedule == "number" and self.round_number is not None:
+                done = self.round_number - 1
             rate *= (1 + math.cos(math.pi * min(done / trial.rounds, 1))) / 2
         state.turns += 1
         n_rows = self.examples[device]

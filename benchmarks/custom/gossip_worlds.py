@@ -30,9 +30,11 @@ class Learner(Protocol):
     tensors: Sequence[SharedTensor]
     initial: Weights
     examples: Sequence[int]
+    round_number: int | None
+    """The round of the next epoch, which a simulation sets for learning-rate schedules."""
 
-    def train(self, device: int, weights: Weights, number: int | None = None) -> Weights:
-        """Return the weights after one epoch on a device. `number` is that of the round, if any."""
+    def train(self, device: int, weights: Weights) -> Weights:
+        """Return the weights after one epoch on a device."""
 
     def score(self, weights: Weights) -> float:
         """Return the test accuracy in per cent."""
@@ -172,7 +174,8 @@ class WorldSimulation(CustomSimulation):
         def train(weights: Weights) -> tuple[Weights, dict[str, float]]:
             self._epochs += 1
             checkpoint = self.get_protocol(self.hosts[device]).run.checkpoint
-            return self._learner.train(device, weights, checkpoint.progress.round + 1), {}
+            self._learner.round_number = checkpoint.progress.round + 1
+            return self._learner.train(device, weights), {}
 
         examples = self._learner.examples[device]
         return Script(train, examples, self._plan.epoch_s[device], self._plan.get_start(device))
