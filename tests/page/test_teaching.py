@@ -20,6 +20,7 @@ from .browsers import audit_page
 
 PHONE = {"viewport": {"width": 320, "height": 640}, "has_touch": True, "is_mobile": True}
 HUB_PORT = 8099
+ENCODING_TIMEOUT_MS = 240_000  # The encoder has a low priority, so it is slow on a busy machine.
 OWN_CLASSES = (("disc", "square"), ("disc", "triangle"), ("square", "triangle"))
 N_PER_CLASS = 15
 
@@ -148,6 +149,7 @@ def accept_task(window, classes):
 def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows):
     phones = [windows(device.host, **PHONE) for device in group]
     for device, phone in zip(group, phones, strict=True):
+        phone.context.set_default_timeout(ENCODING_TIMEOUT_MS)
         phone.page.goto(device.chinwag("open", "--json").json["url"])
     first = phones[0]
     create_task(first)

@@ -61,7 +61,9 @@ def describe_served_model(task: TaskStatus, scores: ModelReport) -> list[str]:
     """Return lines that name the served model, and say how certain its score is."""
     serving = task.serving or view_response(PLAIN_SERVING)
     model = f"serves the {scores.served} model"
-    if scores.served == "shared" and task.peers == 1:
+    if scores.served == "shared" and task.peers == 1 and task.classes:
+        model = "serves the shared model of an earlier revision; the scores are the local model's"
+    elif scores.served == "shared" and task.peers == 1:
         model = "serves the local model until there is a shared one"
     elif serving.use == "best":
         model += " (chosen as the best)"

@@ -9,7 +9,7 @@ import pytest
 from peer.client.responses import view_response
 from peer.consent import approval_forms, short_forms
 from peer.consent.custom_disclosures import derive_custom_record
-from peer.consent.disclosures import TRUST_WARNING
+from peer.consent.disclosures import TRUST_WARNING, VECTOR_WARNING
 from peer.consent.standing_consent import StandingTerms
 from peer.consent.standing_form import build_standing_form
 from peer.consent.study_disclosures import derive_study_record
@@ -442,3 +442,4 @@ def test_standing_form_names_the_encoder_instead_of_numbered_columns():
     )
     form = build_standing_form(terms, None)
     assert form.columns == ["pictures encoded by facebook/dinov2-small", "class"]
+    assert VECTOR_WARNING in form.risk

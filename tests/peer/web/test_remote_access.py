@@ -230,6 +230,7 @@ def test_password_does_not_permit_naming_a_file(tmp_path: Path, settings: Contro
     requests = [
         ("/datasets", {"source": str(private)}),
         ("/datasets", {"source": str(tmp_path / "*.csv")}),
+        ("/media-datasets", {"source": str(tmp_path)}),
         ("/tasks/any/accept", {"test": str(private)}),
         ("/tasks/any/preview", {"source": str(private)}),
     ]
