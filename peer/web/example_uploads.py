@@ -17,7 +17,7 @@ from ..local_api.api_client import ControlError, Exit
 from ..media.examples import get_medium
 from ..tabular.mapping.class_label_mapping import class_key
 from ..tabular.profiling.column_types import is_valid_category
-from ..text.cell_text import MISSING
+from ..text.cell_text import MISSING, parse_float
 from .auth import RequestRefused
 from .routes.models import receive_named_file
 
@@ -56,10 +56,15 @@ def parse_label(text: str) -> str:
     label = " ".join(normalize("NFC", text).split())
     if len(label.encode(errors="replace")) > MAX_LABEL_BYTES:
         raise ControlError("The name of the class is too long.", None, Exit.USAGE)
-    label = class_key(label)
+    label = spell_class(label)
     if label.lower() in MISSING or not is_valid_category(label):
         raise ControlError(f"{label!r} cannot be the name of a class.", None, Exit.USAGE)
     return label
+
+
+def spell_class(label: str) -> str:
+    """Return a label as a task lists it. Numbers such as 1.1 and 1.10 stay different classes."""
+    return class_key(label) if parse_float(label) is None else label
 
 
 @contextmanager

@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 from ...client.models import ExportedModel, StoredModel
 from ...feeds.media_sources import attach_label_table, find_media_settings
 from ...feeds.storage import Feed, MediaSettings
+from ...home.datasets import FEEDS_FOLDER
 from ...learning.embeddings import NOUNS, VECTOR_UNITS, Embedding
 from ...learning.errors import DataError
 from ...learning.fitted_models import Model
@@ -202,8 +203,8 @@ class MediaModel:
                 encoder_folder=str(self._obtain_encoder()),
                 text_column=text_column,
             )
-            feed = Feed(Path(root) / "media-examples")
-            feed.folder.mkdir()
+            feed = Feed(Path(root) / FEEDS_FOLDER / "media-examples")
+            feed.create_folder()
             update_table(self.out, feed, attach_label_table(settings))
             yield str(feed.table)
 

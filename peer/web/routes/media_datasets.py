@@ -26,9 +26,16 @@ from ...learning.unfamiliar_inputs import describe_background_advice
 from ...local_api.api_client import ControlError, Exit, match_tasks
 from ...media.encoder_files import DEFAULT_ENCODERS
 from ...media.examples import detect_medium
-from ...tabular.profiling.column_types import group_spellings
+from ...tabular.io.label_text import find_spelling
+from ...text.cell_text import MISSING
 from ...text.formatting import format_bytes
-from ..example_uploads import choose_suffix, parse_label, receive_example, report_data_errors
+from ..example_uploads import (
+    choose_suffix,
+    parse_label,
+    receive_example,
+    report_data_errors,
+    spell_class,
+)
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import json_route, parse_query, read_json_body
@@ -221,5 +228,8 @@ async def _find_medium(folder: Path, embedding: Embedding | None) -> Medium:
 def _draft_task(settings: MediaSettings, prepared: Prepared) -> NewTask:
     """Return the default task for a dataset, which the owner has yet to name."""
     columns = tuple(map(NewColumn, settings.embedding.name_columns(prepared.width)))
-    classes = tuple(sorted(group_spellings(prepared.classes)))
-    return NewTask("", columns, "lda", NewTarget(settings.target, classes))
+    classes: list[str] = []
+    for label in sorted(map(spell_class, prepared.classes)):
+        if label.lower() not in MISSING and find_spelling(label, classes) is None:
+            classes.append(label)
+    return NewTask("", columns, "lda", NewTarget(settings.target, tuple(classes)))
