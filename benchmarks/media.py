@@ -15,8 +15,8 @@ of a set are cached beside it. The encoders must be in the Hugging Face cache.
 from __future__ import annotations
 
 import argparse
+import json
 import os
-import pickle
 import subprocess
 import sys
 import tempfile
@@ -218,12 +218,14 @@ def print_visit_accuracy(site: Path, version: int | None) -> None:
 
 
 ENCODING_PROGRAM: Final = """
-import pickle, sys, time
+import json, sys, time
+from pathlib import Path
 from peer.learning.embeddings import Embedding
 from peer.media.encoder_files import compute_digest
 from peer.media.encoders import load_encoder
 
-folder, medium, contents = pickle.load(sys.stdin.buffer)
+location, medium, contents = json.load(sys.stdin)
+folder = Path(location)
 encoder = load_encoder(folder, Embedding(medium, "default", compute_digest(folder, medium)))
 list(encoder.encode(contents[:1]))
 started = time.process_time()
@@ -237,7 +239,7 @@ def print_speed(site: Path, n_examples: int | None, release: Path) -> None:
     medium, examples = list_site(site)
     contents = [example.content for example in examples[:n_examples]]
     folder, _ = locate_encoder(None, medium)
-    request = pickle.dumps((folder, medium, contents))
+    request = json.dumps([folder, medium, contents], default=str).encode()
     command = [sys.executable, "-c", ENCODING_PROGRAM]
     seconds = [
         float(subprocess.check_output(command, input=request, cwd=source))

@@ -130,7 +130,8 @@ def _assign_class(members: Sequence[Member], max_distance: float) -> None:
                 is_related = in_burst if in_burst.any() else distances <= max_distance
             member.group = member.key
             if is_related.any():
-                member.group = members[np.where(is_related, distances, np.inf).argmin()].group
+                nearest = int(np.where(is_related, distances, np.inf).argmin())
+                member.group = members[nearest].group
         assert member.group is not None
         starts[index] = started_at.setdefault(member.group, times[index])
 

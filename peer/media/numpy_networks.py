@@ -302,10 +302,12 @@ class Whisper(Transformer):
         self._filters = np.array(preprocessor["mel_filters"], np.float32)
 
     def _compute_spectrogram(self, samples: Tensor) -> Tensor:
+        from scipy.fft import rfft  # It is several times faster than that of NumPy.
+
         padded = np.pad(samples, self._window // 2, "reflect")
         frames = sliding_window_view(padded, self._window)[:: self._hop][:-1]
         taper = np.hanning(self._window + 1)[:-1].astype(np.float32)
-        power = np.abs(np.fft.rfft(frames * taper)) ** 2
+        power = np.abs(rfft(frames * taper)) ** 2
         levels = np.log10(np.maximum(power @ self._filters.T, 1e-10))
         spectrogram: Tensor = (np.maximum(levels, levels.max() - 8) + 4) / 4
         return spectrogram

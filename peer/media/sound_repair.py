@@ -25,6 +25,11 @@ FRAME_S: Final = 0.005
 MIN_PROMINENCE: Final = 100.0
 """The ratio of a peak's power to the median in its band. Noise reaches about 25."""
 
+MAX_AUDIBLE_HZ: Final = 20_000
+
+AUDIBLE_MARGIN: Final = 10.0
+"""The factor by which an audible peak must stand out. Rain and crackling fire reach almost that."""
+
 MIN_SHARE_OF_RUMBLE: Final = 0.01
 """Wind and traffic are often louder than a call, so a peak needs only this share of their power."""
 
@@ -48,16 +53,20 @@ def find_ultrasound(samples: Samples, rate: int, limit_hz: float) -> Samples | N
     The power of ordinary sounds falls toward high frequencies. A peak stands out if it exceeds
     everything in the two octaves below the limit.
     """
+    from scipy.fft import rfft  # It is several times faster than that of NumPy.
+
     length = int(FRAME_S * rate)
     if rate <= 2.1 * limit_hz or len(samples) < length:
         return None
     frames = samples[: len(samples) // length * length].reshape(-1, length)
-    power = np.abs(np.fft.rfft(frames * np.hanning(length).astype(np.float32))) ** 2
+    power = np.abs(rfft(frames * np.hanning(length).astype(np.float32))) ** 2
     frequencies = np.fft.rfftfreq(length, 1 / rate)
     high = power[:, frequencies > limit_hz]
     middle = power[:, (frequencies > limit_hz / 4) & (frequencies <= limit_hz)]
     peak = high.max()
-    if peak <= max(middle.max(), MIN_SHARE_OF_RUMBLE * power[:, 2:].max()):
+    is_audible = frequencies[frequencies > limit_hz][high.max(axis=0).argmax()] < MAX_AUDIBLE_HZ
+    margin = AUDIBLE_MARGIN if is_audible else 1.0
+    if peak <= max(margin * middle.max(), MIN_SHARE_OF_RUMBLE * power[:, 2:].max()):
         return None
     if peak <= MIN_PROMINENCE * np.median(high):
         return None
@@ -65,6 +74,6 @@ def find_ultrasound(samples: Samples, rate: int, limit_hz: float) -> Samples | N
     centre = int(high.max(axis=1).argmax()) * length
     start = max(min(centre - n_kept // 2, len(samples) - n_kept), 0)
     part = samples[start : start + n_kept]
-    spectrum = np.fft.rfft(part)
+    spectrum = rfft(part)
     spectrum[np.fft.rfftfreq(len(part), 1 / rate) <= limit_hz] = 0
     return np.fft.irfft(spectrum, len(part)).astype(np.float32)
