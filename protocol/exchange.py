@@ -28,6 +28,9 @@ rules:
 2. RESOLVE never applies an update. It cancels a pending exchange before replying ABORTED, as COMMIT
    may still be in an old socket.
 
+If the partner never returns, the update stays in doubt. Any error that this leaves in the mean ends
+when the averaging restarts (SPEC 5.6.2).
+
 Updates are additive, so training and other exchanges can continue meanwhile. This module performs
 no I/O and reads no clock. Safety requires the caller to execute effects in order, which persists
 state before the message that depends on it is sent.
@@ -424,6 +427,7 @@ class Exchanges:
             return []
         # The record goes with the first answer, so a repeated DONE applies nothing.
         del self._prepared[message.xid]
+        # An update with terms belongs to a run of training, which outlasts the epoch.
         has_terms = any(name.startswith(TERMS_PREFIX) for name in prepared.delta)
         if isinstance(message, Done) and (
             has_terms or self._provider.epoch(prepared.subject) == prepared.epoch
@@ -441,7 +445,7 @@ class Exchanges:
         subject = Subject(message.task, message.part)
         effects = self._break_tie(partner, subject)
         offer: Offer | Refusal
-        # With one exchange per part at a time, the state cannot change under an update.
+        # With one exchange per part at a time, no other exchange moves the state that is offered.
         if self.is_busy(subject) or self._active_on(link):
             offer = Refusal("busy", BUSY_RETRY_MS)
         elif self._is_xid_used(message.xid):

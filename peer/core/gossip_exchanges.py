@@ -216,7 +216,8 @@ class GossipExchanges:
         return [Persist((*records, outcome)), notice]
 
     def _on_dropped(self, dropped: ExchangeDropped, now: Seconds) -> list[Action]:
-        # Neither side's state has changed, so the mean is intact and the exchange is only retried.
+        # This peer applies nothing. Its partner can have done so only in an epoch that this peer
+        # has left, and the new epoch starts from every peer's own rows.
         actions: list[Action] = [Persist((Settle(dropped.xid),))] if dropped.xid is not None else []
         participation = self._tasks.get(TaskId(dropped.subject.task))
         self._began.pop(dropped.subject, None)

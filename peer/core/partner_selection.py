@@ -1,8 +1,11 @@
 """The choice of the partner for the next exchange (SPEC 5.2 and 23.2.3).
 
 The partner is drawn uniformly from the task's participants that are reachable and have not asked
-this peer to wait. While all participants follow an all-reduce schedule, that names it instead. The
-choice affects only the speed of convergence, because every exchange preserves the network's mean.
+this peer to wait. For weights, connected peers are preferred. A peer that is reached through
+another member, its forwarder, is skipped while that member itself exchanges.
+
+While all participants follow an all-reduce schedule, that names the partner instead. The choice
+affects only the speed of convergence, because every exchange preserves the network's mean.
 """
 
 from __future__ import annotations

@@ -10,7 +10,8 @@ All masks cancel only in the sum over the entire cohort. There is no dropout rec
 
 Every member learns that sum, and who contributed. Subtracting its own input gives it the sum of the
 others, so all members but one can together compute the input of the last. Two sums over nearly the
-same rows also reveal their difference, which the release rule (SPEC 10) prevents.
+same rows also reveal their difference, which the release rule (SPEC 10) prevents unless the exposed
+owners consent.
 
 Zero check words are appended to each input before masking. If they are nonzero in the aggregate,
 the masks did not match and the aggregate is discarded. They do not authenticate the input, so a

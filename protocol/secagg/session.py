@@ -13,6 +13,10 @@ Every member does the following:
 `cohort_formation.py` implements steps 1 and 2, and `input_collection.py` and `input_requests.py`
 the two sides of step 3. Iterative models repeat steps 3 and 4 for many rounds within one session.
 
+A cohort has at least three members. The session aborts if a member whose input is missing stays
+disconnected for 5 s, or nothing progresses for 120 s. Other members may have the sum by then. A new
+session without that member must therefore pass the release rule like any later sum.
+
 Keys and masks exist only in memory. A restarted peer therefore never resumes a session. It starts a
 new one, in which rows that it has already contributed are declared as such.
 

@@ -1,7 +1,8 @@
 """Base class for parts whose state converges to the network mean through pairwise averaging.
 
 The local input (`own`) is stored beside the running average (`mixed`), so that later changes can be
-applied as a difference.
+applied as a difference. Every device averages with weight 1. The scalar `starter` is 1 at the
+device that began the epoch and 0 elsewhere, so it converges to 1 / N and converts means to totals.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ averaging weight. The partner applies the converse, so an exchange preserves the
 n h over all devices. The second sum is therefore always zero, and the weights can rest only where
 the gradient of the pooled rows vanishes. The variates of the other devices also stand in for the
 gradient of one that is switched off, which keeps its rows in the model.
+
+Both sums are exact only while no exchange is in doubt. If the feature scaling has changed since an
+exchange began, only h is updated.
 """
 
 from __future__ import annotations

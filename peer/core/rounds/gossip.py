@@ -6,8 +6,9 @@ converges in seconds without overloading slow devices. The owner may configure t
 but it is never less than twice the exchange duration. A 20% jitter keeps peers out of lockstep.
 After convergence the period doubles each round, up to a minute, and any change resets it.
 
-Partners are chosen uniformly at random, which all measured convergence properties assume. When all
-members know each other, a faster all-reduce schedule applies (`allreduce.py`).
+The partner is drawn uniformly from the candidates that `partner_selection.py` passes, which all
+measured convergence properties assume. When all members know each other, a faster all-reduce
+schedule applies (`allreduce.py`).
 
 Reconnecting after an unclean disconnect restores the full rate, or a healed partition could stay
 idle for a minute. A clean CLOSE does not, because large networks close connections routinely.

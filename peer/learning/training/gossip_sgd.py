@@ -4,9 +4,10 @@
     exchange       d = n_j / (n_i + n_j) (w_j - w_i); then w += d and h += GAIN d / (RATE STEPS), on
                    both peers or neither
 
-A device with few rows would hardly move its partners, and so would block mixing between them. In a
-training run it averages with a weight m above its n rows, multiplies g by n / m, and multiplies the
-change of h by m / n. The optimum remains that of the pooled rows.
+That exchange is the basic rule. Under it, a device with few rows would hardly move its partners,
+and so would block mixing between them. In the present rule (`sgd_replica.py`) it therefore averages
+with a weight v above its n rows, multiplies g by n / v, and multiplies the change of h by v / n.
+The optimum remains that of the pooled rows.
 
 Plain averaging does not reach the pooled optimum on non-IID data. The control variate h estimates
 and cancels the difference between the local and the global gradient. The row-weighted updates of
