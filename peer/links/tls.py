@@ -71,7 +71,21 @@ def get_peer_certificate(tls: ssl.SSLObject, now: float) -> MemberCertificate | 
     certificate = None if der is None else MemberCertificate.from_der(der)
     if certificate is not None and not is_renewable(certificate, now):
         raise BadCertificate("its membership ended long ago, or has not begun")
+    if certificate is not None and not _are_issuers_in_force(tls, now):
+        raise BadCertificate("the certificate of its inviter has ended, or has not begun")
     return certificate
+
+
+def _are_issuers_in_force(tls: ssl.SSLObject, now: float) -> bool:
+    """Check the dates of the authority and the root, which `NO_CHECK_TIME` skips too."""
+    # The method is public only from Python 3.13 on.
+    _, *issuers = tls._sslobj.get_verified_chain()  # type: ignore[attr-defined]
+    for issuer in issuers:
+        fields = issuer.get_info()
+        begin = ssl.cert_time_to_seconds(fields["notBefore"])
+        if not begin <= now <= ssl.cert_time_to_seconds(fields["notAfter"]):
+            return False
+    return True
 
 
 def _create_base_context(side: int) -> ssl.SSLContext:

@@ -133,8 +133,23 @@ TABLE: tuple[Attack, ...] = (
     ),
     Attack(26, "a connection from the local identity", ("kit 3.7.1",)),
     Attack(27, "simultaneous dials", ("hostile/views::duplicate_connection_is_closed",)),
-    Attack(28, "an expired leaf", ("kit 3.1.4", "kit 6.2.7")),
-    Attack(29, "a leaf that is not yet valid", ("kit 3.1.4",)),
+    Attack(
+        28,
+        "an expired leaf",
+        (
+            "kit 3.1.4",
+            "kit 6.2.7",
+            "peer/core/forwarding/routes::expired_member_is_refused_if_it_cannot_be_renewed",
+        ),
+    ),
+    Attack(
+        29,
+        "a leaf that is not yet valid",
+        (
+            "kit 3.1.4",
+            "peer/links/transport::listener_refuses_a_future_leaf_and_an_authority_that_is_not_in_force",
+        ),
+    ),
     Attack(
         30,
         "a chain too long",

@@ -238,7 +238,7 @@ def _scan_columns(
     """
     profilers: list[ColumnProfiler] = []
     first_blocks: list[Block] = []
-    embedding = parse_embedding(table.names[:-1])
+    embedding = parse_embedding(table.names[:1])
     is_from_folders = embedding is not None and embedding.text_column is None
 
     def make_profiler(k: int, form: ColumnFormat) -> ColumnProfiler:

@@ -28,6 +28,7 @@ from peer.links.stream import Limits
 from peer.links.tcp import open_listeners, parse_sockaddr
 from peer.links.tls import create_client_context, create_join_context, create_server_context
 from peer.links.transport import MAX_CONNECT_ATTEMPTS, Transport
+from protocol.membership.certificates import _issue
 from protocol.membership.identity import Identity, found_network, issue_leaf, key_from_seed
 
 NOW = int(time.time())
@@ -396,6 +397,38 @@ def test_nonmember_gets_no_data_and_causes_no_event(who: str, is_door_open: bool
             assert listener.events == []
             listener.react = lambda event: None
             assert await assert_still_serving(listener)
+
+    run(work)
+
+
+def under_authority(begin_s: int, end_s: int) -> ssl.SSLContext:
+    """Return the context of a valid leaf whose authority is in force for other times than usual."""
+    usual = x509.load_der_x509_certificate(FOUNDER.inviter)
+    key = authority_key().public_key()
+    root_key = key_from_seed(b"r" * 32)
+    authority = _issue(usual.subject, key, usual.issuer, root_key, NOW + begin_s, NOW + end_s, 0)
+    return make_client_context(MEMBER.key, MEMBER.leaf, authority)
+
+
+@pytest.mark.parametrize("listening", ["inviter", "member"])
+def test_listener_refuses_a_future_leaf_and_an_authority_that_is_not_in_force(listening) -> None:
+    async def work() -> None:
+        early = member(b"e", now=NOW + 86_400)
+        refused = [
+            make_client_context(early.key, early.leaf, early.inviter),
+            under_authority(-7200, -3600),
+            under_authority(3600, 7200),
+        ]
+        identity = FOUNDER if listening == "inviter" else member(b"l")
+        async with open_transports(identity) as (listener,):
+            listener.react = lambda event: (
+                listener.transport.close(event.link) if isinstance(event, Connected) else None
+            )
+            for context in refused:
+                assert await send_and_read(listener.port, context, b"let me in") == b""
+                assert listener.events == []
+            await send_and_read(listener.port, under_authority(-3600, 3600))
+            await listener.until(Connected)
 
     run(work)
 

@@ -14,8 +14,8 @@ NAMES = Embedding("image", "some/encoder", "0" * 16).name_columns(2)
 
 
 def write_vectors(make_file, *labels):
-    lines = [f"0.{k + 11},0.{k * 7 % 89 + 10},{labels[k % len(labels)]}\n" for k in range(60)]
-    return make_file(",".join([*NAMES, "label"]) + "\n" + "".join(lines))
+    lines = [f"0.{k + 11},0.{k * 7 % 89 + 10},{labels[k % len(labels)]},g{k}\n" for k in range(60)]
+    return make_file(",".join([*NAMES, "label", "folder"]) + "\n" + "".join(lines))
 
 
 def make_task(*classes):
