@@ -26,6 +26,7 @@ from protocol.signed_envelopes import card_id, sign_card
 from scenarios.sim.simulator import make_member_identity
 from scenarios.upkeep.secagg_test_network import Consortium, Device
 
+HEADER = "time,state,flow,outside,power\n"
 FEATURES = ("flow", "outside")
 START = datetime(2025, 1, 1)
 
@@ -36,10 +37,10 @@ class FileTrainer:
     def __init__(self, home):
         home.mkdir()
         self.path = home / "log.csv"
-        self.path.write_text("time,state,flow,outside,power\n")
+        self.path.write_text(HEADER)
         self.n_lines = 1
         self.card = b""
-        self.mapping = {}
+        self.test = None
         self.home = home
         self.runner = JobRunner(str(home))
 
@@ -51,7 +52,7 @@ class FileTrainer:
     def run(self, request, now):
         job = request.job
         if isinstance(job, LoadRows):
-            settings = {"source": str(self.path), "map": self.mapping, "holdout": 0.2, "seed": 1}
+            settings = {"source": str(self.path), "test": self.test, "holdout": 0.2, "seed": 1}
             settings["plans"] = str(self.home / "splits.json")
             limits = TreeLimits(min_leaf=1, max_bins=256, max_depth=8)
             job = OpenRows(card=self.card, settings=settings, tree_limits=limits)
@@ -90,6 +91,13 @@ class FileNetwork(Consortium):
             time = START + timedelta(hours=number)
             lines.append([str(time), state, f"{flow:.2f}", f"{outside:.1f}", f"{power:.0f}"])
         return lines
+
+    def give_test_file(self, device, count):
+        """Make a device score its models on a separate file of clean rows."""
+        path = device.trainer.home / "test.csv"
+        lines = self.draw_lines(device, count)
+        path.write_text(HEADER + "".join(",".join(cells) + "\n" for cells in lines))
+        device.trainer.test = str(path)
 
     def append(self, device, lines):
         device.trainer.append(lines)
@@ -143,7 +151,7 @@ def _make_schema(model):
     if kind.has_texts:
         return NewTask("load", (NewColumn("state", is_category=True),), model)
     if kind.does == "classifies":
-        columns = tuple(NewColumn(name, True) for name in (*FEATURES, "power"))
+        columns = tuple(NewColumn(name, kind.has_gaps) for name in (*FEATURES, "power"))
         return NewTask("load", columns, model, NewTarget("state", ("high", "low")))
     columns = tuple(NewColumn(name, kind.has_gaps) for name in FEATURES)
     if kind.has_target:

@@ -19,6 +19,8 @@ from protocol.model_registry import KINDS
 from tests.soak.file_network import FileNetwork
 
 INITIAL_ROWS = 200
+TEST_ROWS = 1000
+"""Among the 40 rows that a device holds out, a single one would be more than two points."""
 BATCH_ROWS = 40
 SETTLE_S = 20.0
 MAX_LOSS = 0.02
@@ -87,6 +89,8 @@ def run_fault(folder, model, privacy, fault, seed=0):
     world = FileNetwork(folder, random.getrandbits(32), has_forwarder=fault == "lost-forwarder")
     a, b, c, d = world.devices
     world.grow(world.devices, INITIAL_ROWS)
+    if KINDS[model].has_target:
+        world.give_test_file(a, TEST_ROWS)
     world.start_task(model, privacy, "batched" if privacy == "sums" else None)
     world.run(SETTLE_S)
     if fault == "pause":
@@ -96,7 +100,6 @@ def run_fault(folder, model, privacy, fault, seed=0):
             world.run(SETTLE_S)
     faulty = c if fault == "lost-forwarder" else d
     observers = [device for device in world.devices if device is not faulty]
-    # The observer a gets no further rows, so that its scores are comparable.
     before = get_score(world, a)
     assert a.get_status(world.task)["peers"] == 4
     started_at = world.queue.now
