@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from peer.core import events as ev
+from peer.core.model_state.stored_statistics import uses_stored_statistics
 from peer.learning.models import fit
 from peer.tabular import loader
 from peer.tabular.encoding.winsorizing import Winsorizer
@@ -133,6 +134,11 @@ def run_fault(folder, model, privacy, fault, seed=0):
     if fault in LINE_FAULTS and fault != "dropped-column":
         # Lines that lack their last cell are ordinary rows with a missing value.
         assert is_named
+    task = a.node._tasks[world.task].task
+    if fault == "lost-forwarder" and privacy == "open" and not uses_stored_statistics(task):
+        # Statistics that are too large to store leave the model with their devices, so d can only
+        # name the cause.
+        is_named = bool(d.node.status(d.now())["lost_forwarders"])
     if before is not None and not is_named:
         assert get_score(world, a) >= before - MAX_LOSS
     for device in observers:
