@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from peer.core import events as ev
+from peer.core.model_state.stored_statistics import uses_stored_statistics
 from peer.learning.models import fit
 from peer.tabular import loader
 from peer.tabular.encoding.winsorizing import Winsorizer
@@ -19,6 +20,8 @@ from protocol.model_registry import KINDS
 from tests.soak.file_network import FileNetwork
 
 INITIAL_ROWS = 200
+TEST_ROWS = 1000
+"""Among the 40 rows that a device holds out, a single one would be more than two points."""
 BATCH_ROWS = 40
 SETTLE_S = 20.0
 MAX_LOSS = 0.02
@@ -87,6 +90,8 @@ def run_fault(folder, model, privacy, fault, seed=0):
     world = FileNetwork(folder, random.getrandbits(32), has_forwarder=fault == "lost-forwarder")
     a, b, c, d = world.devices
     world.grow(world.devices, INITIAL_ROWS)
+    if KINDS[model].has_target:
+        world.give_test_file(a, TEST_ROWS)
     world.start_task(model, privacy, "batched" if privacy == "sums" else None)
     world.run(SETTLE_S)
     if fault == "pause":
@@ -96,7 +101,6 @@ def run_fault(folder, model, privacy, fault, seed=0):
             world.run(SETTLE_S)
     faulty = c if fault == "lost-forwarder" else d
     observers = [device for device in world.devices if device is not faulty]
-    # The observer a gets no further rows, so that its scores are comparable.
     before = get_score(world, a)
     assert a.get_status(world.task)["peers"] == 4
     started_at = world.queue.now
@@ -130,6 +134,11 @@ def run_fault(folder, model, privacy, fault, seed=0):
     if fault in LINE_FAULTS and fault != "dropped-column":
         # Lines that lack their last cell are ordinary rows with a missing value.
         assert is_named
+    task = a.node._tasks[world.task].task
+    if fault == "lost-forwarder" and privacy == "open" and not uses_stored_statistics(task):
+        # Statistics that are too large to store leave the model with their devices, so d can only
+        # name the cause.
+        is_named = bool(d.node.status(d.now())["lost_forwarders"])
     if before is not None and not is_named:
         assert get_score(world, a) >= before - MAX_LOSS
     for device in observers:
