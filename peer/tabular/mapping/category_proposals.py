@@ -142,7 +142,7 @@ def _count_cells(
     for block in mapped.table.blocks():
         for name, counter in cells.items():
             counter.update(mapped.get_cells(block, name))
-    embedding = parse_embedding(mapped.table.names[:-1])
+    embedding = parse_embedding(mapped.table.names[:1])
     counts = {}
     for name, counter in cells.items():
         numbered = {}
