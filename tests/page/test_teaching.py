@@ -20,7 +20,7 @@ from .browsers import audit_page
 
 PHONE = {"viewport": {"width": 320, "height": 640}, "has_touch": True, "is_mobile": True}
 HUB_PORT = 8099
-ENCODING_TIMEOUT_MS = 240_000  # The encoder has a low priority, so it is slow on a busy machine.
+ENCODING_TIMEOUT_MS = 120_000  # The encoder has a low priority, so it is slow on a busy machine.
 OWN_CLASSES = (("disc", "square"), ("disc", "triangle"), ("square", "triangle"))
 N_PER_CLASS = 15
 
@@ -139,10 +139,10 @@ def accept_task(window, classes):
     choose_examples(window, classes)
     look(window, "06-request")
     click(window, "Use these examples")
-    window.page.get_by_role("button", name="Accept").wait_for()
+    window.page.get_by_role("button", name="Accept", exact=True).wait_for()
     look(window, "07-accept")
     click(window, "Accept")
-    window.page.get_by_role("button", name="Accept").wait_for(state="detached")
+    window.page.get_by_text("asks you to join").wait_for(state="detached")
 
 
 @pytest.mark.timeout(900)
