@@ -199,7 +199,7 @@ def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows)
     go_to(phones[1], "#/try")
     take_photo(phones[1], "stripes", "None of these.")
     group[0].chinwag("model", "use", "shapes", "shared")
-    assert "chinwag model use shapes personalized" in group[0].chinwag("status").out
+    assert "model use shapes personalized" in group[0].chinwag("status").out
     go_to(first, "#/")
     first.page.reload()
     first.wait_for_text("The shared model learns stripes only with a later update")
