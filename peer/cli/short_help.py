@@ -88,7 +88,16 @@ EVERYDAY_OPTIONS: Final = {
         "--min-devices",
         "--about",
     ),
-    "setup": ("--data", "--name", "--updates", "--mine", "--allow", "--service", "--devices", "--yes"),
+    "setup": (
+        "--data",
+        "--name",
+        "--updates",
+        "--mine",
+        "--allow",
+        "--service",
+        "--devices",
+        "--yes",
+    ),
     "study new": (
         "--plan",
         "--data",

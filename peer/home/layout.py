@@ -73,6 +73,11 @@ ENTRIES: Final = (
     # other data file.
     HomeEntry("dropped", "data files that were uploaded on the web page", is_moved=False),
     HomeEntry(
+        "examples",
+        "pictures, clips and texts that were uploaded or taught on the web page",
+        is_moved=False,
+    ),
+    HomeEntry(
         "feeds",
         "the tables that SQL, MQTT and media feeds write, with their settings and passwords",
         is_moved=False,

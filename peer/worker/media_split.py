@@ -32,9 +32,7 @@ def find_burst_column(task: Task, names: Sequence[str]) -> str | None:
     return names[-1]
 
 
-def select_bursts(
-    bursts: Hashes, labels: Labels, select: Callable[[Hashes, Labels], Mask]
-) -> Mask:
+def select_bursts(bursts: Hashes, labels: Labels, select: Callable[[Hashes, Labels], Mask]) -> Mask:
     """Return a mask of the test rows. `select` splits groups by a key that its first call fixes.
 
     The first burst of each class is always trained on, because it may be the only one. New rows are

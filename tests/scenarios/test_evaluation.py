@@ -67,7 +67,7 @@ def test_every_peer_learns_network_score(model: str) -> None:
 def test_scores_are_not_shared_unless_enabled() -> None:
     done = run(replace(FOUR, is_evaluated=False))
     assert evaluations(done) == [None] * 4
-    assert {p for _, p in done.hosts[0].disk.states} == {"statistics", "own"}
+    assert {p for _, p in done.hosts[0].disk.states} == {"statistics", "own", "counted 0"}
 
 
 @pytest.mark.slow

@@ -62,6 +62,7 @@ CHANGES = {
         "late_rows": 50,
         "grows_every_s": 0.7,
         "initial": 0.5,
+        "encoder": "facebook/dinov2-small",
     },
     "peers": {
         "count": 5,

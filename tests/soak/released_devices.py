@@ -59,6 +59,10 @@ def make_released_device(number: int, rows: Rows) -> Device:
 def _define_device_class() -> Any:
     events = _import("peer.core.events")
     base: Any = _import("scenarios.sim.secagg_test_network").Device
+    # The checkers look for the ledger's state and statements in two collaborators, which in this
+    # release are the coordinator itself.
+    ledger = _import("peer.core.disclosure_ledger.aggregation_permits").LedgerCoordinator
+    ledger.state = ledger.statements = property(lambda self: self)
 
     class ReleasedDevice(base):  # type: ignore[misc]
         is_released = True

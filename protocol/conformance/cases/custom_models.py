@@ -10,6 +10,7 @@ from protocol.custom_models.gossip_messages import PayloadRequest
 from protocol.custom_models.messages import (
     CONTROL_VARIATES,
     CUSTOM,
+    PACED_GOSSIP,
     ModelRefusal,
     ModelRequest,
     RunStatus,
@@ -42,13 +43,15 @@ def make_status(task: bytes) -> RunStatus:
     )
 
 
-def sign_task(t: Trial, protocol: str) -> bytes:
-    """Return the card of a new task. Only gossip has control variates, which a target may lack."""
+def sign_task(t: Trial, protocol: str, bits: int = 32) -> bytes:
+    """Return the card of a new task. Only gossip has control variates, and with fewer than 32 bits
+    also exact parts. A target may lack both.
+    """
     author = t.kit.founder
     task = draft_custom_task(
         t.kit.fresh_name(),
         [SharedTensor("w", "F32", (4,))],
-        {"protocol": protocol, "control_variates": protocol == "gossip"},
+        {"protocol": protocol, "control_variates": protocol == "gossip", "bits": bits},
         network=author.network,
         author=author.peer,
         created=int(t.wall()),
@@ -99,8 +102,17 @@ def unknown_payload_refused(t: Trial) -> None:
 
 @case("14.10.3", "an exchange in a task that the owner has not accepted is refused")
 def offered_exchange_refused(t: Trial) -> None:
-    wire = t.handshake(needs=(CUSTOM, CONTROL_VARIATES))
-    card = sign_task(t, "gossip")
+    check_exchange_refused(t, (CUSTOM, CONTROL_VARIATES), sign_task(t, "gossip"))
+
+
+@case("14.10.3", "a paced exchange with exact parts is refused before the owner has accepted")
+def offered_paced_exchange_refused(t: Trial) -> None:
+    card = sign_task(t, "gossip", bits=8)
+    check_exchange_refused(t, (CUSTOM, CONTROL_VARIATES, PACED_GOSSIP), card)
+
+
+def check_exchange_refused(t: Trial, needs: tuple[str, ...], card: bytes) -> None:
+    wire = t.handshake(needs=needs)
     xid = t.kit.xid()
     wire.send_messages(TaskCard(card=card), make_status(card_id(card)))
     wire.send_messages(PayloadRequest(xid, card_id(card), "update", 0))

@@ -76,7 +76,9 @@ def test_single_update_that_is_not_finite_is_discarded(monkeypatch):
     simulation.queue.run(3.0, lambda: False)
     assert gossip_sgd.train is train
     assert [get_status(simulation, number)["state"] for number in range(3)] == ["running"] * 3
-    assert all(np.isfinite(get_weights(simulation, k).weights["coef"]).all() for k in range(3))
+    assert all(
+        np.isfinite(get_weights(simulation, k).replica.weights["coef"]).all() for k in range(3)
+    )
 
 
 @pytest.mark.parametrize("fault", ["updates", "weights", "exception"])
@@ -107,7 +109,7 @@ def test_fault_stops_only_its_task_and_says_why(fault, monkeypatch):
     assert reason in status["why"]
     assert host.node.is_linked(simulation.hosts[1].peer)
     assert get_status(simulation, 1)["state"] == "running"
-    assert np.isfinite(get_weights(simulation, 1).weights["coef"]).all()
+    assert np.isfinite(get_weights(simulation, 1).replica.weights["coef"]).all()
 
 
 def test_diverged_weights_of_an_older_release_are_reset():

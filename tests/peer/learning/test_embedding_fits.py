@@ -122,5 +122,6 @@ def test_form_names_the_encoder_and_the_risk_of_small_classes():
     task = create_task("lda")
     form = build_task_form(task, derive_task_record(task), "")
     assert EMBEDDING.encoder in form.reads
-    assert "few examples can be recognized" in form.risk
+    assert "members can test whether one was used" in form.risk
+    assert "A class that only you have shows your own sum" in form.risk
     assert len(form.columns) == 1

@@ -105,7 +105,8 @@ def test_replies_with_other_tensor_names_are_not_summed():
     simulation = simulate([10] * 3, is_masked=True, steps=1, seconds=3, alter=alter)
     assert simulation.read_log(0) == []
     assert all(
-        "different tensors" in simulation.get_protocol(host).conflict for host in simulation.hosts
+        "different tensors" in simulation.get_protocol(host).offers.conflict
+        for host in simulation.hosts
     )
 
 
@@ -125,7 +126,9 @@ def test_only_devices_that_differ_from_the_author_stop(odd, n_steps, stopped):
         assert simulation.get_protocol(simulation.hosts[odd]).me not in log[0][0].members
     else:
         assert [
-            host.number for host in simulation.hosts if simulation.get_protocol(host).conflict
+            host.number
+            for host in simulation.hosts
+            if simulation.get_protocol(host).offers.conflict
         ] == stopped
 
 
