@@ -6,6 +6,7 @@ them as a table with one column per value.
 
 from __future__ import annotations
 
+import warnings
 from dataclasses import replace
 from pathlib import Path
 
@@ -39,6 +40,8 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
     train, test = read_examples(cell)
     sets = [train] if test is None else [train, test]
     labels, n_classes = _encode_targets(cell, np.concatenate([each.y for each in sets]))
+    if test is not None and n_classes:
+        _check_test_classes(labels[: len(train.y)], labels[len(train.y) :])
     store = None
     if cell.model.train is None:
         features = _build_table(cell, sets)
@@ -165,6 +168,21 @@ def _encode_targets(cell: Cell, y: Array) -> tuple[Array, int]:
     return indices.astype(np.int64), len(classes)
 
 
+def _check_test_classes(train: Array, test: Array) -> None:
+    """Warn of test classes that cannot be learned, and refuse a test set that has no others."""
+    n_unknown = np.count_nonzero(~np.isin(test, train))
+    if n_unknown == len(test):
+        raise ScenarioError(
+            "[data] source: the training and test examples have no class in common.",
+            "label both sets in the same way",
+        )
+    if n_unknown:
+        warnings.warn(
+            f"[data] source: {n_unknown:,} of {len(test):,} test examples have a class that no training example has.",
+            stacklevel=2,
+        )
+
+
 def _check_labels_are_usable(cell: Cell, store: ExampleStore) -> None:
     """Refuse the settings that read or change labels of a kind that these examples lack."""
     partition = cell.data.partition
@@ -191,8 +209,12 @@ def _build_table(cell: Cell, sets: list[ExampleSet]) -> Array:
         )
     flat = [each.X.reshape(len(each.X), -1) for each in sets]
     table = np.concatenate(flat, dtype=np.float64)
-    if kind.has_texts or np.isinf(table).any() or (not kind.has_negatives and (table < 0).any()):
-        raise ScenarioError(f"[data] source: {model} cannot use the values of these arrays.")
+    if kind.has_texts:
+        raise ScenarioError(f"[data] source: {model} needs columns of text, which arrays lack.")
+    if np.isinf(table).any():
+        raise ScenarioError("[data] source: some values are infinite.", "use NaN if one is missing")
+    if not kind.has_negatives and (table < 0).any():
+        raise ScenarioError(f"[data] source: {model} cannot use negative values.")
     return table
 
 

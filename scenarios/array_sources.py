@@ -96,7 +96,9 @@ def select_examples(arrays: NamedArrays, part: str, site: str | None) -> Example
     if site is not None and sites is None and part == "train":
         raise ScenarioError(f"[data] site: there is no array {site!r} among {', '.join(arrays)}.")
     shapes = [array.shape for array in (X, y, sites) if array is not None]
-    if len({shape[:1] for shape in shapes}) > 1 or X.ndim == 0 or X.size == 0:
+    if X.size == 0:
+        raise ScenarioError(f"[data] source: the {part} arrays are empty.")
+    if len({shape[:1] for shape in shapes}) > 1 or X.ndim == 0:
         raise ScenarioError(
             f"[data] source: each {part} array needs one entry per example, but their shapes are {shapes}."
         )

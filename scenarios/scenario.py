@@ -366,6 +366,11 @@ def _load_examples(cell: Cell, seed: int) -> Dataset:
         raise ScenarioError(
             '[data] partition = "sites" needs a site column.', 'add site = "COLUMN" to [data]'
         )
+    if data.source.lower().endswith(".npy"):
+        raise ScenarioError(
+            f"[data] source: {data.source} holds only one array.",
+            "save the examples and their targets together with numpy.savez(FILE, X=X, y=y)",
+        )
     has_media = bool(find_media(cell))
     if data.encoder is not None and not has_media:
         raise ScenarioError(f"[data] encoder: {data.source} holds no pictures, sounds or texts.")

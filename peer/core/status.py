@@ -61,14 +61,15 @@ class StatusReporter:
                 continue
             in_doubt = self._exchanges.gossip.in_doubt(p.task_id)
             task_status = describe_status(p, in_doubt)
-            task_status |= describe_scales(p, task_status, self._view)
+            scales = describe_scales(p, task_status, self._view)
+            task_status |= scales
             task_status = self._exchanges.secagg.describe(p, task_status, now)
             task_status |= self._describe_state(
                 p, now, diagnosis, needs_approval=task_status["approval"] is not None
             )
             task_status |= describe_stored_coverage(p, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
-            task_status |= describe_suspect_cells(p, task_status)
+            task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
             task_status |= describe_damaged_lines(p, task_status)
             tasks.append(task_status)
         empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}

@@ -27,6 +27,9 @@ class SuspectCell(Struct, frozen=True):
         that is only the most extreme of its table.
     is_clipped
         True if training uses the end of the column's ordinary range instead.
+    is_remote
+        True for a cell that lies as far from the earlier values as a gross error, but that too many
+        others resemble. A column that has shifted or changed its unit begins with such a cell.
     """
 
     location: str
@@ -34,6 +37,7 @@ class SuspectCell(Struct, frozen=True):
     value: float
     n_gross: int = 0
     is_clipped: bool = False
+    is_remote: bool = False
 
     @property
     def confirmation(self) -> tuple[str, str]:

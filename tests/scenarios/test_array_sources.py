@@ -164,6 +164,12 @@ def test_unused_test_fraction_is_reported(tmp_path):
         Recorder(tmp_path, {"source": KERAS, "test": 0.5})
 
 
+def test_test_class_without_training_examples_is_reported(tmp_path):
+    source = save(tmp_path, **KERAS | {"y_test": KERAS["y_test"] + 1})
+    with pytest.warns(UserWarning, match="have a class that no training example has"):
+        Recorder(tmp_path, {"source": source})
+
+
 def test_built_in_model_gets_a_table():
     [cell] = expand_cells(Scenario(data={"source": KERAS})._scenario)
     dataset = partition_dataset(cell, 1).dataset
@@ -188,6 +194,9 @@ class Explosive:
         ({"X": PICTURES, "y": LABELS[:5]}, {}, "one entry per example"),
         ({"X": PICTURES, "y": LABELS / 3}, {}, "fractions"),
         (KERAS | {"x_test": PICTURES[N_TRAIN:, :2]}, {}, "differ in their shapes"),
+        ({"X": PICTURES[:0], "y": LABELS[:0]}, {}, "are empty"),
+        (KERAS | {"y_test": KERAS["y_test"] + 4}, {}, "no class in common"),
+        (KERAS, {"source": "examples.npy"}, "only one array"),
         (KERAS, {"where": "x > 1"}, "named columns"),
         (KERAS, {"partition": "shifted"}, "floating-point"),
         (KERAS, {"partition": "sites", "site": "user"}, "no array 'user'"),

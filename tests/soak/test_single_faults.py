@@ -194,6 +194,24 @@ def test_cell_below_the_strict_rule_is_named_only_by_its_device(tmp_path, privac
     assert not any(get_text(device.get_status(world.task)) for device in healthy)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("privacy", ["open", "sums"])
+def test_first_of_many_shifted_lines_is_named_only_by_its_device(tmp_path, privacy):
+    world = FileNetwork(tmp_path, 0)
+    *healthy, faulty = world.devices
+    world.grow(world.devices, INITIAL_ROWS)
+    world.start_task("ridge", privacy)
+    world.run(SETTLE_S)
+    lines = world.draw_lines(faulty, BATCH_ROWS)
+    for cells in lines:
+        cells[2:] = [*cells[3:], cells[2]]
+    world.append(faulty, lines)
+    world.grow(healthy, BATCH_ROWS)
+    world.run(SETTLE_S)
+    assert f"line {INITIAL_ROWS + 2} of log.csv" in faulty.get_status(world.task)["warning"]
+    assert not any(device.get_status(world.task)["warning"] for device in healthy)
+
+
 def upgrade(world, device):
     """Restart a device with its views as release 0.7.0 has stored them."""
     device.power_off(is_silent=False)

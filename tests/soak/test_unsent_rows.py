@@ -166,3 +166,16 @@ def test_no_row_counts_twice_after_a_release_or_a_restart(setup, seeds):
     assert checks["updated"] > 0
     # After an interrupted sum, a device cannot always tell which of its rows the total holds.
     assert checks["lacking"] <= 0.1 * checks["current"]
+
+
+@pytest.mark.slow
+def test_new_class_waits_for_the_return_of_a_sleeper_and_not_for_its_consent():
+    network = TeachingNetwork("batched", seed=0)
+    teacher, _, sleeper = network.devices
+    sleeper.power_off(is_silent=False)
+    arguments = {"task": network.task, "classes": ("c",), "categories": {}}
+    teacher.feed(ev.ExtensionCommand(NOTICES, "propose", arguments))
+    network.run(2)
+    [status] = teacher.node.status(teacher.now())["tasks"]
+    assert "for c to come back online" in status["why"]
+    assert status["next"].endswith("chinwag start")

@@ -274,6 +274,9 @@ class WaitFinder:
         peers = set(self._decision.peers)
         online = self._ledger.graph.online
         accepted = peers & self._offers.keys()
+        if self._context.table.lineage.list_former(TaskId(self._terms.scope)):
+            # Consent may carry over to a revision, so an absent device first has to return.
+            accepted |= {peer for peer in peers if not self._context.view.is_linked(peer)}
         wait = Wait(
             WaitCause.START,
             self._name(peers),

@@ -19,8 +19,13 @@ MIN_SCORE_DROP: Final = 0.02
 MAX_NAMED_CELLS: Final = 3
 
 
-def describe_suspect_cells(participation: Participation, status: TaskStatus) -> TaskStatus:
-    """Return the status fields that name the suspect cells, or {} if there are none."""
+def describe_suspect_cells(
+    participation: Participation, status: TaskStatus, *, scales_differ: bool
+) -> TaskStatus:
+    """Return the status fields that name the suspect cells, or {} if there are none.
+
+    `scales_differ` is true if the values of a column lie far apart on different devices.
+    """
     opened = participation.opened
     if opened is None or participation.decision != "accepted":
         return {}
@@ -28,12 +33,17 @@ def describe_suspect_cells(participation: Participation, status: TaskStatus) -> 
     is_cause = has_worsened(participation) and _has_fallen(
         participation, participation.scoring.history.alone
     )
-    cells = [cell for cell in opened.suspect_cells if cell.n_gross or is_cause]
+    # Many wrong rows may not spoil it, because the held-out rows then include some of them.
+    cells = [
+        cell
+        for cell in opened.suspect_cells
+        if cell.n_gross or is_cause or (cell.is_remote and scales_differ)
+    ]
     del cells[MAX_NAMED_CELLS:]
     if not cells:
         return {}
     sentences = [status["warning"]]
-    if not all(cell.n_gross for cell in cells):
+    if is_cause and not all(cell.n_gross for cell in cells):
         sentences.append("The model has become much worse, and so has this device's own.")
     sentences += [cell.describe(participation.task.name) for cell in cells]
     fields: list[SuspectCellFields] = []

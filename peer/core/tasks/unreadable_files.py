@@ -31,7 +31,7 @@ def describe_unreadable_files(
             )
     if others:
         sentences.append(
-            f"The data file on {join_names(others)} is short or cannot be read, so no new rows come from there."
+            f"The data file on {join_names(others)} is short or cannot be used as it is, so no new rows come from there."
         )
 
     changes: TaskStatus = {"unreadable": sorted(names)}

@@ -105,7 +105,9 @@ class Winsorizer:
             row = excess.argmax()
             self._largest_excess = excess[row]
             value = self._convert_to_file_unit(name, values[row])
-            self._most_extreme = SuspectCell(self._locate(row, is_kept), name, value)
+            location = self._locate(row, is_kept)
+            is_remote = bool(excess[row] > MIN_GAP)
+            self._most_extreme = SuspectCell(location, name, value, is_remote=is_remote)
 
     def _mark_confirmed(self, name: str, values: Floats) -> NDArray[np.bool_]:
         """Return a mask of the numbers that the owner's mapping gives to a column's cells."""

@@ -44,7 +44,7 @@ def test_rotated_log_keeps_its_device_and_the_sleeper_in_the_model(updates):
     assert status["unreadable"] == ["logger-3"]
     assert (
         status["warning"]
-        == "The data file on logger-3 is short or cannot be read, so no new rows come from there."
+        == "The data file on logger-3 is short or cannot be used as it is, so no new rows come from there."
     )
     assert rotated.get_status(task)["warning"].startswith(
         "log.csv has shrunk to 1 usable rows, and 5 are needed. This device keeps"
