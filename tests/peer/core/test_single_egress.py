@@ -55,6 +55,7 @@ NETWORK_ALLOWLIST = {
     "peer/software_updates/sd_notify_proxy.py": "the local notification socket of the service manager",
     "peer/demo/": "serves the demo page and drives its daemons, on loopback",
     "chinwag/custom_models/network_guard.py": "cuts the connections of a Flower dry run, and opens none",
+    "peer/feeds/encoder_download.py": "waits for the process that downloads an encoder, and sees no rows",
     "peer/feeds/encoder_process.py": "talks to the encoder's process over pipes",
     "peer/feeds/media_feed.py": "waits for the encoder's process",
     "peer/feeds/mqtt_feed.py": "subscribes to the owner's broker, and publishes nothing",
