@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection
 from random import Random
+from types import SimpleNamespace
 from typing import Any, Final, cast
 
 import numpy as np
@@ -17,6 +18,7 @@ import numpy as np
 from peer.core.events import TaskId
 from peer.core.release_rule import accounts as account_steps
 from peer.core.release_rule.checked_release import check_and_record
+from peer.core.release_rule.coordinator import LedgerCoordinator
 from peer.core.release_rule.ledger import DatasetTable
 from peer.core.release_rule.scope_state import ComparisonKey, ScopeState
 from peer.learning.secagg.table_cell_hashes import Cells
@@ -26,7 +28,6 @@ from peer.worker.release_rule.release_history import Release
 from peer.worker.release_rule.row_comparison import RowComparison
 from protocol.exchange import Epoch
 from protocol.membership.identity import PeerId
-from protocol.release_rule.check import may_omit
 from protocol.release_rule.planner import ReleasePlanner
 from protocol.release_rule.plans import Absences, Permit, Plan, Role, Terms
 from protocol.release_rule.statements import Account, Input, Request, Status
@@ -143,7 +144,8 @@ class Schedule:
             absent = self._random.sample(list(frozen), self._random.choice((1, 1, 2)))
             present = {site: rows for site, rows in frozen.items() if site not in absent}
             peers = [site.peer for site in absent]
-            if len(present) >= QUORUM and may_omit(scope, peers, self.graph):
+            coordinator = cast(Any, SimpleNamespace(state=self))
+            if len(present) >= QUORUM and LedgerCoordinator.may_omit(coordinator, scope, peers):
                 self._sums.append((present, present))
                 self.counts["partial answers"] += 1
 
