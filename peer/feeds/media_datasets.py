@@ -26,7 +26,7 @@ FIRST_VERSION_LIMITS: Final[dict[Medium, str]] = {
     "image": "sees only the centre of each picture",
     "sound": "hears nothing above 8 kHz",
 }
-"""What a task lacks with version 1 of the preprocessing."""
+"""Descriptions of the content that version 1 of the preprocessing discards."""
 
 
 @dataclass(frozen=True, slots=True)
