@@ -24,8 +24,12 @@ they exit.
 
 
 def command_line(module: str, *arguments: str) -> list[str]:
-    """Return the command line that runs `module` with the current Python interpreter."""
-    return [sys.executable, "-m", module, *arguments]
+    """Return the command line that runs `module` with the current Python interpreter.
+
+    The working directory stays off `sys.path`, where a file such as protocol.py would hide one of
+    Chinwag's packages.
+    """
+    return [sys.executable, "-P", "-m", module, *arguments]
 
 
 def environment(**more: str) -> Mapping[str, str]:

@@ -72,6 +72,16 @@ def test_background_daemon_responds_until_stopped(chinwag: Run, peer: Path) -> N
     assert chinwag("stop").code == 3
 
 
+def test_background_daemon_ignores_modules_in_the_working_directory(
+    chinwag, peer, tmp_path, monkeypatch
+):
+    (tmp_path / "protocol.py").write_text("raise SystemExit('a script of the owner')")
+    monkeypatch.chdir(tmp_path)
+    started = chinwag("start", "--background", "--json")
+    assert started.code == 0, started.out
+    assert chinwag("stop").code == 0
+
+
 @pytest.fixture
 def launcher(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Replace the interpreter with a launcher that runs Python as a child, as virtual environments
