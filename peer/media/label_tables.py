@@ -205,12 +205,14 @@ def list_labelled_files(source: str, file_column: str, target: str, medium: Medi
 
     def read(table: Table) -> Listing:
         listing = Listing([], [])
+        named: set[Path] = set()
         files = locate_column(table, file_column, "restore the column that names the files")
         labels = locate_column(table, target, "name the column of labels with --target")
         for block in table.blocks():
             rows = zip(block.lines, block.columns[files], block.columns[labels], strict=True)
             for line, cell, label in rows:
                 fits = [path for path in index.find(cell) if get_medium(path) == medium]
+                named.update(fits)
                 if len(fits) == 1 and label:
                     listing.examples.append(Example(index.name(fits[0]), label, fits[0]))
                 else:
@@ -221,9 +223,23 @@ def list_labelled_files(source: str, file_column: str, target: str, medium: Medi
                 f"{source} names no usable {NOUNS[medium]}: {listing.skipped[0]}.",
                 "put the table into the folder that holds the files or their subfolders",
             )
+        for path in _find_unnamed_neighbours(named, medium):
+            reason = f"is not named in {table.source.path.name}"
+            listing.skipped.append(Skipped(index.name(path), reason))
         return listing
 
     return process_table(source, read)
+
+
+def _find_unnamed_neighbours(named: set[Path], medium: Medium) -> list[Path]:
+    """Return the other files of the folders that hold named ones. Further folders, such as that of
+    a test set, are not the table's subject.
+    """
+    if medium == "text":
+        return []  # A README or a licence would count as an example.
+    folders = {path.parent for path in named}
+    paths = (path for folder in folders for path in folder.glob("[!.]*"))
+    return sorted(path for path in paths if path not in named and get_medium(path) == medium)
 
 
 def _explain_row(cell: str, fits: Sequence[Path], target: str, medium: Medium) -> str:

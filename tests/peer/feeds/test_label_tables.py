@@ -57,6 +57,14 @@ def test_missing_ambiguous_and_unlabelled_files_are_named(tmp_path):
     assert len(listing.skipped) == 3
 
 
+def test_picture_that_the_table_omits_is_named(tmp_path):
+    files = dict.fromkeys(["a.jpg", "b.jpg", "new.jpg", "._a.jpg", "notes.txt", "test/c.jpg"], "1")
+    write_files(tmp_path, files | {"metadata.csv": "file_name,label\na.jpg,owl\nb.jpg,wren\n"})
+    listing = list_labelled_files(str(tmp_path / "metadata.csv"), "file_name", "label", "image")
+    assert [example.name for example in listing.examples] == ["a.jpg", "b.jpg"]
+    assert [str(each) for each in listing.skipped] == ["new.jpg is not named in metadata.csv"]
+
+
 def test_names_of_absent_pictures_are_refused_instead_of_learned(tmp_path):
     write_files(tmp_path, {"birds.csv": "file,label\n0007.jpg,owl\n0008.jpg,wren\n"})
     examples, _ = find_examples(tmp_path / "birds.csv")
