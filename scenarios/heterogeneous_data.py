@@ -19,16 +19,10 @@ import numpy as np
 
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
-from peer.learning.local_statistics import compute_statistics
-from peer.learning.models import kind_of
-from peer.learning.models.base import CohortInfo
 from peer.learning.multi_model_tasks.multi_target import attach_targets
-from peer.learning.secagg import training
-from peer.learning.secagg.multi_step_algorithm import run_locally
 from peer.worker.jobs import TaskDataset
 from protocol.cards.multi_model_tasks import draft_submodels
 from protocol.cards.tasks import Target, Task
-from protocol.tensors import Arrays
 
 from .datasets import Dataset, concatenate_rows
 from .partition import MIN_ROWS_PER_PEER, partition_rows
@@ -85,31 +79,6 @@ def partition_heterogeneously(
     batches = tuple(transform(train.take(share), peer) for peer, share in enumerate(shares))
     tests = tuple(transform(dataset.test, peer) for peer in range(peers))
     return Dataset(task, batches, dataset.test, tests, examples)
-
-
-def train_in_process(task: Task, sites: Sequence[Rows]) -> Arrays:
-    """Simulate federated training on the datasets `sites` without a network, and return the final
-    aggregated statistics.
-    """
-    if task.has_private_sums:
-        cohorts = (
-            CohortInfo(len(sites), k, is_protected=task.updates == "batched")
-            for k in range(len(sites))
-        )
-        return run_locally(
-            [
-                training.train(task, rows, cohort)
-                for rows, cohort in zip(sites, cohorts, strict=True)
-            ]
-        )[0]["statistics"]
-    given: Arrays | None = {}
-    while given is not None:
-        inputs = [compute_statistics(task, rows, given) for rows in sites]
-        mean = {name: np.mean([each[name] for each in inputs], axis=0) for name in inputs[0]} | {
-            "starter": np.array(1.0 / len(sites))
-        }
-        given = kind_of(task).next_step(task, mean)
-    return mean
 
 
 def score_alone(dataset: Dataset) -> tuple[float, ...]:

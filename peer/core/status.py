@@ -5,28 +5,33 @@ from __future__ import annotations
 from typing import Any
 
 from protocol.membership.identity import PeerId, format_short_id
+from protocol.tensors import decode
+from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from ..consent.short_forms import describe_participants
+from ..learning.stats.unit_mismatch import describe_distant_devices, describe_unit_mismatch
 from ..status.status_fields import WaitExplanation
 from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, choose_wait
 from ..status.wording import Subject, describe_task_wait, describe_wait
+from ..text.formatting import format_duration, join_names
+from ..text.user_messages import join_messages
 from .connections import ConnectionManager
 from .events import Seconds
 from .exchange_coordinator import ExchangeCoordinator
 from .forwarding.coordinator import Forwarding
 from .forwarding.missing_links import LinkDiagnosis
+from .model_state.stored_statistics import StoredStatistics
 from .overlay.member_fields import NeighbourFields
+from .overlay.partial_view import View
 from .protocol_extension import NodeContext
 from .release_rule.legacy_task_status import find_legacy_shortage
 from .release_rule.task_adapter import NO_LEDGER_STATUS
-from .scale_notices import describe_scales
 from .secagg.sessions import supports_secagg
-from .tasks.cell_warnings import describe_damaged_lines, describe_suspect_cells
+from .secagg.statistics import SecureStatistics
+from .tasks.cell_warnings import describe_damaged_lines, describe_suspect_cells, has_worsened
 from .tasks.participation import Participation
 from .tasks.participation_status import describe_status, find_removal_wait, find_state
-from .tasks.status_fields import TaskStatus
-from .tasks.stored_coverage import describe_stored_coverage
-from .tasks.unreadable_files import describe_unreadable_files
+from .tasks.status_fields import CoveredDevice, TaskStatus
 
 
 class StatusReporter:
@@ -176,3 +181,142 @@ class StatusReporter:
                 }
             )
         return descriptions
+
+
+def describe_scales(participation: Participation, status: TaskStatus, view: View) -> TaskStatus:
+    """Return the status field `notice` with a warning about units added to it, or {} if there is
+    none.
+    """
+    part = participation.statistics
+    # The device with the wrong cell names it. The others would only send their owners searching.
+    ignores_spread = has_worsened(participation)
+    if isinstance(part, StoredStatistics) and part.uses_cards:
+        devices = []
+        for peer, content in part.contributions.items():
+            devices.append(
+                (view.name(peer), decode(part.manifest, content.values or b"", part.encoding))
+            )
+        warning = describe_distant_devices(
+            participation.task, devices, ignores_spread=ignores_spread
+        )
+    else:
+        warning = _compare_with_total(participation, ignores_spread=ignores_spread)
+    if warning is None:
+        return {}
+    return {"notice": "; ".join(filter(None, (status["notice"], warning)))}
+
+
+def _compare_with_total(participation: Participation, *, ignores_spread: bool) -> str | None:
+    task = participation.task
+    part = participation.statistics
+    if part.own is None or part.result is None or not part.is_counted or task.epsilon is not None:
+        return None
+    is_secure = isinstance(part, SecureStatistics)
+    # This device's statistics can be subtracted only from an average that has converged and
+    # includes them.
+    if not is_secure and not (part.is_shared and part.result.facts["exchanges"]):
+        return None
+    warning = describe_unit_mismatch(
+        task, part.own, part.result.arrays, ignores_spread=ignores_spread
+    )
+    if warning is not None and is_secure and task.hides_device_totals:
+        warning += " (these rows are already aggregated, so a correction may need an approval that exposes their statistics)"
+    return warning
+
+
+def describe_stored_coverage(
+    participation: Participation, me: PeerId, view: View, now: float
+) -> TaskStatus:
+    """Return the status field `coverage` if the model's contributors are known, or else {}."""
+    contributors = _list_contributors(participation, me)
+    if not contributors:
+        return {}
+    devices: list[CoveredDevice] = []
+    for peer, signed in contributors.items():
+        devices.append(
+            {
+                "name": view.name(peer),
+                "as_of": signed,
+                "is_online": peer == me or view.is_linked(peer),
+            }
+        )
+    devices.sort(key=lambda device: device["name"])
+    partners = view.partners(participation.task_id, with_lost=True)
+    missing = sorted(
+        view.name(partner.peer) for partner in partners if partner.peer not in contributors
+    )
+
+    clauses = []
+    offline = [device for device in devices if not device["is_online"]]
+    if offline:
+        names = join_names([device["name"] for device in offline])
+        clause = f"the model holds the rows of {names} (not connected)"
+        times = [device["as_of"] for device in offline if device["as_of"] is not None]
+        if len(times) == len(offline):
+            clause += f" as of up to {format_duration(now - min(times))} ago"
+        clauses.append(clause)
+    if missing:
+        clauses.append(f"the model lacks the rows of {join_names(missing)}")
+    if participation.gossip_weights is not None and participation.gossip_weights.is_retraining:
+        clauses = ["the model may hold a departed device's rows until it has been trained afresh"]
+    return {
+        "coverage": {
+            "devices": devices,
+            "missing": missing,
+            "is_unfinished": False,
+            "summary": "; ".join(clauses) or None,
+        }
+    }
+
+
+def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId, int | None]:
+    """Return the devices in the model, each with the time of its stored statistics if it has
+    any.
+    """
+    stored: dict[PeerId, int | None] = {}
+    result = participation.statistics.result
+    if result is not None:
+        for peer_hex, (_, signed) in result.facts.get("devices", {}).items():
+            stored[PeerId(bytes.fromhex(peer_hex))] = signed
+    weights = participation.gossip_weights
+    if weights is None:
+        return stored
+    # Stored statistics only set the scaling of a trained model. A device is in it once it has
+    # exchanged weights.
+    contributors = weights.served_contributors
+    if not participation.is_in_training_run or len(contributors) > MAX_LISTED_CONTRIBUTORS:
+        return {}
+    return {peer: stored.get(peer) for peer in (me, *contributors)}
+
+
+def describe_unreadable_files(
+    participation: Participation, status: TaskStatus, me: PeerId, view: View
+) -> TaskStatus:
+    """Return the status fields that name the devices whose data file is short, missing or
+    unreadable (SPEC 12.1.3). `status` is the task's status so far.
+    """
+    if participation.decision != "accepted" or participation.is_closed:
+        return {"unreadable": []}
+    others = sorted(view.name(peer) for peer in participation.unreadable if peer != me)
+    names = list(others)
+    sentences = []
+    if participation.file_problem is not None:
+        names.append(view.name(me))
+        if participation.problem is None:
+            sentences.append(participation.file_problem)
+            sentences.append(
+                "This device keeps its earlier rows in the model until the file can be used."
+            )
+    if others:
+        sentences.append(
+            f"The data file on {join_names(others)} is short or cannot be used as it is, so no new rows come from there."
+        )
+
+    changes: TaskStatus = {"unreadable": sorted(names)}
+    if sentences:
+        changes["warning"] = join_messages(*filter(None, [status["warning"], *sentences]))
+    coverage = status["coverage"]
+    if coverage is not None:
+        held = {device["name"] for device in coverage["devices"]}
+        changes["coverage"] = {**coverage, "missing": sorted({*coverage["missing"], *names} - held)}
+    return changes

@@ -17,8 +17,6 @@ from functools import cache
 from importlib.resources import files
 from typing import TYPE_CHECKING, Final
 
-from .specification import read_specification
-
 if TYPE_CHECKING:
     from .peer_test_harness import Trial
 
@@ -214,3 +212,11 @@ def load_clauses() -> dict[str, str]:
 def iter_must_clauses() -> Iterator[str]:
     """Yield the numbers of the clauses that contain a MUST."""
     return (number for number, words in load_clauses().items() if re.search(r"\bMUST\b", words))
+
+
+@cache
+def read_specification() -> str:
+    """Return all chapters as one Markdown document, in the order of their numbers."""
+    folder = files("protocol").joinpath("spec")
+    names = sorted(entry.name for entry in folder.iterdir() if entry.name.endswith(".md"))
+    return "\n".join(folder.joinpath(name).read_text(encoding="utf-8") for name in names)

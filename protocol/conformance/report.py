@@ -1,21 +1,18 @@
-"""JSON and JUnit reports of conformance runs, and the coverage of the specification's clauses."""
+"""JSON and JUnit reports of conformance runs."""
 
 from __future__ import annotations
 
 import html
 import json
 import re
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 from xml.sax.saxutils import quoteattr
 
-from .arithmetic_clauses import explain_missing_cases, is_arithmetic
-from .case import PROFILES, Case, Level, Role, iter_must_clauses, load_clauses
+from .case import PROFILES, Case, Level, Role
 from .cases import cases as list_cases
 from .levels import judge_levels
 from .runner import CaseOutcome
-from .untestable_clauses import UNTESTABLE
 from .verdicts import Behaviour, Ending
 
 if TYPE_CHECKING:
@@ -120,36 +117,3 @@ def _testcase(outcome: CaseOutcome, target: str) -> str:
         case Behaviour.UNIMPLEMENTED:
             return f"{head}><skipped message={message}/></testcase>"
     return head + "/>"
-
-
-# Clause coverage.
-
-
-def find_uncovered_clauses(cases: Iterable[Case]) -> list[str]:
-    """Return the MUST clauses and the arithmetic clauses that have neither a case nor a recorded
-    reason for lacking one.
-    """
-    covered = {case.clause for case in cases}
-    required = {*iter_must_clauses(), *filter(is_arithmetic, load_clauses())}
-    return sorted(number for number in required - covered if _explain_gap(number) is None)
-
-
-def _explain_gap(clause: str) -> str | None:
-    return UNTESTABLE.get(clause) or explain_missing_cases(clause)
-
-
-def format_coverage(cases: Iterable[Case]) -> str:
-    """Return a Markdown table of the normative and arithmetic clauses, each with its case count or
-    the reason why it has no case.
-    """
-    counts = Counter(case.clause for case in cases)
-    lines = ["| clause | requires | cases |", "|---|---|---|"]
-    for number, words in load_clauses().items():
-        demands = [verb for verb in ("MUST", "SHOULD") if re.search(rf"\b{verb}\b", words)]
-        if is_arithmetic(number):
-            demands.append("arithmetic")
-        if demands:
-            lines.append(
-                f"| {number} | {', '.join(demands)} | {counts[number] or _explain_gap(number) or '–'} |"
-            )
-    return "\n".join(lines) + "\n"

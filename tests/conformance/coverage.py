@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import re
+from collections import Counter
+from collections.abc import Iterable
 from pathlib import Path
 
+from protocol.conformance.arithmetic_clauses import explain_missing_cases, is_arithmetic
+from protocol.conformance.case import Case, iter_must_clauses, load_clauses
 from protocol.conformance.cases import cases
-from protocol.conformance.report import format_coverage
+from protocol.conformance.untestable_clauses import UNTESTABLE
 
 DOCUMENT = Path(__file__).parents[2] / "protocol/conformance/COVERAGE.md"
 
@@ -17,6 +22,37 @@ The table gives the number of [conformance cases](../../docs/development/conform
 *Arithmetic* marks a computation on which peers must agree, with or without a MUST. A dash marks a SHOULD that has no case.
 
 """
+
+
+def find_uncovered_clauses(cases: Iterable[Case]) -> list[str]:
+    """Return the MUST clauses and the arithmetic clauses that have neither a case nor a recorded
+    reason for lacking one.
+    """
+    covered = {case.clause for case in cases}
+    required = {*iter_must_clauses(), *filter(is_arithmetic, load_clauses())}
+    return sorted(number for number in required - covered if _explain_gap(number) is None)
+
+
+def _explain_gap(clause: str) -> str | None:
+    return UNTESTABLE.get(clause) or explain_missing_cases(clause)
+
+
+def format_coverage(cases: Iterable[Case]) -> str:
+    """Return a Markdown table of the normative and arithmetic clauses, each with its case count or
+    the reason why it has no case.
+    """
+    counts = Counter(case.clause for case in cases)
+    lines = ["| clause | requires | cases |", "|---|---|---|"]
+    for number, words in load_clauses().items():
+        demands = [verb for verb in ("MUST", "SHOULD") if re.search(rf"\b{verb}\b", words)]
+        if is_arithmetic(number):
+            demands.append("arithmetic")
+        if demands:
+            lines.append(
+                f"| {number} | {', '.join(demands)} | {counts[number] or _explain_gap(number) or '–'} |"
+            )
+    return "\n".join(lines) + "\n"
+
 
 if __name__ == "__main__":
     DOCUMENT.write_text(HEADER + format_coverage(cases()), encoding="utf-8")

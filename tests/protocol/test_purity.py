@@ -115,7 +115,7 @@ def test_conformance_io_is_confined_to_listed_modules() -> None:
         "live_network.py",
         "cases/beside_daemons.py",
     }
-    inputs = {"case.py", "specification.py", "sample_tables.py"}
+    inputs = {"case.py", "sample_tables.py"}
     assert found == connections | processes | inputs
 
 

@@ -4,6 +4,8 @@ network.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -11,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ...client.responses import unwrap_response
+from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import (
     METRIC_NAMES,
     format_estimate,
@@ -19,7 +22,7 @@ from ...reports.metric_display import (
     list_validation_rows,
 )
 from ...terminal.output import CommandOutput, align_columns, get_output
-from ...text.formatting import escape_unprintable, format_score, plural
+from ...text.formatting import escape_unprintable, format_list, format_score, plural
 from ..datasets.media_options import encoder_option, reject_media_options, text_option
 from ..datasets.options import sheet_option
 from ..root_command import Command
@@ -28,7 +31,6 @@ from ..vertical.handlers import predict_jointly
 from ..vertical.options import reject_vertical_options, require_all_option, timezone_option
 from ..vertical.selection import find_vertical_task
 from .forecast_display import reject_forecast
-from .input_errors import explain_missing_inputs
 from .long_recordings import window_option
 
 if TYPE_CHECKING:
@@ -410,3 +412,43 @@ def _note_model(out: CommandOutput, loaded: StoredModel | ExportedModel) -> None
                 loaded.task.name, unwrap_response(assessment), loaded.table.serving
             ):
                 out.note(advice)
+
+
+@contextmanager
+def explain_missing_inputs(loaded: StoredModel | ExportedModel, file: str) -> Iterator[None]:
+    """Convert a ColumnMismatch for `file` to a ControlError whose remedy concerns that file.
+
+    The mismatch itself suggests `chinwag data map`, which would change how the training rows are
+    read.
+    """
+    from ...tabular.mapping.column_mapping import ColumnMismatch
+
+    try:
+        yield
+    except ColumnMismatch as error:
+        # The file must use the owner's names for the columns, which may differ from the task's.
+        missing = {
+            loaded.mapping.get(name, name): error.suggested.get(name) for name in error.missing
+        }
+        renames = {name: similar for name, similar in missing.items() if similar in error.found}
+        absent = [name for name in missing if name not in renames]
+        label = "The input" if file == "-" else file
+        problem = f"{label} has no column {format_list(missing)}, which the model of {loaded.task.name} needs. It has {format_list(error.found)}."
+        if 2 * len(absent) > len(error.wanted):
+            remedy = (
+                "check that this is the right file, or choose another model with --task or --model"
+            )
+        else:
+            remedy = _suggest_columns(renames, absent)
+        raise ControlError(problem, remedy, Exit.SCHEMA) from None
+
+
+def _suggest_columns(renames: Mapping[str, str | None], absent: Collection[str]) -> str:
+    """Say which columns of the file to rename and which to add."""
+    steps = []
+    if renames:
+        pairs = [f"{similar} to {name}" for name, similar in renames.items()]
+        steps.append(f"rename {format_list(pairs)} if the meaning and the unit are the same")
+    if absent:
+        steps.append(f"add {format_list(absent)}")
+    return "in the file, " + ", and ".join(steps)

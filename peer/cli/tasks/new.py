@@ -5,6 +5,7 @@ publishes it to the network.
 from __future__ import annotations
 
 import shlex
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,7 +15,7 @@ from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.task_lookup import match_entries
 from ...terminal.output import CommandOutput, get_output
-from ...terminal.short_form import format_request
+from ...terminal.short_form import format_columns, format_request
 from ...text.formatting import format_list, join_names
 from ..datasets.media_options import MEDIA_HEADING, encoder_option, text_option
 from ..datasets.options import (
@@ -47,10 +48,10 @@ from .options import (
     SITE_OPTIONS,
     TREE_OPTIONS,
 )
-from .own_device_tasks import format_reminder, is_agreed_already, is_first_device
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
+    from ...web.responses import Task
     from .option_records import NewOptions
 
 MODEL_GUIDE: Final = """\
@@ -214,3 +215,38 @@ def _describe_publication(card: dict[str, Any], *, has_observed_ranges: bool) ->
     if has_observed_ranges:
         return f"{published}. Its ranges reveal only the rough magnitude of your values."
     return f"{published}. It contains no counts or measurements from your rows."
+
+
+def is_agreed_already(out: CommandOutput, card: Mapping[str, Any]) -> bool:
+    """Return True if the owner of all devices need not read a task's own form.
+
+    A task with noise, another update policy or a further risk shows it as usual. An open task, as
+    between two devices, has no update policy and reveals no more than the form says.
+    """
+    from ...consent.disclosures import TRUST_WARNING
+    from ...home.config import Home
+    from ...home.own_devices import UPDATES, owns_all_devices
+
+    has_usual_risk = card["form"]["risk"] == TRUST_WARNING
+    shows_each_change = card.get("updates") == UPDATES or card["privacy"] == "open"
+    has_usual_policy = shows_each_change and not card.get("epsilon")
+    return has_usual_risk and has_usual_policy and owns_all_devices(Home(out.home))
+
+
+def is_first_device(out: CommandOutput) -> bool:
+    """Return True on the founder, whose tasks the owner's other devices accept without asking."""
+    from ...home.config import Home, load_identity
+
+    return load_identity(Home(out.home)).may_make_inviters
+
+
+def format_reminder(control: Control, card: Task, dataset: str) -> list[str]:
+    """Say what a task reads, and name the devices that can work it out."""
+    form = card.form
+    assert form
+    columns = ", and ".join(filter(None, [format_columns(form), form.also_reads]))
+    names = [member.name for member in routes.STATUS.call(control).members]
+    audience = "Any device that you add later"
+    if names:
+        audience = f"Your other devices ({join_names(names)}), and any that you add later,"
+    return [f"From {dataset}, the task reads {columns}. {audience} can work out these values."]

@@ -18,7 +18,6 @@ import numpy as np
 
 from ...learning.secagg.table_cell_hashes import Indices
 from ..dataset_snapshots import View
-from .correction_counts import RowCounts, count_edits
 from .row_blocks import EXPOSED, RowBlocks
 from .row_changes import (
     FileEdits,
@@ -428,3 +427,29 @@ def _build_file_table(view: View, positions: Indices) -> RowTable:
     return RowTable(
         source.cells.take(positions), source.read, np.full(len(positions), UNKNOWN, dtype=np.intp)
     )
+
+
+@dataclass(frozen=True, slots=True)
+class RowCounts:
+    """How many rows a correction would expose, by cause. No decision depends on these counts.
+
+    `changed`, `removed` and `added` count edits of the file. `reselected` rows are used by only one
+    of two analyses, and `altered` rows are read differently. `left_alone` is the size of the
+    smallest group of other rows that the correction would leave on its own. `altered_in_column` is
+    the smallest number of rows that differ in any one column, whose totals can be compared
+    separately.
+    """
+
+    changed: int = 0
+    removed: int = 0
+    added: int = 0
+    reselected: int = 0
+    altered: int = 0
+    left_alone: int = 0
+    altered_in_column: int = 0
+
+
+def count_edits(removed: int, added: int) -> RowCounts:
+    """Count a removed row and an added row as one changed row."""
+    changed = min(removed, added)
+    return RowCounts(changed, removed - changed, added - changed)

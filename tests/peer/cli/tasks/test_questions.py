@@ -10,10 +10,9 @@ import pytest
 
 from peer.cli.membership.init import ensure_peer
 from peer.cli.tasks.forecast_options import infer_forecast_schema
-from peer.cli.tasks.local_choices import add_local_choices
+from peer.cli.tasks.local_choices import add_local_choices, offer_time_split
 from peer.cli.tasks.option_records import NewOptions
 from peer.cli.tasks.series_kinds import KindChoice
-from peer.cli.tasks.time_split import offer_time_split
 from peer.client.responses import view_response
 from peer.home.config import Home
 from peer.terminal.output import CommandOutput, GlobalOptions

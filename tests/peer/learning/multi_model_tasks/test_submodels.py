@@ -29,7 +29,7 @@ from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Settings, Target, Thresholds
 from protocol.model_registry import KINDS
 from protocol.wire import OutOfBounds
-from scenarios.heterogeneous_data import train_in_process
+from tests.peer.learning.multi_model_tasks.in_process import train_in_process
 
 RULES = np.array([[1.0, 1.0, 0.5], [-1.0, 0.5, 0.5], [0.0, -1.5, -0.5]])
 BINARY = ("no", "yes")
