@@ -10,8 +10,6 @@ Most are pure functions of the observations that `run_checks` collects.
 from __future__ import annotations
 
 import asyncio
-import errno
-import json
 import os
 import re
 import secrets
@@ -26,14 +24,12 @@ from importlib import metadata
 from pathlib import Path
 
 from ..discovery.interfaces import (
-    MULTICAST_GROUP,
     InterfaceChoice,
     InterfaceSetting,
     choose_interfaces,
     find_unknown_interfaces,
     list_local_addresses,
     list_multicast_sources,
-    list_skipped_bridges,
     read_interfaces,
 )
 from ..learning.model_plugins import list_plugin_problems
@@ -45,7 +41,13 @@ from .check_result import Check as Check
 from .datasets import check_datasets
 from .members import MemberTable, check_members
 from .neighbours import check_neighbours, probe_neighbours
-from .network_probes import MDNS_PORT, probe_multicast, try_port
+from .network import (
+    check_interfaces,
+    check_multicast,
+    check_port,
+    probe_multicast,
+    try_port,
+)
 
 MIN_FREE_BYTES = 256 * 1024 * 1024
 """Required disk space, enough for the stored, incoming and partly written copies of the largest
@@ -367,122 +369,6 @@ def check_clock(
             f", and the certificate is valid for another {format_duration(validity[1] - now)}"
         )
     return Check("clock", True, f"It is {message}.")
-
-
-def check_interfaces(choices: Sequence[InterfaceChoice], missing: Sequence[str]) -> list[Check]:
-    """Return diagnostic results that explain why each network interface is or is not used for peer
-    discovery.
-
-    A check fails if a configured interface does not exist (`missing`) or if no network is usable.
-    """
-    checks = []
-    for choice in choices:
-        networks = ", ".join(
-            str(network) for network in choice.networks or choice.interface.networks
-        )
-        if choice.interface.title == choice.interface.name:
-            title = ""
-        else:
-            title = f" ({choice.interface.title})"
-        checks.append(
-            Check(f"interface {choice.interface.name}{title}", True, f"{networks}: {choice.why}.")
-        )
-    fix = 'set interfaces = "auto" under [peer] in config.toml'
-    checks += [
-        Check(
-            f"interface {name}",
-            False,
-            f"The configuration names {name}, which this device does not have.",
-            fix,
-        )
-        for name in missing
-    ]
-    has_tunnel = any(choice.reachable_networks and not choice.is_used for choice in choices)
-    if (excluded := list_skipped_bridges(choices)) and not has_tunnel:
-        message = f"Only this computer is searched. Left out as a bridge for containers or virtual machines: {', '.join(excluded)}."
-        remedy = f"connect to a network, or use the bridge: set interfaces = {json.dumps(excluded[:1])} under [peer] in config.toml"
-        checks.append(Check("interfaces", False, message, remedy))
-    if not any(choice.is_used for choice in choices):
-        checks.append(
-            Check(
-                "interfaces",
-                False,
-                "No interface is in use, so no neighbour can be found.",
-                "connect this device to a network",
-            )
-        )
-    return checks
-
-
-def check_port(port: int, error: OSError | None, daemon: int | None) -> Check:
-    """Report whether the peer's TCP port is free or held by its own daemon, given the outcome of an
-    attempt to listen on it.
-    """
-    if port == 0:
-        return Check(
-            "port",
-            True,
-            "A free TCP port is chosen at each start, so this device has no stable address.",
-        )
-    if error is None:
-        if daemon is not None:
-            return Check(
-                "port",
-                False,
-                f"The daemon runs (process {daemon}) but does not hold TCP port {port}.",
-                "chinwag stop, then chinwag start",
-            )
-        return Check("port", True, f"TCP port {port} is free.")
-    if daemon is not None:
-        return Check(
-            "port", True, f"TCP port {port} is held by this peer's daemon (process {daemon})."
-        )
-    remedy = "set port = 0 under [peer] in config.toml, to use any free port"
-    if isinstance(error, PermissionError):
-        return Check("port", False, f"TCP port {port} may not be used by this user.", remedy)
-    return Check(
-        "port", False, f"TCP port {port} is held by another program ({error.strerror}).", remedy
-    )
-
-
-def check_multicast(
-    address: str, error: OSError | None, port: int, platform: str = sys.platform
-) -> Check:
-    """Convert the outcome of a multicast loopback test on the interface with `address` to a
-    diagnostic result.
-
-    `error` is None on success.
-    """
-    name = f"multicast {address}"
-    if error is None:
-        return Check(name, True, f"Multicast loopback on {MULTICAST_GROUP} works.")
-    reason = error.strerror or str(error)
-    if error.errno in (errno.EADDRINUSE, errno.EACCES):
-        commands = {
-            "win32": "netstat -ano -p udp | findstr :5353",
-            "darwin": f"sudo lsof -nP -iUDP:{MDNS_PORT}",
-        }
-        return Check(
-            name,
-            False,
-            f"UDP port {MDNS_PORT} cannot be shared ({reason}).",
-            commands.get(platform, f"sudo ss -ulpn sport = :{MDNS_PORT}"),
-        )
-    if platform == "darwin" and error.errno == errno.EHOSTUNREACH:
-        message = f"macOS may be denying access to the local network ({reason})."
-        return Check(
-            name,
-            False,
-            message,
-            "allow Python or your terminal under System Settings > Privacy & Security > Local Network",
-        )
-    # Static addresses can fully replace mDNS, so this advice always works.
-    return Check(
-        name,
-        False,
-        f"Multicast does not work here ({reason}); use static addresses.",
-        f'on the other devices: static = ["{address}:{port}"]',
-    )
 
 
 def check_firewall(verdict: firewall.FirewallVerdict) -> Check:

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from peer.cli.errors import convert_expected_error
-from peer.doctor.checks import check_multicast
+from peer.doctor.network import check_multicast
 from peer.doctor.unreachable_peers import explain_unreachable
 from peer.home import atomic_files
 from peer.learning.errors import describe_os_error

@@ -191,7 +191,7 @@ def _format_banner(out: CommandOutput, home: Home, config: Config) -> list[str]:
 def _describe_interface_problems(config: Config) -> list[str]:
     """Describe each interface problem that makes this device unreachable, with its fix."""
     from ...discovery.interfaces import choose_interfaces, read_interfaces
-    from ...doctor.checks import check_interfaces
+    from ...doctor.network import check_interfaces
 
     failed = [
         check

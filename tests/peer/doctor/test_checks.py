@@ -24,10 +24,7 @@ from peer.doctor.checks import (
     check_disk_space,
     check_firewall,
     check_folder,
-    check_interfaces,
     check_libraries,
-    check_multicast,
-    check_port,
     check_python,
     ignore_unplugged_adapters,
     run_checks,
@@ -35,7 +32,13 @@ from peer.doctor.checks import (
 from peer.doctor.firewall import FirewallVerdict
 from peer.doctor.members import MemberTable
 from peer.doctor.neighbours import Outcome, check_neighbours, probe_neighbours
-from peer.doctor.network_probes import probe_multicast, try_port
+from peer.doctor.network import (
+    check_interfaces,
+    check_multicast,
+    check_port,
+    probe_multicast,
+    try_port,
+)
 from peer.terminal.output import CommandOutput, GlobalOptions
 
 NOON = 1_790_000_000.0
