@@ -9,7 +9,8 @@ exchange are opposite, so their sum over all devices stays zero. The weights can
 where the sum of n times the update is zero, however often each device trains.
 
 The others' control variates stand in for a device that is switched off, and the absence anchor
-keeps them from following that estimate too far.
+keeps them from following that estimate too far. `delay_compensation.py` corrects an update for the
+exchanges that took place while it was computed.
 
 Running statistics have no control variate. They only move between values that devices measured, so
 a variance stays positive.
@@ -36,6 +37,7 @@ from protocol.wire import Many, Nested, Structure, optional, wire
 from ...learning.custom_models.weight_codec import SMALL_TENSOR_SIZE, WeightCodec
 from ...learning.custom_models.weight_updates import Layout, Update, Weights
 from .contributor_table import ContributorTable
+from .delay_compensation import DelayCompensation
 from .metric_averages import read_metrics
 from .weight_anchor import WeightAnchor, sum_squares
 
@@ -130,6 +132,7 @@ class Replica:
         self._age = RELAY_AGE
         self._resets = 0
         self._anchor = WeightAnchor(layout)
+        self._delay = DelayCompensation(layout)
 
     def restore(self, header: ExchangeHeader) -> None:
         """Resume from a header that `describe` has returned."""
@@ -164,7 +167,7 @@ class Replica:
     def apply_update(
         self, update: Update, start: Weights, took_ms: int, round: int, now: float
     ) -> None:
-        """Add the update of a round. `start` holds the running statistics that it started from."""
+        """Add the update of a round. The script has trained from the weights `start`."""
         weight = update.examples if self._is_weighted else 1
         if self.weight and weight != self.weight:
             # The product n h must not change when the data grows.
@@ -177,9 +180,13 @@ class Replica:
         change = update.delta.read_all(self._layout)
         factor = self._limit_correction(change)
         self.table.record_update(update.examples, took_ms, factor, round, now)
+        self._delay.record_update(start, change)
+        undone = np.float32(self._delay.compute_factor(self.weights))
         for index, block in self._layout.iterate_blocks():
             role = self._layout.tensors[index].role
             if role is None:
+                if undone:
+                    self.weights[block] -= undone * (self.weights[block] - start[block])
                 self.weights[block] += change[block] + np.float32(factor) * self.control[block]
                 continue
             self.weights[block] = start[block] + change[block]

@@ -49,6 +49,18 @@ def test_slow_and_large_device_does_not_hold_the_model_back():
     assert get_weight(run) > 20
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_scripts_that_converge_in_one_epoch_do_not_oscillate(seed):
+    def make_script(goal, examples):
+        return Script(lambda w: (np.full_like(w, goal), {}), examples, seconds=examples / 1000)
+
+    scripts = [make_script(0, 100), make_script(3, 700), make_script(-2, 900), make_script(6, 300)]
+    # The largest device completes an epoch in every ninth round.
+    run = simulate(scripts, seed=seed, protocol="gossip", rounds=120, seconds=22)
+    assert get_weight(run) == pytest.approx(1.05, abs=0.3)
+
+
 def test_decaying_rate_does_not_give_the_model_to_the_slow_device():
     def make_script(goal, seconds):
         rates = (0.1 * (1 + math.cos(math.pi * turn / 40)) for turn in range(41))
