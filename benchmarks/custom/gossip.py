@@ -16,7 +16,7 @@ from .gossip_learners import Perceptron, create_cnn_learner, create_text_learner
 from .gossip_trials import TRIALS, TrialLearner
 from .gossip_worlds import WORLDS, Learner, Result, World, WorldSimulation, run_plain_gossip
 
-SEEDS = [int(seed) for seed in os.environ.get("SEEDS", "201,202,203").split(",")]
+SEEDS = [int(seed) for seed in os.environ.get("SEEDS", "401,402,403").split(",")]
 
 OWN_CLASSES = WORLDS["equal, own classes"]
 
