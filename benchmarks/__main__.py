@@ -17,7 +17,6 @@ from . import (
     exchanges,
     floods,
     footprint,
-    large_studies,
     mlp,
     private_models,
     relay,
@@ -52,10 +51,7 @@ BENCHMARKS: dict[str, Callable[[], list[Row]]] = {
     "study_models": studies.measure_models,
     "study_afternoon": studies.measure_afternoon,
     "study_accuracy": study_accuracy.measure_exact,
-    "study_sites": large_studies.measure,
-    "study_noise": study_accuracy.measure_private,
     "vertical": vertical.measure_cost,
-    "vertical_accuracy": vertical.measure_accuracy,
 }
 
 

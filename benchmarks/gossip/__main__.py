@@ -19,7 +19,6 @@ EXPERIMENTS: Final = {
     "records": (measures.measure_peer_records, 2),
     "departure": (measures.measure_departure, 4),
     "long-absence": (measures.measure_long_absence, 2),
-    "frequent-departures": (measures.measure_frequent_departures, 2),
 }
 """Each experiment with its default number of seeds."""
 

@@ -222,36 +222,6 @@ def measure_long_absence(seed: int) -> dict[str, Any]:
     return row
 
 
-def measure_frequent_departures(seed: int) -> dict[str, Any]:
-    """Let one of 200 peers leave every ten rounds, and score a class whose rows reach twenty peers
-    meanwhile.
-    """
-    conditions = Conditions(
-        "pendigits", ("logistic", "gaussian-nb")[seed % 2], "regular", 200, skew=100.0, degree=8
-    )
-    world, rare_rows = _withhold_rare_class(build_world(conditions, seed))
-    world = replace(world, seconds=24.0, sample_every_s=0.0, period_s=USUAL_PERIOD_S)
-    times = np.arange(2.5, world.seconds, 10 * USUAL_PERIOD_S)
-    faults = [Fault(float(at), "leave", (conditions.peers - 1 - k,)) for k, at in enumerate(times)]
-    for peer, rows in enumerate(list_rows(world, 0.0)[:20]):
-        added = rare_rows.take(np.arange(peer, len(rare_rows), 20))
-        faults.append(Fault(10.0, "rows_change", (peer,), rows=concatenate_rows([rows, added])))
-    world = replace(world, faults=tuple(faults))
-    simulation, _ = simulate(world, seed)
-    final_rows = list_rows(world, world.seconds)
-    pooled = fit_local_model(
-        simulation.task,
-        concatenate_rows([final_rows[peer] for peer in list_online(world, world.seconds)]),
-    )
-    return {
-        "model": conditions.model,
-        "end": _score_final_models(simulation, world.test),
-        "pooled": _to_percent(pooled.score(world.test)),
-        "new class": _score_final_models(simulation, _select_rare_class(world.test)),
-        "new class, pooled": _to_percent(pooled.score(_select_rare_class(world.test))),
-    }
-
-
 def _withhold_rare_class(world: World) -> tuple[World, Rows]:
     """Remove one class from all peers, and return the new world and the removed rows."""
     shares = list_rows(world, 0.0)

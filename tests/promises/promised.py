@@ -1,4 +1,4 @@
-"""The released public interface: the Python names up to 0.7.0, and the commands, flags, JSON keys,
+"""The released public interface: the Python names up to 0.8.0, and the commands, flags, JSON keys,
 settings and routes of 0.1.0.
 
 The tests in this folder check the current code against these tables. Releases only add entries.
@@ -179,6 +179,8 @@ chinwag.Peer.examples
 chinwag.Peer.rng
 chinwag.Peer.neighbours
 chinwag.Peer.in_neighbours
+
+chinwag.GossipClassifier.predict_unfamiliar(X)
 """
 """Signatures of documented Python names, omitting `self` and variadic parameters. A name appears
 again if a later release added parameters.
