@@ -8,7 +8,6 @@ arguments or, on Windows, as environment variables. They are never interpolated 
 from __future__ import annotations
 
 import asyncio
-import html
 import logging
 import os
 import shutil
@@ -40,6 +39,8 @@ def build_command(system: str, title: str, text: str) -> list[str]:
         return ["osascript", "-e", script, title, text]
     if system == "win32":
         return ["powershell", "-NoProfile", "-Command", WINDOWS_TOAST_SCRIPT]
+    import html  # Its table of entities would otherwise stay in every daemon's memory.
+
     # notify-send may interpret the body as markup, but never the title.
     return ["notify-send", "--app-name=Chinwag", "--", title, html.escape(text, quote=False)]
 

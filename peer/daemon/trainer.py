@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import gc
 import os
 import signal
 import sys
@@ -205,6 +206,7 @@ class Trainer:
                 }
                 if not self._needed_until:
                     await self._stop_worker()
+                    gc.collect()
                     release_free_memory()
 
     async def _run_with_retry(self, request: Train) -> Trained:

@@ -81,9 +81,12 @@ def _are_issuers_in_force(tls: ssl.SSLObject, now: float) -> bool:
     # The method is public only from Python 3.13 on.
     _, *issuers = tls._sslobj.get_verified_chain()  # type: ignore[attr-defined]
     for issuer in issuers:
-        fields = issuer.get_info()
-        begin = ssl.cert_time_to_seconds(fields["notBefore"])
-        if not begin <= now <= ssl.cert_time_to_seconds(fields["notAfter"]):
+        try:
+            certificate = x509.load_pem_x509_certificate(issuer.public_bytes().encode("ascii"))
+        except (ValueError, x509.InvalidVersion) as error:  # OpenSSL is the more lenient parser.
+            raise BadCertificate("the certificate of its inviter is malformed") from error
+        begin = certificate.not_valid_before_utc.timestamp()
+        if not begin <= now <= certificate.not_valid_after_utc.timestamp():
             return False
     return True
 
