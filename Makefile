@@ -66,7 +66,7 @@ demo: .venv/installed
 	@.venv/bin/chinwag demo $(ARGS)
 
 # The sequences on both sides of "+" run side by side.
-GATE_SUITES := typing slow soak lan page,versions+examples,scenarios,docs conformance mutants
+GATE_SUITES := typing slow lan page,versions+examples,scenarios,docs conformance soak+mutants
 # At full size, the scenarios need both cores.
 LONG_SUITES := typing slow lan platforms+fuzz page,versions,docs+examples scenarios soak conformance mutants
 

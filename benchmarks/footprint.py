@@ -75,7 +75,7 @@ def measure() -> list[Row]:
         times = {args: _time_command(ada, args) for args in ("--help", "status", "peers")}
     rows = [
         Row("RSS of daemon and trainer right after training five tasks", f"{active:.0f} MB"),
-        Row("RSS of the idle device", f"{idle:.0f} MB", "≤ 90 MB"),
+        Row("RSS of the idle device", f"{idle:.1f} MB", "≤ 90 MB"),
         Row("CPU use of the idle device", f"{load:.2%} of a core", "< 0.5%"),
     ]
     rows += [

@@ -8,8 +8,6 @@ python -m benchmarks.trees daemons [TABLE …]    score, sums, traffic and time 
                                                 with Dirichlet(0.1) label skew
 python -m benchmarks.trees private [TABLE …]    scores under differential privacy, with the noise of
                                                 eight devices
-python -m benchmarks.trees scale                time and memory of eight in-process devices with up
-                                                to a million rows
 python -m benchmarks.trees sites                personalized trees against each real site's own HGB
 """
 
@@ -17,7 +15,6 @@ from __future__ import annotations
 
 import argparse
 import time
-import tracemalloc
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -29,17 +26,13 @@ import numpy as np
 from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Classifier, Model
 from peer.learning.model_selection import ModelVariants
-from peer.learning.models import fit
-from peer.learning.models.base import CohortInfo
-from peer.learning.secagg.multi_step_algorithm import run_locally
-from peer.learning.secagg.training import train
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.local_api.api_client import ControlError
 from peer.tabular.loader import read_rows
 from peer.worker.jobs import fit_local_model
-from protocol.cards.task_drafts import draft_task, replace_task
+from protocol.cards.task_drafts import replace_task
 from protocol.cards.task_requirements import DIFFERENTIAL_PRIVACY
-from protocol.cards.tasks import Column, Settings, Target, Task
+from protocol.cards.tasks import Settings, Task
 from protocol.cards.tree_settings import count_outputs
 from protocol.secagg.masking import hash_arrays
 from scenarios.datasets import concatenate_rows
@@ -208,47 +201,6 @@ def measure_private(names: Sequence[str], splits: int) -> Lines:
         yield name, *np.mean(results, axis=0)
 
 
-def measure_scale(names: Sequence[str], splits: int) -> Lines:
-    """Yield a header followed by the CPU time, peak memory and AUC of federated boosting on up to a
-    million synthetic rows.
-
-    Only 15 rounds are run, because all rounds after the eighth cost about the same.
-    """
-    yield "rows", "CPU seconds", "peak MB beyond the rows", "AUC"
-    random = np.random.default_rng(0)
-    task = draft_task(
-        tuple(Column(f"x{k}", False) for k in range(20)),
-        Target("y", ("no", "yes")),
-        "boosted-classifier",
-    )
-
-    def draw_rows(count: int) -> Rows:
-        X = random.normal(size=(count, 20))
-        return Rows(
-            X,
-            (
-                X[:, 0] * X[:, 1] + np.sin(2 * X[:, 2:]).sum(axis=1) > random.logistic(size=count)
-            ).astype(np.int64),
-        )
-
-    def federate(sites: list[Rows], rounds: int) -> Model:
-        card = replace(task, settings=Settings(size=rounds, patience=0))
-        return fit(
-            card,
-            run_locally(
-                [train(card, site, CohortInfo(DEVICES, k)) for k, site in enumerate(sites)]
-            )[0]["statistics"],
-        )
-
-    for count in (250_000, 500_000, 1_000_000):
-        sites, started = [draw_rows(count // DEVICES) for _ in range(DEVICES)], time.process_time()
-        tracemalloc.start()
-        model, cpu_s = federate(sites, 15), time.process_time() - started
-        peak = tracemalloc.get_traced_memory()[1]
-        tracemalloc.stop()
-        yield f"{count:,}", cpu_s, peak / 1e6, score_model(model, draw_rows(20_000))
-
-
 @dataclass(frozen=True, slots=True, eq=False)
 class _SklearnRegressor(Model):
     def predict(self, X: Floats) -> Any:
@@ -316,7 +268,6 @@ BENCHMARKS: Final = {
     "bins": measure_bins,
     "daemons": measure_daemons,
     "private": measure_private,
-    "scale": measure_scale,
     "sites": measure_sites,
 }
 

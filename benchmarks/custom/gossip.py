@@ -42,9 +42,9 @@ def measure_worlds() -> list[Row]:
     for name in select_names(WORLDS, "WORLDS"):
         world = WORLDS[name]
         create = partial(Perceptron, len(world.epoch_s), world.skew)
-        rows.append(Row(name, str(compare(world, create, 60)), "≥ 0.7.0 less 2.5"))
+        rows.append(Row(name, str(compare(world, create, 60)), "≥ both less 2"))
         by_size = compare(world, create, 60, follows_size=True)
-        rows.append(Row(f"{name}, by size", str(by_size), "≥ 0.7.0 less 2.5"))
+        rows.append(Row(f"{name}, by size", str(by_size), "≥ both less 2"))
     return rows
 
 

@@ -1,8 +1,7 @@
 """A forecast from a year of readings at one per minute: `python -m benchmarks.forecasts.long_log`.
 
 Three daemons on loopback train the task by secure aggregation. The first has the long log. Its
-forecast is timed after its trainer has exited, and again while a reading that was just appended is
-being processed.
+forecast is timed after its trainer has exited.
 """
 
 from __future__ import annotations
@@ -90,10 +89,6 @@ def main() -> None:
         print(f"GET /forecast, {n_steps:,} steps: {time.perf_counter() - started:.3f} s")
         print(f"chinwag forecast, median of {RUNS}: {time_command(first)}")
         print(f"idle memory: {measure_memory_mb(pid):.1f} MB", flush=True)
-        with open(files[0], "a") as log:
-            log.write(f"{pd.Timestamp.now().floor('s')},500.0\n")
-        until(lambda: list_children(pid), first.read_log_tail)
-        print(f"chinwag forecast while the file is read again: {time_command(first)}")
 
 
 if __name__ == "__main__":

@@ -37,7 +37,7 @@ synthetic rows, 20 features and 4 classes. A quarter of the rows is held out. Th
 among the peers with Dirichlet label skew (α = 0.1), by deciles of the target for diabetes.
 `rff-ridge-classifier` has 128 random features.
 
-The [vectorised simulator](SCALABILITY.md#simulator-performance) pairs the peers at random. Daemons
+The [vectorised simulator](SCALABILITY.md#simulators) pairs the peers at random. Daemons
 use an [all-reduce schedule or stored statistics](../docs/concepts/gossip-averaging.md) where they
 can, both of which give the exact result.
 """
