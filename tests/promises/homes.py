@@ -83,8 +83,8 @@ class HostAt(Host):
         self.moment = moment
 
     def popen(self, argv: Sequence[str], **kw: Any) -> Any:
-        if list(argv[1:2]) == ["-m"]:
-            argv = [argv[0], str(Path(__file__).with_name("then.py")), str(self.moment), *argv[2:]]
+        if list(argv[1:3]) == ["-P", "-m"]:
+            argv = [argv[0], str(Path(__file__).with_name("then.py")), str(self.moment), *argv[3:]]
         return super().popen(argv, **kw)
 
 
