@@ -151,7 +151,7 @@ def test_tutorial_teaches_each_device_the_classes_of_the_others(tmp_path, monkey
     with start_local_peers(3) as peers:
         homes = dict(zip(EXAMPLE["SITES"], (peer.home for peer in peers), strict=True))
         for site, _, command in commands:
-            _, *arguments = shlex.split(command)
+            _, *arguments = shlex.split(command, comments=True)
             if arguments[0] == "open":
                 continue
             if arguments[0] == "predict":
