@@ -31,8 +31,8 @@ from scenarios.datasets import Dataset
 from scenarios.heterogeneous_data import GROUPS, score_alone, score_oracle
 from scenarios.lan import Lan
 from scenarios.scenario import expand_cells, load, partition_dataset
-from tests.peer.learning.multi_model_tasks.in_process import train_in_process
 
+from .in_process_training import train_in_process
 from .secagg import Network
 
 SEEDS: Final = range(1, 11)

@@ -5,6 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from benchmarks.in_process_training import train_in_process
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import StateRefused, validate
 from peer.learning.models import fit, kind_of
@@ -29,7 +30,6 @@ from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Settings, Target, Thresholds
 from protocol.model_registry import KINDS
 from protocol.wire import OutOfBounds
-from tests.peer.learning.multi_model_tasks.in_process import train_in_process
 
 RULES = np.array([[1.0, 1.0, 0.5], [-1.0, 0.5, 0.5], [0.0, -1.5, -0.5]])
 BINARY = ("no", "yes")
