@@ -259,11 +259,14 @@ class ReleaseHistory:
             reselected = np.count_nonzero(is_removed & ~was_edited) + np.count_nonzero(
                 is_added & ~is_edited
             )
+            in_use = count_edits(int(was_edited.sum()), int(is_edited.sum()))
+            groups_in_use = filter(None, (in_use.changed, in_use.removed, in_use.added))
             counts = count_edits(len(edits.old), len(edits.new))
             counts = replace(
                 counts,
                 reselected=int(reselected),
                 altered=int(np.count_nonzero(is_altered & ~is_edited)),
+                edited_in_use=min(groups_in_use, default=0),
             )
         ids = np.setdiff1d(np.concatenate(exposed), [UNKNOWN])
         counts = replace(counts, left_alone=self.blocks.count_left_alone(ids, min_rows))
@@ -437,7 +440,8 @@ class RowCounts:
     of two analyses, and `altered` rows are read differently. `left_alone` is the size of the
     smallest group of other rows that the correction would leave on its own. `altered_in_column` is
     the smallest number of rows that differ in any one column, whose totals can be compared
-    separately.
+    separately. `edited_in_use` is the smallest group of edits among the rows that enter the totals,
+    which leave out held-out rows.
     """
 
     changed: int = 0
@@ -447,6 +451,7 @@ class RowCounts:
     altered: int = 0
     left_alone: int = 0
     altered_in_column: int = 0
+    edited_in_use: int = 0
 
 
 def count_edits(removed: int, added: int) -> RowCounts:
