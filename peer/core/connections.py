@@ -113,8 +113,14 @@ class ConnectionManager:
         """Back off from an address, and release the exchanges that waited for its member."""
         address = format_address(event.address)
         self.last_error = f"{address}: {event.reason}"
+        # After a long absence, the records have expired too, so only discovered addresses lead to
+        # an inviter. A forwarder there fails the handshake until it has been renewed itself.
         peer = self._view.dial_failed(
-            event.address, now, event.reason, is_other_peer=event.is_other_peer
+            event.address,
+            now,
+            event.reason,
+            is_other_peer=event.is_other_peer,
+            keeps_candidate=self._membership.has_expired(now),
         )
         if peer is not None and not self._view.is_linked(peer):
             self._exchanges.gossip.on_unreachable(peer, now)
@@ -144,7 +150,8 @@ class ConnectionManager:
         )
         if (refusal := self._find_refusal(certificate, event, now)) is not None:
             if event.dialled is not None:
-                self._view.dial_failed(event.dialled, now)
+                has_expired = self._membership.has_expired(now)
+                self._view.dial_failed(event.dialled, now, keeps_candidate=has_expired)
                 return [Disconnect(event.link)]
             self._reputation.count_rejection(refusal)
             return [Send(event.link, connection.close(refusal)), Disconnect(event.link)]

@@ -344,8 +344,12 @@ class View:
         reason: str | None = None,
         *,
         is_other_peer: bool = False,
+        keeps_candidate: bool = False,
     ) -> PeerId | None:
-        """Record a failed dial and return the id of the intended neighbour, if there was one."""
+        """Record a failed dial and return the id of the intended neighbour, if there was one.
+
+        A discovered address is given up after several failures, unless `keeps_candidate` is true.
+        """
         self._dial_at, self._may_be_silent = None, True
         peer = self._dialled.pop(address, None)
         neighbour = self.neighbours.get(peer) if peer else None
@@ -355,13 +359,13 @@ class View:
             if is_other_peer:
                 self._release_address(address, neighbour)
         elif address in self._candidates:
-            self._fail_candidate(address, now)
+            self._fail_candidate(address, now, is_kept=keeps_candidate)
         return peer
 
-    def _fail_candidate(self, address: Address, now: float) -> None:
+    def _fail_candidate(self, address: Address, now: float, *, is_kept: bool) -> None:
         candidate = self._candidates[address]
         candidate.dialling.failed(now, self._random)
-        if candidate.dialling.failures >= LOST_AFTER_DIALS and not candidate.is_static:
+        if candidate.dialling.failures >= LOST_AFTER_DIALS and not (is_kept or candidate.is_static):
             del self._candidates[address]
         fallbacks = candidate.fallbacks
         candidate.fallbacks = ()

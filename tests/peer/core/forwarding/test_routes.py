@@ -4,17 +4,24 @@ import pytest
 
 from peer.core import events as ev
 from peer.core.forwarding.route_speeds import MIN_CHANGE_GAP_S, SLOW_BYTES_PER_S, RouteSpeeds
+from peer.core.overlay.neighbour import MAX_BACKOFF_S
 from scenarios.upkeep.secagg_test_network import Consortium
 
 ME, PEER, FIRST, SECOND = (bytes([number]) * 32 for number in range(4))
 GRAPH = {ME: [FIRST, SECOND], FIRST: [ME, PEER], SECOND: [ME, PEER]}
 
 
-def expire_last_device(size):
-    """Return a chain whose last device has returned five days after its certificate expired."""
+def build_chain(size):
+    """Return a network in which each device can dial only the previous and the next one."""
     world = Consortium(size)
     pairs = {(a, b) for a in range(size) for b in range(size)}
     world.network.blocked_dials |= {(a, b) for a, b in pairs if abs(a - b) > 1}
+    return world
+
+
+def expire_last_device(size):
+    """Return a chain whose last device has returned five days after its certificate expired."""
+    world = build_chain(size)
     world.devices[-1].power_off(is_silent=False)
     world.skip_days(70)
     world.run(90)
@@ -32,6 +39,24 @@ def test_expired_certificate_is_renewed_through_forwarders(size):
     world.run(40)
     assert far.certificate.not_after > far.now()
     assert len(founder.node.forwarding.reachability.routes[far.peer]) == size - 2
+
+
+@pytest.mark.parametrize("size", [3, 4])
+@pytest.mark.parametrize("delay_s", [5, 600])
+def test_chain_that_has_expired_is_renewed_when_the_inviter_returns_last(size, delay_s):
+    world = build_chain(size)
+    founder, *members = world.devices
+    for device in world.devices:
+        device.power_off(is_silent=False)
+    world.skip_days(95)
+    for device in members:
+        world.wake(device)
+    world.run(delay_s)
+    assert all(device.certificate.not_after < device.now() for device in members)
+    world.wake(founder)
+    world.run(size * MAX_BACKOFF_S)
+    assert all(device.certificate.not_after > device.now() for device in members)
+    assert len(founder.node.forwarding.reachability.routes[members[-1].peer]) == size - 2
 
 
 @pytest.mark.parametrize("obstacle", ["revoked", "not forwarding", "no inviter"])
