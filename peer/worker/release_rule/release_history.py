@@ -440,8 +440,8 @@ class RowCounts:
     of two analyses, and `altered` rows are read differently. `left_alone` is the size of the
     smallest group of other rows that the correction would leave on its own. `altered_in_column` is
     the smallest number of rows that differ in any one column, whose totals can be compared
-    separately. `edited_in_use` is the smallest group of edits among the rows that enter the totals,
-    which leave out held-out rows.
+    separately. `edited_in_use` is the smallest nonzero number of changed, removed or added rows
+    among those that this task or study sums. Unlike the first three counts, it omits held-out rows.
     """
 
     changed: int = 0
