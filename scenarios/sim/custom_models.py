@@ -19,7 +19,7 @@ import numpy as np
 
 from peer.core import events as ev
 from peer.core.custom_models.base import RoundProtocol
-from peer.core.custom_models.synchronous_rounds import SynchronousProtocol
+from peer.core.custom_models.roster_protocol import RosterProtocol
 from peer.core.custom_models.training_coordinator import CustomModels
 from peer.learning.custom_models.weight_updates import Update, Weights, encode_delta
 from peer.learning.encoded_dataset import Rows
@@ -196,7 +196,7 @@ class CustomSimulation(Simulation):
     def _check_outgoing(self, host: SimulatedHost, data: bytes) -> list[bytes]:
         protocol = self.get_protocol(host)
         if (
-            isinstance(protocol, SynchronousProtocol)
+            isinstance(protocol, RosterProtocol)
             and (attempt := protocol._attempt)
             and attempt.is_spent
             and protocol.update

@@ -34,10 +34,10 @@ from ..overlay.connection_table import Link
 from .aggregation import Aggregation
 from .checkpoints import Checkpoint, StoreStep
 from .peer_messaging import Channel
+from .roster_protocol import RosterProtocol
 from .step_aggregation import StepAggregation, StepUpdate, hash_contributors
 from .step_offers import LocalStep, StepOffers
 from .step_transfers import LENGTH_BYTES, StepTransfers
-from .synchronous_rounds import SynchronousProtocol
 from .training_run import CustomRun
 
 ROLL_CALL_S: Final = 120.0
@@ -46,7 +46,7 @@ training and can be hours.
 """
 
 
-class AppProtocol(SynchronousProtocol):
+class AppProtocol(RosterProtocol):
     """Agrees with the other devices on the outcome of each step, and keeps the log of steps
     complete.
     """
@@ -263,6 +263,9 @@ class AppProtocol(SynchronousProtocol):
         if self.channel.peers[peer].round == self._round:
             self._restart_log()
         return self.step_transfers.request_step(peer, self._round + 1, now)
+
+    def _on_model(self, peer: PeerId, part: str, model: Checkpoint) -> bool:
+        return False  # An app downloads steps instead of models.
 
     def _on_data(self, step: int, stream: bytearray) -> bool:
         if step == 0:

@@ -36,7 +36,6 @@ from .common_models import CommonModel, CommonModelServer, LocalTraining
 from .gossip_checkpoints import GossipCheckpoints, Training
 from .gossip_replica import STALE_ROUNDS, Replica
 from .metric_averages import merge_metrics, summarize
-from .payload_transfers import refuse
 from .peer_messaging import Channel
 from .training_run import CustomRun, DeviceShare
 
@@ -200,7 +199,7 @@ class AsynchronousGossip(RoundProtocol):
     def _serve_payload(self, link: Link, request: PayloadRequest, now: Seconds) -> list[Action]:
         training = self._models.training
         if not self.run.is_active or not self.channel.is_usable(link):
-            return [refuse(self.channel, link, request.xid)]
+            return [self.channel.refuse(link, request.xid)]
         offer = None
         if request.part == "common" and self._models.common is not None:
             offer = (self._models.common.header.encode(), self._models.common.payload)

@@ -284,11 +284,7 @@ class RoundProtocol(ABC):
             case ModelRefusal():
                 self.transfers.on_refusal(link.peer, message, now)
             case StepRequest() | PayloadRequest():
-                return [
-                    self.channel.extension.send(
-                        link, ModelRefusal(xid=message.xid, task=message.task)
-                    )
-                ]
+                return [self.channel.refuse(link, message.xid)]
             case ModelRequest():
                 self.channel.refresh(now)
                 return self.transfers.serve(link, message, self._get_model(message.part), now)

@@ -28,7 +28,7 @@ from .checkpoints import record_round
 from .gossip_replica import STALE_ROUNDS, Replica
 from .metric_averages import summarize
 from .model_transfers import RETRY_S, STALLED_RETRY_S
-from .payload_transfers import Download, Upload, open_upload, refuse
+from .payload_transfers import Download, Upload, open_upload
 from .peer_messaging import Channel
 from .tree_averaging import Average, TreeAveraging
 
@@ -88,7 +88,7 @@ class CommonModelServer:
             if not is_repeat or self._repeats.get_or_create(link.peer, now).spend(1, now):
                 upload = open_upload(self._channel, link, request, header, payload, now)
         if upload is None:
-            return [refuse(self._channel, link, request.xid)]
+            return [self._channel.refuse(link, request.xid)]
         actions = upload.serve(request, now)
         if not upload.is_sent:
             self._uploads[key] = upload

@@ -105,11 +105,7 @@ class Transfers:
             self._end_upload(peer)
 
     def _has_ended(self, transfer: Transfer, now: Seconds) -> bool:
-        return (
-            now >= transfer.expires_at
-            or transfer.link.peer not in self._channel.peers
-            or transfer.link.id not in self._channel.received
-        )
+        return now >= transfer.expires_at or not self._channel.is_usable(transfer.link)
 
     # Downloads
 
@@ -209,7 +205,7 @@ class Transfers:
             self._uploads[peer] = Transfer(request.xid, link, request.part, now, model)
             model.readers += 1
         upload = self._uploads.get(peer)
-        refusal = extension.send(link, ModelRefusal(xid=request.xid, task=request.task))
+        refusal = self._channel.refuse(link, request.xid)
         if (
             upload is None
             or upload.model is None

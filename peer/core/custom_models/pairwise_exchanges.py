@@ -28,7 +28,7 @@ from ..events import Action, Seconds
 from ..overlay.connection_table import Link
 from .gossip_replica import Replica
 from .model_transfers import RETRY_S, STALLED_RETRY_S
-from .payload_transfers import Download, Upload, open_upload, refuse
+from .payload_transfers import Download, Upload, open_upload
 from .peer_messaging import Channel
 
 PATIENCE: Final = 3.0
@@ -116,7 +116,7 @@ class Exchanges:
             self._finish(exchange, now)
             return actions
         if request.offset or (exchange is None and not self._is_free(now)):
-            return [refuse(self._channel, link, request.xid)]
+            return [self._channel.refuse(link, request.xid)]
         actions = []
         if exchange is None:
             exchange = self._create(link.peer, now)
@@ -135,7 +135,7 @@ class Exchanges:
         exchange.upload = open_upload(self._channel, link, request, header, payload, now)
         if exchange.upload is None:
             self._drop(link.peer, now + RETRY_S)
-            return [refuse(self._channel, link, request.xid)]
+            return [self._channel.refuse(link, request.xid)]
         return actions + exchange.upload.serve(request, now)
 
     def on_download(self, download: Download, now: Seconds) -> list[Action]:
@@ -212,7 +212,7 @@ class Exchanges:
         self._retry_at[peer] = retry_at
         if upload is None or upload.link.id not in self._channel.extension.links:
             return []
-        return [refuse(self._channel, upload.link, upload.xid)]
+        return [self._channel.refuse(upload.link, upload.xid)]
 
     def _finish(self, exchange: _Exchange, now: Seconds) -> None:
         download = exchange.download

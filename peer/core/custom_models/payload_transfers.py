@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Final
 
 from protocol.custom_models.gossip_messages import PayloadRequest
-from protocol.custom_models.messages import ModelRefusal
 from protocol.membership.identity import PeerId
 from protocol.tensors import MAX_CHUNK_BYTES
 
@@ -22,11 +21,6 @@ WINDOW_BYTES: Final = 32 * MAX_CHUNK_BYTES
 """The size of the answer to one request. With 8 MiB, even loopback stays below the message rate
 limit.
 """
-
-
-def refuse(channel: Channel, link: Link, xid: bytes) -> Action:
-    """Return the action that declines or ends the transfer `xid`."""
-    return channel.extension.send(link, ModelRefusal(xid=xid, task=channel.task_id))
 
 
 class Download:
@@ -109,7 +103,7 @@ class Upload:
         """Answer a request with the next window, or with a refusal if it is out of order."""
         is_in_order = request.xid == self.xid and request.offset == self._offset
         if not is_in_order or not self._channel.is_usable(self.link):
-            return [refuse(self._channel, self.link, request.xid)]
+            return [self._channel.refuse(self.link, request.xid)]
         if self.is_sent:
             self.is_acknowledged = True
             return []

@@ -8,7 +8,13 @@ from collections.abc import Iterable
 from typing import Final
 
 from protocol.custom_models.app_steps import APPS
-from protocol.custom_models.messages import CONTROL_VARIATES, PACED_GOSSIP, RunStatus, RunWithdrawal
+from protocol.custom_models.messages import (
+    CONTROL_VARIATES,
+    PACED_GOSSIP,
+    ModelRefusal,
+    RunStatus,
+    RunWithdrawal,
+)
 from protocol.membership.identity import PeerId
 
 from ..events import Action, LinkId, Seconds
@@ -127,6 +133,10 @@ class Channel:
             elif link.id in before and link.id not in self._allowed:
                 actions.append(self.extension.send(link, RunWithdrawal(task=status.task)))
         return actions
+
+    def refuse(self, link: Link, xid: bytes) -> Action:
+        """Return the action that declines or ends the transfer `xid`."""
+        return self.extension.send(link, ModelRefusal(xid=xid, task=self.task_id))
 
     def expect(self, peer: PeerId, xid: bytes, size: int) -> None:
         """Allow a peer to send up to `size` bytes for the transfer with id `xid`, on any of its

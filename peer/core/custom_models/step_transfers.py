@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from protocol.custom_models.app_steps import StepRequest
-from protocol.custom_models.messages import MAX_STEP_BYTES, ModelRefusal
+from protocol.custom_models.messages import MAX_STEP_BYTES
 from protocol.membership.identity import PeerId
 from protocol.tensors import MAX_CHUNK_BYTES
 
@@ -95,7 +95,7 @@ class StepTransfers(Transfers):
         owner's rate limit.
         """
         if reply is None or link.peer not in self._channel.peers:
-            return self._refuse(link, request)
+            return [self._channel.refuse(link, request.xid)]
         stop = request.offset + WINDOW_BYTES - LENGTH_BYTES
         if request.offset == 0:
             window = len(reply).to_bytes(LENGTH_BYTES, "little") + reply[:stop]
@@ -114,7 +114,7 @@ class StepTransfers(Transfers):
             or peer in self._reading
             or request.step > stored_steps
         ):
-            return self._refuse(link, request)
+            return [self._channel.refuse(link, request.xid)]
         self._reading[peer] = (link, request)
         return [Train(self._run.task_id, ReadAppStep(request.step, request.offset, WINDOW_BYTES))]
 
@@ -128,7 +128,7 @@ class StepTransfers(Transfers):
         if link.id not in self._channel.extension.links:
             return []
         if result.error is not None:
-            return self._refuse(link, request)
+            return [self._channel.refuse(link, request.xid)]
         return self._send_window(
             link, request, "checkpoint", request.step, result.arrays["window"].tobytes(), now
         )
@@ -144,10 +144,5 @@ class StepTransfers(Transfers):
     ) -> list[Action]:
         assert link.peer is not None
         if not window or not self._channel.release(link.peer, part, version, window, now):
-            return self._refuse(link, request)
+            return [self._channel.refuse(link, request.xid)]
         return self._channel.extension.send_chunks(link, request.xid, window)
-
-    def _refuse(self, link: Link, request: StepRequest) -> list[Action]:
-        return [
-            self._channel.extension.send(link, ModelRefusal(xid=request.xid, task=request.task))
-        ]

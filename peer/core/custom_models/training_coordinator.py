@@ -4,7 +4,6 @@ when such a task exists.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Collection
 from typing import TYPE_CHECKING, cast
 
@@ -104,11 +103,7 @@ class CustomModels(Extension):
         if (run := self.runs.get(TaskId(message.task))) is not None:
             link.used_at = now
             return self.get_protocol(run).on_message(link, message, now)
-        if isinstance(message, PayloadRequest):
-            return [self.send(link, ModelRefusal(message.xid, message.task))]
-        if isinstance(message, StepRequest):
-            return [self.send(link, ModelRefusal(xid=message.xid, task=message.task))]
-        if isinstance(message, ModelRequest):
+        if isinstance(message, PayloadRequest | StepRequest | ModelRequest):
             return [self.send(link, ModelRefusal(xid=message.xid, task=message.task))]
         return []
 
@@ -167,21 +162,18 @@ class CustomModels(Extension):
         return [Persist(records), TaskAccepted(run.task.name)]
 
     def advance(self, now: Seconds) -> list[Action]:
-        if self.runs:
-            return [
-                action
-                for run in self.runs.values()
-                for action in self.get_protocol(run).advance(now)
-            ]
-        return []
+        actions = []
+        for run in self.runs.values():
+            actions += self.get_protocol(run).advance(now)
+        return actions
 
     def is_idle(self, now: Seconds) -> bool:
         return all(now < self.get_protocol(run).due for run in self.runs.values())
 
     def next_deadline(self) -> float | None:
-        if self.runs:
-            return min((self.get_protocol(run).due for run in self.runs.values()), default=math.inf)
-        return None
+        if not self.runs:
+            return None
+        return min(self.get_protocol(run).due for run in self.runs.values())
 
     @property
     def wanted(self) -> Collection[PeerId]:

@@ -237,22 +237,22 @@ CUSTOM_MODELS = (
     Mutant(
         "unknown-model-is-not-refused",
         "peer/core/custom_models/training_coordinator.py",
-        "        if isinstance(message, ModelRequest):\n            return [self.send(link, ModelRefusal(",
-        "        if False:\n            return [self.send(link, ModelRefusal(",
+        "if isinstance(message, PayloadRequest | StepRequest | ModelRequest):",
+        "if isinstance(message, PayloadRequest | StepRequest):",
         ("14.4.2",),
     ),
     Mutant(
         "unknown-step-is-not-refused",
         "peer/core/custom_models/training_coordinator.py",
-        "if isinstance(message, StepRequest):",
-        "if False:",
+        "if isinstance(message, PayloadRequest | StepRequest | ModelRequest):",
+        "if isinstance(message, PayloadRequest | ModelRequest):",
         ("14.7.6",),
     ),
     Mutant(
         "unknown-payload-is-not-refused",
         "peer/core/custom_models/training_coordinator.py",
-        "if isinstance(message, PayloadRequest):",
-        "if False:",
+        "if isinstance(message, PayloadRequest | StepRequest | ModelRequest):",
+        "if isinstance(message, StepRequest | ModelRequest):",
         ("14.10.3",),
     ),
 )
