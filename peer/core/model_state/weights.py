@@ -1,10 +1,10 @@
-"""The `weights` part: the schedule, scaling and storage of a model that gossip SGD trains.
+"""The `weights` part: the scaling, local updates and storage of a model that gossip SGD trains.
 
-`sgd_replica.py` has the update rule. Each round is a local update of K steps followed by one
-exchange. Two peers exchange weights only in the same feature scaling, which
-`peer.core.training_run_sync` supplies. Weights are sent as int8, and both sides compute the update
-from the transmitted bytes. A new run starts from the initial weights, and the previous model is
-served until it has caught up.
+`sgd_replica.py` has the update rule, and `training_pace.py` the pace. Each round is a local update
+of K steps followed by one exchange. Two peers exchange weights only in the same feature scaling,
+which `peer.core.training_run_sync` supplies. Weights are sent as int8, and both sides compute the
+update from the transmitted bytes. A new run starts from the initial weights, and the previous model
+is served until it has caught up.
 """
 
 from __future__ import annotations
@@ -32,24 +32,11 @@ from ..persisted_records import HoldState, KeepResult
 from .absence_anchor import AbsenceAnchor
 from .base import ModelInUse, Part, Snapshot, TaskContext
 from .device_sketch import DeviceSketch
-from .disagreement import Disagreement
 from .run_handover import HANDOVER_EXCHANGES, RunHandover
 from .sgd_replica import SgdReplica, add_prefix, select_prefix
 from .statistics import StatisticsPart
+from .training_pace import FULL_RATE_EXCHANGES, RETRAIN_EXCHANGES, STALE_SHARE, TrainingPace
 from .training_run import TrainingRun
-
-FULL_RATE_EXCHANGES: Final = 320
-"""Exchanges after which a run slows down, unless its devices still disagree. On well-connected
-graphs, no measured learning curve improved beyond noise after this many.
-
-The learning rate decays no further either, so that an old task can still follow drift.
-"""
-
-RETRAIN_EXCHANGES: Final = 80
-"""Extra full-rate exchanges after the pooled data changes, which would take hours to learn at the
-idle rate.
-"""
-
 
 MIN_ANCHORED_EXCHANGES: Final = 80
 """Exchanges before which a network is not held in place for absent devices, because it has not
@@ -60,12 +47,6 @@ EARLY_EXCHANGES: Final = 40
 EARLY_SLOWDOWN: Final = 4.0
 """During a peer's first weight exchanges, which gain the most, its statistics are exchanged this
 many times less often.
-"""
-
-STALE_AFTER_S: Final = 180.0
-STALE_SHARE: Final = 0.1
-"""Weights are stale after three idle periods without an exchange. They then count with this share
-of their averaging weight, for one exchange.
 """
 
 MAX_DISCARDED_UPDATES: Final = 10
@@ -139,19 +120,15 @@ class WeightsPart(Part):
         self.taken = gossip_sgd.zero_control_variate(self._task)
         self.preparation: KeepResult | None = None
         """The statistics with which features are standardized for training."""
-        self.eager = 0
+        self.pace = TrainingPace()
         self.alone_rounds = 0
         self.is_trained = False
         self.has_departures = False
         """True if a contributor to the run is known to have left."""
         self._anchor = AbsenceAnchor()
         self.devices = DeviceSketch.from_peer(self._me)
-        self._disagreement = Disagreement()
         self._discarded_updates = 0
         """The number of consecutive local updates whose result was unusable."""
-        self._exchanged_at = 0.0
-        self._is_stale = False
-        self._was_stale = False
         self._start: Arrays | None = None
         """The weights from which the running local update started, or None if its result is no
         longer wanted.
@@ -161,7 +138,7 @@ class WeightsPart(Part):
         self.replica.restore(saved.arrays)
         self.taken = select_prefix(saved.arrays, "taken/") or self.taken
         self.round = int(saved.facts["round"])
-        self.eager = int(saved.facts.get("eager", 0))
+        self.pace.eager = int(saved.facts.get("eager", 0))
         self.is_trained = bool(saved.facts["is_trained"])
         self.replica.control_rows = int(saved.facts.get("rows", 0))
         self.devices = DeviceSketch.from_facts(saved.facts, self._me)
@@ -258,12 +235,7 @@ class WeightsPart(Part):
         """
         statistics = self._context.parts["statistics"]
         statistics.rounds.slow_down(self._choose_slowdown())
-        # Long pauses in a row are this device's usual pace, for example under a rate limit.
-        self._is_stale = (
-            now - self._exchanged_at > STALE_AFTER_S
-            and not self._was_stale
-            and not self.run.follows_epochs
-        )
+        self.pace.is_stale = self.pace.has_paused(now) and not self.run.follows_epochs
         settled = statistics.result
         if settled is None or not settled.facts["is_settled"]:
             return []
@@ -290,8 +262,7 @@ class WeightsPart(Part):
         return EARLY_SLOWDOWN if self.round < EARLY_EXCHANGES else 1.0
 
     def _resume_full_rate(self, now: float) -> None:
-        self.eager = RETRAIN_EXCHANGES
-        self._disagreement.extra_exchanges = 0
+        self.pace.resume_full_rate()
         if self.rounds.is_settled:
             self.rounds.start(now)
 
@@ -336,7 +307,7 @@ class WeightsPart(Part):
                     self._task, self._anchor.weights, before, after
                 )
             if _has_data_changed(before, after):
-                self.eager = RETRAIN_EXCHANGES
+                self.pace.eager = RETRAIN_EXCHANGES
             if (
                 self.result is not None
                 and self.result.epoch == self.preparation.epoch
@@ -372,7 +343,8 @@ class WeightsPart(Part):
             return []
         counts = latest["counts"] * (float(scale["rows"]) / float(latest["rows"]))
         self.preparation = replace(self.preparation, arrays={**scale, "counts": counts})
-        self.eager, self.has_new_model = RETRAIN_EXCHANGES, True
+        self.pace.eager = RETRAIN_EXCHANGES
+        self.has_new_model = True
         self.rounds.start(now)
         return [self._make_state_record()]
 
@@ -503,7 +475,7 @@ class WeightsPart(Part):
         if self.run.follows_epochs:
             return snapshot
         weight = self._averaging_weight
-        if self._is_stale:
+        if self.pace.is_stale:
             weight = max(round(STALE_SHARE * weight), 1)
         # An exchange in doubt may be resolved after the rows or the scaling have changed, and must
         # still cancel the partner's update.
@@ -558,20 +530,17 @@ class WeightsPart(Part):
             return []
         self._mix(delta)
         if not self.run.follows_epochs:
-            self._disagreement.update(
-                delta, self.replica.weights, is_overtime=self._is_due_to_slow_down
-            )
-        is_catching_up = self._is_stale and self.age > 0
-        if self._is_stale:
+            is_overtime = self.pace.is_due_to_slow_down(self.age)
+            self.pace.disagreement.update(delta, self.replica.weights, is_overtime=is_overtime)
+        is_catching_up = self.pace.is_stale and self.age > 0
+        if self.pace.is_stale:
             self.replica.average = dict(self.replica.weights)
         else:
             self.replica.update_average()
         self.round += 1
-        self.eager = max(self.eager - 1, 0)
+        self.pace.record_exchange(now)
         self.is_trained = False
         self.has_new_model = True
-        self._exchanged_at = now
-        self._was_stale = self._is_stale
         self.rounds.committed(took_s, self.has_plateaued, now)
         if is_catching_up and self.publish() is not None:
             return [self._make_state_record(), self.result]
@@ -684,11 +653,7 @@ class WeightsPart(Part):
 
     @property
     def has_plateaued(self) -> bool:
-        return self._is_due_to_slow_down and not self._disagreement.needs_full_rate
-
-    @property
-    def _is_due_to_slow_down(self) -> bool:
-        return self.age >= FULL_RATE_EXCHANGES and self.eager == 0
+        return self.pace.has_plateaued(self.age)
 
     # Storage
 
@@ -713,7 +678,7 @@ class WeightsPart(Part):
             arrays |= add_prefix("training/", self.preparation.arrays)
         facts = {
             "round": self.round,
-            "eager": self.eager,
+            "eager": self.pace.eager,
             "is_trained": self.is_trained,
             "peers": self.preparation.facts["peers"],
             "rows": self.replica.control_rows,

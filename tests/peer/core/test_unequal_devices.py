@@ -7,7 +7,7 @@ from peer.core import events as ev
 from peer.core.jobs import ComputeStatistics
 from peer.core.model_state.disagreement import MAX_EXTRA_EXCHANGES, Disagreement
 from peer.core.model_state.run_handover import HANDOVER_EXCHANGES
-from peer.core.model_state.weights import FULL_RATE_EXCHANGES
+from peer.core.model_state.training_pace import FULL_RATE_EXCHANGES
 from peer.learning.encoded_dataset import Rows
 from peer.learning.training import gossip_sgd
 from scenarios.sim.simulator import START, NetworkConditions, PeerPlan, Simulation, World
@@ -140,7 +140,7 @@ def test_only_a_lasting_pull_counts_as_disagreement():
 def test_run_does_not_slow_down_while_devices_disagree():
     weights = get_weights(start_regression())
     weights.round += FULL_RATE_EXCHANGES
-    weights.eager = 0
+    weights.pace.eager = 0
     pull = {name: np.full_like(value, 0.05) for name, value in weights.replica.weights.items()}
     for _ in range(20):
         weights.apply_exchange(pull, 0.01, START + 1.0)

@@ -9,7 +9,8 @@ import pytest
 
 from peer.core.model_state import TaskContext
 from peer.core.model_state.absence_anchor import PULL
-from peer.core.model_state.weights import FULL_RATE_EXCHANGES, MIN_ANCHORED_EXCHANGES
+from peer.core.model_state.training_pace import FULL_RATE_EXCHANGES
+from peer.core.model_state.weights import MIN_ANCHORED_EXCHANGES
 from peer.core.tasks.state_factory import create_parts
 from protocol.exchange import TERMS_PREFIX
 from protocol.membership.identity import PeerId

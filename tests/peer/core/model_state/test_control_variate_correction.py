@@ -14,7 +14,8 @@ import pytest
 from peer.core.events import TaskId
 from peer.core.model_state import Part, Snapshot, TaskContext
 from peer.core.model_state.control_variate_correction import DriftPart
-from peer.core.model_state.weights import FULL_RATE_EXCHANGES, RETRAIN_EXCHANGES, WeightsPart
+from peer.core.model_state.training_pace import FULL_RATE_EXCHANGES, RETRAIN_EXCHANGES
+from peer.core.model_state.weights import WeightsPart
 from peer.core.persisted_records import HoldState, KeepResult
 from peer.core.tasks.state_factory import create_parts
 from peer.learning.local_statistics import StateRefused, validate
@@ -318,7 +319,7 @@ def test_only_changed_data_restores_full_training_rate() -> None:
         )
     )
     assert not a.weights.has_plateaued
-    assert Peer(1, 5, a.saved).weights.eager == RETRAIN_EXCHANGES
+    assert Peer(1, 5, a.saved).weights.pace.eager == RETRAIN_EXCHANGES
     for _ in range(RETRAIN_EXCHANGES):
         exchange_weights(a, b, random)
     assert a.weights.has_plateaued
