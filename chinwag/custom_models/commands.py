@@ -87,6 +87,23 @@ def _add_setting_options(command: Any) -> Any:
 
 APP_OPTIONS: Final = (
     click.option(
+        "--server",
+        metavar="COMMAND",
+        help="A Flower script that calls start_server, and its arguments, in quotes.",
+    ),
+    click.option(
+        "--client",
+        "clients",
+        multiple=True,
+        metavar="COMMAND",
+        help="A Flower script that calls start_client, and its arguments. If repeated, the partition-id selects one.",
+    ),
+    click.option(
+        "--simulation",
+        metavar="COMMAND",
+        help="A Flower script that calls start_simulation or run_simulation.",
+    ),
+    click.option(
         "--open",
         "is_open",
         is_flag=True,
@@ -116,24 +133,6 @@ def _add_app_options(command: Any) -> Any:
     for option in reversed(APP_OPTIONS):
         command = option(command)
     return command
-
-
-def _add_script_options(command: Any) -> Any:
-    metavar = "COMMAND"
-    client_help = "A Flower script that calls start_client, and its arguments. If repeated, the partition-id selects one."
-    command = click.option(
-        "--simulation",
-        metavar=metavar,
-        help="A Flower script that calls start_simulation or run_simulation.",
-    )(command)
-    command = click.option("--client", "clients", multiple=True, metavar=metavar, help=client_help)(
-        command
-    )
-    return click.option(
-        "--server",
-        metavar=metavar,
-        help="A Flower script that calls start_server, and its arguments, in quotes.",
-    )(command)
 
 
 def _take_scripts(
@@ -171,7 +170,6 @@ def _take_scripts(
 @click.option(
     "--flower", "app", metavar="FOLDER|MODULE:APP", help="A Flower app, or a client in this folder."
 )
-@_add_script_options
 @_add_app_options
 @click.option(
     "--node-config", multiple=True, metavar=CONFIG_METAVAR, help="This device's node configuration."
@@ -304,7 +302,6 @@ def run(
     metavar="FOLDER|MODULE:APP",
     help="Run this Flower app instead. Arguments after -- go to `chinwag run`.",
 )
-@_add_script_options
 @_add_app_options
 @click.option(
     "--node-config",

@@ -67,7 +67,8 @@ class Aggregation:
         assert owner.run.checkpoint is not None
         self._owner = owner
         self.roster = roster
-        self._update = update
+        self.summed = update
+        """This device's input to the sum."""
         self._before = owner.run.checkpoint.progress
         self._channel, self._sums = owner.channel, owner.channel.context.sums
         self.session = hashlib.sha256(
@@ -104,11 +105,6 @@ class Aggregation:
         is complete.
         """
         return self._pending if self._reduction.is_complete else None
-
-    @property
-    def summed(self) -> Update:
-        """This device's input to the sum."""
-        return self._update
 
     @property
     def is_complete(self) -> bool:
@@ -169,7 +165,7 @@ class Aggregation:
         return self._reduction.needs(member)
 
     def on_ready(self, now: Seconds) -> list[Action]:
-        update = self._update
+        update = self.summed
         self.is_spent = True
         self.expires_at = now + self._owner.settings.deadline
         metrics = [update.metrics[name] for name in self.roster.metrics]
@@ -237,7 +233,7 @@ class Aggregation:
         """Start the masked sum of the updates. Without a `layout`, this device's words are summed
         as they are.
         """
-        delta = self._update.delta
+        delta = self.summed.delta
         self.expires_at = now + self._owner.settings.deadline
         masks = MaskStream(self._sums.get_keys(self.session), self.session, self._direct)
         try:
@@ -277,7 +273,7 @@ class Aggregation:
 
     @property
     def _weight(self) -> float:
-        return self._update.examples if self._owner.settings.weighting == "examples" else 1
+        return self.summed.examples if self._owner.settings.weighting == "examples" else 1
 
     def _make_xid(self, is_total: bool) -> bytes:
         return self.session[:15] + bytes([is_total])
