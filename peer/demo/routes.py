@@ -24,7 +24,7 @@ from ..web import static
 from ..web.auth import AuthMiddleware, JsonResponse, RequestRefused, build_error_response
 from ..web.requests import Entry, RequestModel
 from ..web.responses import Entered, Number, ResponseModel
-from ..web.routing import json_route, read_json_body
+from ..web.routing import json_route
 from .digits import CLASSES, COLUMNS
 from .peer_processes import TASK, DemoNetwork, DemoPeer
 
@@ -97,9 +97,9 @@ class DigitPredictions(ResponseModel, frozen=True):
 def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
     """Create the ASGI application for the demo page."""
 
-    async def log_in(request: Request) -> Response:
+    async def log_in(request: Request, params: Entry) -> Response:
         """Exchange a link's single-use token for a session cookie."""
-        cookie = web.sessions.redeem_token((await read_json_body(request, Entry)).word)
+        cookie = web.sessions.redeem_token(params.word)
         if cookie is None:
             raise RequestRefused(
                 401, "This link has already been used or has expired.", "chinwag demo", Exit.REFUSED
@@ -117,9 +117,9 @@ def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
             raise RequestRefused(503, "The dataset is not ready yet.", None, Exit.NOT_RUNNING)
         return Examples(await asyncio.to_thread(_select_examples, network))
 
-    async def classify(request: Request) -> DigitPredictions:
+    async def classify(request: Request, drawing: Drawing) -> DigitPredictions:
         """Ask every peer to classify a drawn digit."""
-        ink = (await read_json_body(request, Drawing)).ink
+        ink = drawing.ink
         if len(ink) != len(COLUMNS) or not all(0 <= value <= 16 for value in ink):
             raise ControlError(
                 f"A drawing must have {len(COLUMNS)} pixels with values from 0 to 16.",
@@ -132,15 +132,14 @@ def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
         names = [peer.name for peer in network.peers]
         return DigitPredictions(dict(zip(names, predictions, strict=True)))
 
-    async def set_running(request: Request) -> DemoPeerStatus:
+    async def set_running(request: Request, params: PeerStateRequest) -> DemoPeerStatus:
         """Kill or restart a peer."""
-        should_run = (await read_json_body(request, PeerStateRequest)).is_running
         peer = next(
             (peer for peer in network.peers if peer.name == request.path_params["name"]), None
         )
         if peer is None or not network.is_ready:
             raise RequestRefused(404, "There is no such peer in the demo.", None, Exit.USAGE)
-        await asyncio.to_thread(peer.start if should_run else peer.kill)
+        await asyncio.to_thread(peer.start if params.is_running else peer.kill)
         return _describe_peer(peer)
 
     page = static.load_page_files()["/demo.html"]
@@ -149,20 +148,11 @@ def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
         return Response(page[1], media_type=page[0], headers=static.HEADERS)
 
     app_routes = [
-        json_route("POST", "/session", log_in, Entered, takes=Entry, command=None),
-        json_route("GET", "/demo", get_status, DemoStatus, command=None),
-        json_route("GET", "/demo/examples", examples, Examples, command=None),
-        json_route(
-            "POST", "/demo/readings", classify, DigitPredictions, takes=Drawing, command=None
-        ),
-        json_route(
-            "POST",
-            "/demo/peers/{name}",
-            set_running,
-            DemoPeerStatus,
-            takes=PeerStateRequest,
-            command=None,
-        ),
+        json_route("POST", "/session", log_in, Entered, command=None),
+        json_route("GET", "/demo", get_status, command=None),
+        json_route("GET", "/demo/examples", examples, command=None),
+        json_route("POST", "/demo/readings", classify, command=None),
+        json_route("POST", "/demo/peers/{name}", set_running, command=None),
         Route("/", serve),
         *static.routes(),
     ]

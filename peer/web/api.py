@@ -62,7 +62,7 @@ from .responses import (
 )
 from .routes import activities, devices
 from .routes.grant_schemas import Terms, describe_grant, parse_full_id
-from .routing import json_route, parse_query, read_json_body, resolve_task, submit_command
+from .routing import json_route, parse_query, resolve_task, submit_command
 from .standing_acceptance import StandingAcceptor
 
 if TYPE_CHECKING:
@@ -94,52 +94,28 @@ class Api:
         self._routes: list[Route | LazyRoutes] = [
             json_route("GET", "/status", self.status, Status, command="chinwag status"),
             json_route("GET", "/tasks", self.tasks, Tasks, command="chinwag task list"),
-            json_route(
-                "POST",
-                "/tasks",
-                self.add_task,
-                TaskNamed,
-                takes=NewTask,
-                command="chinwag task new",
-            ),
+            json_route("POST", "/tasks", self.add_task, command="chinwag task new"),
             json_route(
                 "POST",
                 "/tasks/{id}/accept",
                 self.accept_task,
                 Accepted,
-                takes=Acceptance,
                 command="chinwag task accept",
             ),
-            json_route(
-                "POST",
-                "/tasks/{id}/leave",
-                self.leave_task,
-                TaskNamed,
-                takes=Departure,
-                command="chinwag leave",
-            ),
-            json_route(
-                "POST",
-                "/tasks/{id}/grant",
-                self.set_grant,
-                TaskNamed,
-                takes=Terms,
-                command="chinwag grant",
-            ),
-            json_route(
-                "GET", "/grants", self.grants, activities.AllGrants, command="chinwag grants"
-            ),
+            json_route("POST", "/tasks/{id}/leave", self.leave_task, command="chinwag leave"),
+            json_route("POST", "/tasks/{id}/grant", self.set_grant, command="chinwag grant"),
+            json_route("GET", "/grants", self.grants, command="chinwag grants"),
             json_route("GET", "/sent", self.sent, SentTold, query=Newest, command="chinwag sent"),
             *activities.routes(self._daemon),
             *devices.routes(self._daemon),
-            json_route("POST", "/pause", self.pause, Paused, command="chinwag pause"),
-            json_route("POST", "/resume", self.resume, Paused, command="chinwag resume"),
-            json_route("POST", "/reload", self.reload, Reloaded, command="chinwag reload"),
-            json_route("POST", "/stop", self.stop, Stopping, command="chinwag stop"),
+            json_route("POST", "/pause", self.pause, command="chinwag pause"),
+            json_route("POST", "/resume", self.resume, command="chinwag resume"),
+            json_route("POST", "/reload", self.reload, command="chinwag reload"),
+            json_route("POST", "/stop", self.stop, command="chinwag stop"),
             json_route("GET", "/openapi.json", self.openapi, "application/json", command=None),
             json_route("GET", "/events", self.events, "text/event-stream", command="chinwag watch"),
-            json_route("POST", "/links", self.create_login_link, Link, command="chinwag open"),
-            json_route("POST", "/session", self.log_in, Entered, takes=Entry, command=None),
+            json_route("POST", "/links", self.create_login_link, command="chinwag open"),
+            json_route("POST", "/session", self.log_in, Entered, command=None),
             EmptyListing("studies", lambda: not self._daemon.node.extensions.get(Studies).members),
             # A request loads the modules that share its path's prefix in order until one of them
             # matches, so the larger and less common features come last.
@@ -192,9 +168,8 @@ class Api:
         url = f"http://{request.headers['host']}/#t={self._sessions.create_login_token()}"
         return Link(url=url, valid_s=int(LOGIN_TOKEN_TTL_S))
 
-    async def log_in(self, request: Request) -> Response:
+    async def log_in(self, request: Request, params: Entry) -> Response:
         """Exchange a login link's token, or the remote-access password, for a session cookie."""
-        params = await read_json_body(request, Entry)
         if params.password and request.url.scheme == "https":
             return self._build_login_response(self._log_in_with_password(params.password))
         cookie = self._sessions.redeem_token(params.word)
@@ -278,11 +253,10 @@ class Api:
 
     # Tasks
 
-    async def add_task(self, request: Request) -> TaskNamed:
+    async def add_task(self, request: Request, new: NewTask) -> TaskNamed:
         """Create a task and offer it to every device in the network."""
         from .routes import task_lifecycle
 
-        new = await read_json_body(request, NewTask)
         identity = self._daemon.identity
         try:
             task = new.build_card(identity.network, identity.peer, int(self._daemon.clock.now()))
@@ -299,12 +273,11 @@ class Api:
         await task_lifecycle.supersede_abandoned(self._daemon, card_id(card), task)
         return TaskNamed(id=task_id)
 
-    async def accept_task(self, request: Request) -> Mapping[str, Any]:
+    async def accept_task(self, request: Request, params: Acceptance) -> Mapping[str, Any]:
         """Accept a task after checking that the local data fits it.
 
         If the data does not fit, the response describes the problem and the task is not accepted.
         """
-        params = await read_json_body(request, Acceptance)
         task, summary = resolve_task(self._daemon, request)
         check_task_supported(summary)
         acceptors = {"task": self._accept_built_in, "custom": self._accept_custom}
@@ -368,9 +341,8 @@ class Api:
             await submit_command(self._daemon, AcceptTask(task, params.at_once))
         return {"id": task.hex(), "report": report.to_json()}
 
-    async def leave_task(self, request: Request) -> TaskNamed:
+    async def leave_task(self, request: Request, params: Departure) -> TaskNamed:
         """Leave a task, or refuse to take part in it."""
-        params = await read_json_body(request, Departure)
         task, _ = resolve_task(self._daemon, request)
         await submit_command(self._daemon, LeaveTask(task, params.erase, params.at_once))
         return TaskNamed(id=task.hex())
@@ -383,11 +355,10 @@ class Api:
         grants = [describe_grant(task, names) for task in self._daemon.tasks() if task.get("grant")]
         return activities.AllGrants(grants, activities.describe_sharing(self._daemon))
 
-    async def set_grant(self, request: Request) -> TaskNamed:
+    async def set_grant(self, request: Request, params: Terms) -> TaskNamed:
         """Set the owner's restrictions on when, how often and with whom this device shares data for
         a task.
         """
-        params = await read_json_body(request, Terms)
         task, _ = resolve_task(self._daemon, request)
         if params.only is not None:
             peers = [

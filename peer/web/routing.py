@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, get_type_hints
 from urllib.parse import unquote
 
 import msgspec
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from ..daemon.process_lifecycle import Daemon
 
 EndpointResult = ResponseModel | Mapping[str, Any] | Response
-Endpoint = Callable[[Request], Awaitable[EndpointResult]]
+Endpoint = Callable[..., Awaitable[EndpointResult]]
 B = TypeVar("B", bound=RequestModel)
 
 
@@ -38,8 +38,10 @@ class ApiRoute(Route):
     OpenAPI document.
 
     `answer` and `takes` are the response and request schemas, or media types for non-JSON content.
-    `query` is the schema of the query string, and `command` is the equivalent CLI command. The
-    endpoint's docstring becomes the description.
+    By default, `answer` is the endpoint's return type. If the endpoint has a parameter after the
+    request, its type is `takes`, and it receives the validated body. `query` is the schema of the
+    query string, and `command` is the equivalent CLI command. The endpoint's docstring becomes the
+    description.
     """
 
     def __init__(
@@ -47,19 +49,30 @@ class ApiRoute(Route):
         method: str,
         path: str,
         endpoint: Endpoint,
-        answer: type[ResponseModel] | str,
+        answer: type[ResponseModel] | str | None = None,
         *,
         command: str | None,
         takes: type[RequestModel] | str | None = None,
         query: type[RequestModel] | None = None,
     ) -> None:
+        types = get_type_hints(endpoint)
+        return_type = types.pop("return")
+        del types["request"]
+        body_type = next(iter(types.values()), None)
+
         async def respond(request: Request) -> Response:
             request.state.route = self
-            return self.build_response(await endpoint(request))
+            if body_type is None:
+                return self.build_response(await endpoint(request))
+            body = await read_json_body(request, body_type)
+            return self.build_response(await endpoint(request, body))
 
         super().__init__(API + path, respond, methods=[method])
         self.method, self.description = method, inspect.getdoc(endpoint) or ""
-        self.answer, self.command, self.takes, self.query = answer, command, takes, query
+        self.answer = answer or return_type
+        self.takes = takes or body_type
+        self.command = command
+        self.query = query
 
     def matches(self, scope: Scope) -> tuple[Match, Scope]:
         """Match a request. A percent-encoded slash belongs to its parameter, as in the name of the

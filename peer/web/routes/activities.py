@@ -88,9 +88,7 @@ def routes(daemon: Daemon) -> list[Route]:
         """
         return Activities(activities=_summarize(list_daemon_activities(daemon)))
 
-    return [
-        json_route("GET", "/activities", get_activities, Activities, command="chinwag task list")
-    ]
+    return [json_route("GET", "/activities", get_activities, command="chinwag task list")]
 
 
 def describe_sharing(daemon: Daemon) -> list[ActivitySummary]:

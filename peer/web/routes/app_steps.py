@@ -107,14 +107,7 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
             query=StepQuery,
             command=command,
         ),
-        json_route(
-            "POST",
-            "/tasks/{id}/app-rounds",
-            api.report,
-            TaskNamed,
-            takes=AppReport,
-            command=command,
-        ),
+        json_route("POST", "/tasks/{id}/app-rounds", api.report, takes=AppReport, command=command),
     ]
 
 

@@ -15,7 +15,7 @@ from ...learning.trees.privacy_limits import check_tree_limits
 from ...local_api.api_client import ControlError, Exit
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, read_json_body
+from ..routing import json_route
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -45,20 +45,16 @@ def routes(daemon: Daemon) -> list[Route]:
         limits = daemon.sources.load_tree_limits()
         return TreeLimits(limits.min_leaf, limits.max_bins, limits.max_depth)
 
-    async def set_limits(request: Request) -> TreeLimits:
+    async def set_limits(request: Request, change: TreeLimitChange) -> TreeLimits:
         """Save this device's limits on boosted trees. They are checked whenever a task reads its
         rows.
         """
-        daemon.sources.save_tree_limits(
-            msgspec.structs.asdict(await read_json_body(request, TreeLimitChange))
-        )
+        daemon.sources.save_tree_limits(msgspec.structs.asdict(change))
         return await get_limits(request)
 
     return [
-        json_route("GET", "/tree-limits", get_limits, TreeLimits, command=None),
-        json_route(
-            "POST", "/tree-limits", set_limits, TreeLimits, takes=TreeLimitChange, command=None
-        ),
+        json_route("GET", "/tree-limits", get_limits, command=None),
+        json_route("POST", "/tree-limits", set_limits, command=None),
     ]
 
 

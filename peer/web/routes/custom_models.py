@@ -215,7 +215,6 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
             "POST",
             "/custom-tasks",
             api.create,
-            TaskNamed,
             takes=NewCustomTask,
             query=CreateQuery,
             command=command,
@@ -226,19 +225,11 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         json_route(
             "GET", "/tasks/{id}/turn", api.wait_for_turn, BINARY, query=TurnQuery, command=command
         ),
-        json_route(
-            "POST",
-            "/tasks/{id}/initial-weights",
-            api.seed,
-            TaskNamed,
-            takes=BINARY,
-            command=command,
-        ),
+        json_route("POST", "/tasks/{id}/initial-weights", api.seed, takes=BINARY, command=command),
         json_route(
             "POST",
             "/tasks/{id}/update",
             api.submit,
-            TaskNamed,
             takes=BINARY,
             query=UpdateQuery,
             command=command,

@@ -11,7 +11,7 @@ from starlette.requests import Request
 from ...feeds.storage import find_feed
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import ApiRoute, json_route, read_json_body
+from ..routing import ApiRoute, json_route
 from .uploads import UploadQuery, receive_upload
 
 if TYPE_CHECKING:
@@ -88,9 +88,8 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         await daemon.datasets.synchronize()
         return describe_datasets()
 
-    async def add(request: Request) -> DatasetAdded:
+    async def add(request: Request, params: NewDataset) -> DatasetAdded:
         """Register a file as a dataset, or point a dataset at another file."""
-        params = await read_json_body(request, NewDataset)
         source = daemon.datasets.registry.resolve(params.source)
         added = await daemon.datasets.add(
             source, params.name, replace=params.replace, mapping=params.map
@@ -123,23 +122,16 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
 
     binary = "application/octet-stream"
     return [
-        json_route("GET", "/datasets", list_datasets, DatasetList, command="chinwag data list"),
-        json_route(
-            "POST", "/datasets", add, DatasetAdded, takes=NewDataset, command="chinwag data add"
-        ),
+        json_route("GET", "/datasets", list_datasets, command="chinwag data list"),
+        json_route("POST", "/datasets", add, command="chinwag data add"),
         json_route(
             "POST",
             "/datasets/upload",
             upload,
-            DatasetAdded,
             takes=binary,
             query=UploadQuery,
             command="chinwag data add",
         ),
-        json_route(
-            "POST", "/datasets/{id}/select", select, DatasetList, command="chinwag init --data"
-        ),
-        json_route(
-            "POST", "/datasets/{id}/remove", remove, DatasetList, command="chinwag data remove"
-        ),
+        json_route("POST", "/datasets/{id}/select", select, command="chinwag init --data"),
+        json_route("POST", "/datasets/{id}/remove", remove, command="chinwag data remove"),
     ]

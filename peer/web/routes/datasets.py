@@ -19,7 +19,7 @@ from ...tabular.encoding.row_display import EMPTY_PREVIEW
 from ..noise_forecast import NoiseForecast, forecast_noise
 from ..requests import Acceptance, RequestModel
 from ..responses import Number, ResponseModel
-from ..routing import json_route, read_json_body, resolve_task
+from ..routing import json_route, resolve_task
 from . import dataset_registry, default_updates
 from .boosting_privacy_limits import enforce_tree_limits
 from .uploads import TableLayout, UploadQuery, receive_upload
@@ -327,24 +327,19 @@ def routes(daemon: Daemon) -> list[Route]:
         """
         return {"data": await receive_upload(request, daemon.data_file.upload)}
 
-    async def set_target(request: Request) -> Mapping[str, Any]:
+    async def set_target(request: Request, params: Aim) -> Mapping[str, Any]:
         """Set the target column and correct inferred column types."""
-        params = await read_json_body(request, Aim)
         return {
             "data": await daemon.data_file.set_target(
                 params.target, {"kinds": params.kinds, "map": params.map}
             )
         }
 
-    async def set_layout(request: Request) -> Mapping[str, Any]:
+    async def set_layout(request: Request, layout: TableLayout) -> Mapping[str, Any]:
         """Read the data file with another header, pivoted, or with baseline values carried to later
         rows.
         """
-        return {
-            "data": await daemon.data_file.set_layout(
-                (await read_json_body(request, TableLayout)).options
-            )
-        }
+        return {"data": await daemon.data_file.set_layout(layout.options)}
 
     return [
         json_route("GET", "/data", get_profile, OwnData, command="chinwag data check"),
@@ -358,22 +353,8 @@ def routes(daemon: Daemon) -> list[Route]:
             command="chinwag init --data",
         ),
         json_route("POST", "/data/delete", delete_copy, OwnData, command=None),
-        json_route(
-            "POST",
-            "/data/target",
-            set_target,
-            Understood,
-            takes=Aim,
-            command="chinwag init --target",
-        ),
-        json_route(
-            "POST",
-            "/data/layout",
-            set_layout,
-            Understood,
-            takes=TableLayout,
-            command="chinwag init --header",
-        ),
+        json_route("POST", "/data/target", set_target, Understood, command="chinwag init --target"),
+        json_route("POST", "/data/layout", set_layout, Understood, command="chinwag init --header"),
         *_create_preview_routes(daemon),
         *dataset_registry.routes(daemon),
         *default_updates.routes(daemon),
@@ -385,15 +366,14 @@ def _create_preview_routes(daemon: Daemon) -> list[Route]:
         """Preview three local rows as the task would read them, or explain why they do not fit."""
         return await build_preview(request, Acceptance())
 
-    async def preview_with(request: Request) -> Mapping[str, Any]:
+    async def preview_with(request: Request, params: Acceptance) -> Mapping[str, Any]:
         """Preview a task's data with a different file or column mapping."""
-        return await build_preview(request, await read_json_body(request, Acceptance))
+        return await build_preview(request, params)
 
-    async def complete_mapping(request: Request) -> ColumnMapping:
+    async def complete_mapping(request: Request, params: Acceptance) -> ColumnMapping:
         """Return the column mapping with which a task would read a file. The file is not read, and
         nothing is saved.
         """
-        params = await read_json_body(request, Acceptance)
         task, summary = resolve_task(daemon, request)
         table = daemon.tables.resolve(
             task, summary["name"], params.source, params.map, params.test, params.holdout
@@ -424,21 +404,9 @@ def _create_preview_routes(daemon: Daemon) -> list[Route]:
     return [
         json_route("GET", "/tasks/{id}/preview", preview, Preview, command="chinwag task accept"),
         json_route(
-            "POST",
-            "/tasks/{id}/preview",
-            preview_with,
-            Preview,
-            takes=Acceptance,
-            command="chinwag data map",
+            "POST", "/tasks/{id}/preview", preview_with, Preview, command="chinwag data map"
         ),
-        json_route(
-            "POST",
-            "/tasks/{id}/mapping",
-            complete_mapping,
-            ColumnMapping,
-            takes=Acceptance,
-            command="chinwag task accept",
-        ),
+        json_route("POST", "/tasks/{id}/mapping", complete_mapping, command="chinwag task accept"),
     ]
 
 

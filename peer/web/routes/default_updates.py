@@ -20,7 +20,7 @@ from ...home.default_updates import (
 from ...local_api.api_client import ControlError, Exit
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import ApiRoute, json_route, read_json_body
+from ..routing import ApiRoute, json_route
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -78,21 +78,13 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         choices = [UpdatesChoice(each.updates, each.label, each.consequence) for each in CHOICES]
         return DefaultUpdates(read_default_updates(daemon), QUESTION, choices)
 
-    async def set_default(request: Request) -> DefaultUpdates:
+    async def set_default(request: Request, params: DefaultUpdatesChange) -> DefaultUpdates:
         """Set the update policy of new tasks and studies."""
-        params = await read_json_body(request, DefaultUpdatesChange)
         save_default_updates(daemon, params.updates)
         return await get_default(request)
 
     command = "chinwag init --updates"
     return [
-        json_route("GET", "/default-updates", get_default, DefaultUpdates, command=command),
-        json_route(
-            "POST",
-            "/default-updates",
-            set_default,
-            DefaultUpdates,
-            takes=DefaultUpdatesChange,
-            command=command,
-        ),
+        json_route("GET", "/default-updates", get_default, command=command),
+        json_route("POST", "/default-updates", set_default, command=command),
     ]

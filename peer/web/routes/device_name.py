@@ -11,7 +11,7 @@ from ...daemon.data_sources import DataSources
 from ...home.config import load_config
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, read_json_body
+from ..routing import json_route
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -30,15 +30,10 @@ class DeviceName(ResponseModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[Route]:
-    async def rename(request: Request) -> DeviceName:
+    async def rename(request: Request, params: NameChange) -> DeviceName:
         """Set the name under which the other devices see this one."""
-        name = (await read_json_body(request, NameChange)).name
-        DataSources(daemon.home, load_config(daemon.home)).rename(name)
+        DataSources(daemon.home, load_config(daemon.home)).rename(params.name)
         await daemon.reload()
-        return DeviceName(name=name)
+        return DeviceName(name=params.name)
 
-    return [
-        json_route(
-            "POST", "/name", rename, DeviceName, takes=NameChange, command="chinwag init --name"
-        )
-    ]
+    return [json_route("POST", "/name", rename, command="chinwag init --name")]

@@ -28,7 +28,7 @@ from ..connection_reports import ConnectionReporter, MissingLinkReport, PeerConn
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..revocation_effects import describe_effects, list_trained_tasks
-from ..routing import ApiRoute, json_route, read_json_body, submit_command
+from ..routing import ApiRoute, json_route, submit_command
 from . import invites
 
 if TYPE_CHECKING:
@@ -184,56 +184,19 @@ class RevocationPreview(ResponseModel, frozen=True):
 def routes(daemon: Daemon) -> list[ApiRoute]:
     endpoints = DeviceEndpoints(daemon)
     return [
-        json_route("GET", "/peers", endpoints.peers, Peers, command="chinwag peers"),
+        json_route("GET", "/peers", endpoints.peers, command="chinwag peers"),
+        json_route("POST", "/peers/{id}/name", endpoints.set_label, command="chinwag name"),
+        json_route("POST", "/peers/{id}/promote", endpoints.promote, command="chinwag promote"),
+        json_route("POST", "/peers/{id}/renew", endpoints.renew, command="chinwag renew"),
         json_route(
-            "POST",
-            "/peers/{id}/name",
-            endpoints.set_label,
-            PeerNamed,
-            takes=NewName,
-            command="chinwag name",
+            "GET", "/peers/{id}/revocation", endpoints.preview_revocation, command="chinwag revoke"
         ),
-        json_route(
-            "POST", "/peers/{id}/promote", endpoints.promote, PeerNamed, command="chinwag promote"
-        ),
-        json_route(
-            "POST", "/peers/{id}/renew", endpoints.renew, PeerNamed, command="chinwag renew"
-        ),
-        json_route(
-            "GET",
-            "/peers/{id}/revocation",
-            endpoints.preview_revocation,
-            RevocationPreview,
-            command="chinwag revoke",
-        ),
-        json_route(
-            "POST",
-            "/peers/{id}/keep",
-            endpoints.keep,
-            PeerNamed,
-            command="chinwag revoke --dismiss",
-        ),
+        json_route("POST", "/peers/{id}/keep", endpoints.keep, command="chinwag revoke --dismiss"),
         *invites.routes(daemon),
-        json_route(
-            "POST", "/join", endpoints.join, Joined, takes=JoinRequest, command="chinwag join"
-        ),
-        json_route("GET", "/pending", endpoints.pending, Pending, command="chinwag admit"),
-        json_route(
-            "POST",
-            "/pending/{id}",
-            endpoints.confirm,
-            PeerNamed,
-            takes=Comparison,
-            command="chinwag admit",
-        ),
-        json_route(
-            "POST",
-            "/revocations",
-            endpoints.revoke,
-            PeerNamed,
-            takes=RevokeRequest,
-            command="chinwag revoke",
-        ),
+        json_route("POST", "/join", endpoints.join, command="chinwag join"),
+        json_route("GET", "/pending", endpoints.pending, command="chinwag admit"),
+        json_route("POST", "/pending/{id}", endpoints.confirm, command="chinwag admit"),
+        json_route("POST", "/revocations", endpoints.revoke, command="chinwag revoke"),
     ]
 
 
@@ -272,9 +235,8 @@ class DeviceEndpoints:
             peers.append(description)
         return Peers(peers=peers, missing_links=missing_links)
 
-    async def set_label(self, request: Request) -> PeerNamed:
+    async def set_label(self, request: Request, params: NewName) -> PeerNamed:
         """Set or clear the local label of a device."""
-        params = await read_json_body(request, NewName)
         peer = resolve_peer(self._daemon, request.path_params["id"])
         name = (
             unicodedata.normalize("NFC", params.name).strip() if params.name is not None else None
@@ -316,9 +278,8 @@ class DeviceEndpoints:
         await _wait_for_member(is_certified_here)
         return PeerNamed(peer=peer.hex())
 
-    async def join(self, request: Request) -> Joined:
+    async def join(self, request: Request, params: JoinRequest) -> Joined:
         """Join a network using an invite link."""
-        params = await read_json_body(request, JoinRequest)
         await self._daemon.join(params.link, params.name, params.leave_network, params.at)
         identity = self._daemon.identity
         words = await asyncio.to_thread(
@@ -341,9 +302,9 @@ class DeviceEndpoints:
             guests.append(Guest(guest.peer.hex(), short, guest.name, guest.since, list(words)))
         return Pending(pending=guests)
 
-    async def confirm(self, request: Request) -> PeerNamed:
+    async def confirm(self, request: Request, params: Comparison) -> PeerNamed:
         """Confirm a new device if its verification words match, or revoke it if they do not."""
-        params, reference = await read_json_body(request, Comparison), request.path_params["id"]
+        reference = request.path_params["id"]
         matches = [
             g.peer
             for g in self._daemon.guests()
@@ -362,9 +323,8 @@ class DeviceEndpoints:
         await submit_command(self._daemon, ConfirmMember(matches[0], params.yes))
         return PeerNamed(peer=matches[0].hex())
 
-    async def revoke(self, request: Request) -> PeerNamed:
+    async def revoke(self, request: Request, params: RevokeRequest) -> PeerNamed:
         """Revoke a device's membership of the network."""
-        params = await read_json_body(request, RevokeRequest)
         peer = self._resolve_subject(params.peer)
         await submit_command(self._daemon, RevokePeer(peer))
         return PeerNamed(peer=peer.hex())

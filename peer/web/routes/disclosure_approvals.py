@@ -24,7 +24,7 @@ from ...local_api.api_client import ControlError, Exit, match_tasks
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import PendingApproval, ResponseModel, TaskNamed
-from ..routing import json_route, read_json_body, resolve_task, submit_command
+from ..routing import json_route, resolve_task, submit_command
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -106,11 +106,11 @@ def routes(daemon: Daemon) -> list[Route]:
         await _compare_appended_rows(daemon)
         return await get_approvals(request)
 
-    async def approve(request: Request) -> OpenApproval:
+    async def approve(request: Request, params: GivenApproval) -> OpenApproval:
         """Allow a blocked aggregate despite the risk of a differencing attack. The approval is
         signed and logged, and cannot be undone.
         """
-        params, reference = await read_json_body(request, GivenApproval), request.path_params["id"]
+        reference = request.path_params["id"]
         if params.exposes is None and not _match_approvals(_list_approvals(daemon), reference):
             await _compare_appended_rows(daemon)
         matches = _match_approvals(_list_approvals(daemon), reference) or _match_approvals(
@@ -161,24 +161,11 @@ def routes(daemon: Daemon) -> list[Route]:
         return TaskNamed(id=task.hex())
 
     return [
-        json_route("GET", "/approvals", get_approvals, OpenApprovals, command="chinwag approve"),
+        json_route("GET", "/approvals", get_approvals, command="chinwag approve"),
+        json_route("POST", "/approvals", refresh_approvals, command="chinwag approve"),
+        json_route("POST", "/approvals/{id}", approve, command="chinwag approve"),
         json_route(
-            "POST", "/approvals", refresh_approvals, OpenApprovals, command="chinwag approve"
-        ),
-        json_route(
-            "POST",
-            "/approvals/{id}",
-            approve,
-            OpenApproval,
-            takes=GivenApproval,
-            command="chinwag approve",
-        ),
-        json_route(
-            "POST",
-            "/tasks/{id}/delete-copy",
-            delete_copy,
-            TaskNamed,
-            command="chinwag task delete-copy",
+            "POST", "/tasks/{id}/delete-copy", delete_copy, command="chinwag task delete-copy"
         ),
     ]
 

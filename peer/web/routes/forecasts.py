@@ -20,7 +20,7 @@ from ...worker.requests import ProposeForecast
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, parse_query, read_json_body, resolve_task, submit_command
+from ..routing import json_route, parse_query, resolve_task, submit_command
 
 if TYPE_CHECKING:
     from ...core.events import TaskId
@@ -148,11 +148,10 @@ def routes(daemon: Daemon) -> list[Route]:
         )
         return Forecast(**msgspec.structs.asdict(selected))
 
-    async def use(request: Request) -> ServedForecast:
+    async def use(request: Request, choice: MixtureChoice) -> ServedForecast:
         """Switch a forecast task of version 0.5 to the mixture on this device, or back. Newer tasks
         always serve the mixture.
         """
-        choice = await read_json_body(request, MixtureChoice)
         task, card = _resolve_forecast_task(daemon, request)
         if card["forecast"].get("is_mixed") and not choice.serves_mixture:
             raise ControlError(f"{card['name']} always serves the mixture.", None, Exit.USAGE)
@@ -162,9 +161,8 @@ def routes(daemon: Daemon) -> list[Route]:
         )
         return ServedForecast(serves_mixture=choice.serves_mixture)
 
-    async def set_kind(request: Request) -> ChosenKind:
+    async def set_kind(request: Request, choice: KindChoice) -> ChosenKind:
         """State what a series measures on this device. The task then reads its log again."""
-        choice = await read_json_body(request, KindChoice)
         task, card = _resolve_forecast_task(daemon, request)
         report = await daemon.forecasts.get(task)
         if report.select(choice.series) is None:
@@ -177,11 +175,10 @@ def routes(daemon: Daemon) -> list[Route]:
         await submit_command(daemon, RowsChanged(task))
         return ChosenKind(series=choice.series, kind=choice.kind)
 
-    async def propose(request: Request) -> Mapping[str, Any]:
+    async def propose(request: Request, choices: ForecastChoices) -> Mapping[str, Any]:
         """Propose a forecast task for a column of the default dataset. Nothing is created."""
         from ...tabular.series import forecast_proposal
 
-        choices = await read_json_body(request, ForecastChoices)
         source = load_config(daemon.home).rows.source
         if source is None:
             raise ControlError(
@@ -194,35 +191,11 @@ def routes(daemon: Daemon) -> list[Route]:
 
     return [
         json_route(
-            "GET",
-            "/forecast/{id}",
-            get_forecast,
-            Forecast,
-            query=ForecastQuery,
-            command="chinwag forecast",
+            "GET", "/forecast/{id}", get_forecast, query=ForecastQuery, command="chinwag forecast"
         ),
+        json_route("POST", "/forecast/{id}/use", use, command="chinwag model use"),
+        json_route("POST", "/forecast/{id}/readings", set_kind, command="chinwag data map"),
         json_route(
-            "POST",
-            "/forecast/{id}/use",
-            use,
-            ServedForecast,
-            takes=MixtureChoice,
-            command="chinwag model use",
-        ),
-        json_route(
-            "POST",
-            "/forecast/{id}/readings",
-            set_kind,
-            ChosenKind,
-            takes=KindChoice,
-            command="chinwag data map",
-        ),
-        json_route(
-            "POST",
-            "/forecasts/proposal",
-            propose,
-            ForecastProposal,
-            takes=ForecastChoices,
-            command="chinwag task new",
+            "POST", "/forecasts/proposal", propose, ForecastProposal, command="chinwag task new"
         ),
     ]

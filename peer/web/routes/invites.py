@@ -20,7 +20,7 @@ from ...local_api.api_client import ControlError, Exit
 from ..auth import RequestRefused
 from ..requests import DEFAULT_INVITE_S, MAX_INVITE_S, MIN_INVITE_S, RequestModel
 from ..responses import ResponseModel
-from ..routing import ApiRoute, json_route, read_json_body, submit_command
+from ..routing import ApiRoute, json_route, submit_command
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -105,34 +105,17 @@ class Recovered(ResponseModel, frozen=True):
 def routes(daemon: Daemon) -> list[ApiRoute]:
     endpoints = InviteEndpoints(daemon)
     return [
-        json_route(
-            "POST", "/invites", endpoints.invite, Invited, takes=NewInvite, command="chinwag invite"
-        ),
-        json_route(
-            "GET", "/invites", endpoints.list_open, OpenLinks, command="chinwag invite --list"
-        ),
+        json_route("POST", "/invites", endpoints.invite, command="chinwag invite"),
+        json_route("GET", "/invites", endpoints.list_open, command="chinwag invite --list"),
         json_route(
             "POST",
             "/invites/{id}/withdraw",
             endpoints.withdraw,
-            OpenLinks,
             command="chinwag invite --withdraw",
         ),
+        json_route("POST", "/recovery", endpoints.begin_recovery, command="chinwag recover"),
         json_route(
-            "POST",
-            "/recovery",
-            endpoints.begin_recovery,
-            Invited,
-            takes=NewRecovery,
-            command="chinwag recover",
-        ),
-        json_route(
-            "POST",
-            "/recovery/join",
-            endpoints.follow_recovery,
-            Recovered,
-            takes=RecoveryRequest,
-            command="chinwag recover LINK",
+            "POST", "/recovery/join", endpoints.follow_recovery, command="chinwag recover LINK"
         ),
     ]
 
@@ -143,9 +126,8 @@ class InviteEndpoints:
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
 
-    async def invite(self, request: Request) -> Invited:
+    async def invite(self, request: Request, params: NewInvite) -> Invited:
         """Create an invite link that admits one or more devices to the network."""
-        params = await read_json_body(request, NewInvite)
         identity = self._daemon.identity
         if not identity.may_invite:
             remedy = "ask the device that invited this one; if every device that can invite is lost: chinwag recover"
@@ -190,11 +172,10 @@ class InviteEndpoints:
         )
         return OpenLinks(invites=list(matches.values()))
 
-    async def begin_recovery(self, request: Request) -> Invited:
+    async def begin_recovery(self, request: Request, params: NewRecovery) -> Invited:
         """Make this device the founder of its network, unless an earlier recovery did, and create a
         link for the other members.
         """
-        params = await read_json_body(request, NewRecovery)
         identity = self._daemon.identity
         self._check_link(params.ttl_s)
         if identity.may_make_inviters and not identity.former_memberships:
@@ -213,11 +194,10 @@ class InviteEndpoints:
             await self._daemon.refound_network()
         return await self._open_link(params.ttl_s, None)
 
-    async def follow_recovery(self, request: Request) -> Recovered:
+    async def follow_recovery(self, request: Request, params: RecoveryRequest) -> Recovered:
         """Move to the root of a recovery link, keeping this device's id, tasks, consent, ledgers,
         budgets and models.
         """
-        params = await read_json_body(request, RecoveryRequest)
         founder = await self._daemon.follow_recovery(params.link)
         identity = self._daemon.identity
         return Recovered(

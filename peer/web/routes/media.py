@@ -133,7 +133,7 @@ def routes(daemon: Daemon) -> list[Route]:
             query=FileName,
             command="chinwag predict",
         ),
-        json_route("GET", "/media/{id}", review, MediaReview, command=None),
+        json_route("GET", "/media/{id}", review, command=None),
         json_route("GET", "/media/{id}/previews/{key}", get_preview, BINARY, command=None),
     ]
 

@@ -38,7 +38,7 @@ from ..example_uploads import (
 )
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, parse_query, read_json_body
+from ..routing import json_route, parse_query
 from .media import require_embedding
 from .models import BINARY
 
@@ -105,19 +105,11 @@ def routes(daemon: Daemon) -> list[Route]:
             "POST",
             "/media-datasets/examples",
             endpoints.upload,
-            ExampleStored,
             takes=BINARY,
             query=NewExample,
             command=None,
         ),
-        json_route(
-            "POST",
-            "/media-datasets",
-            endpoints.prepare,
-            Preparation,
-            takes=NewMediaDataset,
-            command="chinwag task new",
-        ),
+        json_route("POST", "/media-datasets", endpoints.prepare, command="chinwag task new"),
     ]
 
 
@@ -141,9 +133,8 @@ class MediaDatasetEndpoints:
             with report_data_errors():
                 return ExampleStored(await asyncio.to_thread(examples.add, path, label, suffix))
 
-    async def prepare(self, request: Request) -> Preparation:
+    async def prepare(self, request: Request, params: NewMediaDataset) -> Preparation:
         """Work for a moment on encoding a dataset, and add it to the datasets once that is done."""
-        params = await read_json_body(request, NewMediaDataset)
         folder = self._find_folder(params)
         task = self._find_task(params.task)
         embedding = None if task is None else require_embedding(task)

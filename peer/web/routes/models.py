@@ -24,7 +24,7 @@ from ...text.user_messages import get_plain_text
 from ..model_reports import ModelReports
 from ..requests import RequestModel, ServingChoice
 from ..responses import Assessment, Number, ResponseModel, Serving
-from ..routing import json_route, parse_query, read_json_body, resolve_task
+from ..routing import json_route, parse_query, resolve_task
 from . import site_validation
 from .datasets import FileName
 from .predict import run_model_job
@@ -140,11 +140,10 @@ def routes(daemon: Daemon) -> list[Route]:
         """
         return await reports.get(request, parse_query(request, TargetChoice).target)
 
-    async def use(request: Request) -> Serving:
+    async def use(request: Request, choice: ServingChoice) -> Serving:
         """Set the model variant, class weights and decision threshold with which this device makes
         predictions for a task.
         """
-        choice = await read_json_body(request, ServingChoice)
         task, card = resolve_task(daemon, request)
         check_task_supported(card)
         table = choice.apply(daemon.tables.resolve(task, card["name"]), card)
@@ -180,7 +179,7 @@ def routes(daemon: Daemon) -> list[Route]:
             return await send_file(path, "text/csv", result.to_json() | {"notes": notes})
 
     return [
-        json_route("GET", "/models", list_families, ModelFamilies, command=None),
+        json_route("GET", "/models", list_families, command=None),
         json_route(
             "GET",
             "/models/{id}/report",
@@ -189,14 +188,7 @@ def routes(daemon: Daemon) -> list[Route]:
             query=TargetChoice,
             command="chinwag compare",
         ),
-        json_route(
-            "POST",
-            "/models/{id}/use",
-            use,
-            Serving,
-            takes=ServingChoice,
-            command="chinwag model use",
-        ),
+        json_route("POST", "/models/{id}/use", use, command="chinwag model use"),
         json_route(
             "GET",
             "/models/{id}/export",

@@ -45,6 +45,6 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
 
     command = "chinwag setup --mine"
     return [
-        json_route("GET", "/own-devices", get_answer, OwnDevices, command=command),
-        json_route("POST", "/own-devices", agree, OwnDevices, command=command),
+        json_route("GET", "/own-devices", get_answer, command=command),
+        json_route("POST", "/own-devices", agree, command=command),
     ]

@@ -18,7 +18,7 @@ from ...local_api.api_client import Exit
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import Number, ResponseModel
-from ..routing import json_route, read_json_body, resolve_task
+from ..routing import json_route, resolve_task
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -141,9 +141,8 @@ def routes(daemon: Daemon) -> list[Route]:
         summary = {name: card[name] for name in ("id", "name", "about", "target", "classes")}
         return summary | result.to_json()
 
-    async def predict(request: Request) -> Mapping[str, Any]:
+    async def predict(request: Request, question: Question) -> Mapping[str, Any]:
         """Predict one row without storing it."""
-        question = await read_json_body(request, Question)
         values = await _encode_text(daemon, request, question.values)
         # Pass integers as text, as in a table cell: 5 may be a category name, whereas 5.0 is not.
         cells = {
@@ -154,7 +153,5 @@ def routes(daemon: Daemon) -> list[Route]:
 
     return [
         json_route("GET", "/predict/{id}", get_form, Form, command=None),
-        json_route(
-            "POST", "/predict/{id}", predict, Answers, takes=Question, command="chinwag predict"
-        ),
+        json_route("POST", "/predict/{id}", predict, Answers, command="chinwag predict"),
     ]

@@ -11,7 +11,7 @@ from ...core.events import SetBudgetCap
 from ...privacy.accounting import MAX_CAP
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import ApiRoute, json_route, read_json_body, submit_command
+from ..routing import ApiRoute, json_route, submit_command
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -63,16 +63,13 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         await daemon.datasets.synchronize()
         return Budgets(budgets=convert(daemon.node.budgets.describe(), list[Budget]))
 
-    async def cap_budget(request: Request) -> Budgets:
+    async def cap_budget(request: Request, params: BudgetCap) -> Budgets:
         """Set the cap of a dataset's privacy budget."""
-        params = await read_json_body(request, BudgetCap)
         await daemon.datasets.synchronize()
         await submit_command(daemon, SetBudgetCap(params.dataset, params.cap, params.label))
         return await list_budgets(request)
 
     return [
-        json_route("GET", "/budgets", list_budgets, Budgets, command="chinwag budget"),
-        json_route(
-            "POST", "/budgets", cap_budget, Budgets, takes=BudgetCap, command="chinwag budget --cap"
-        ),
+        json_route("GET", "/budgets", list_budgets, command="chinwag budget"),
+        json_route("POST", "/budgets", cap_budget, command="chinwag budget --cap"),
     ]

@@ -11,7 +11,7 @@ from ...home.mqtt_settings import BadUrl, BrokerSettings, parse_broker_url
 from ...local_api.api_client import ControlError, Exit
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import ApiRoute, json_route, read_json_body
+from ..routing import ApiRoute, json_route
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -45,11 +45,10 @@ class RelayNamed(ResponseModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[ApiRoute]:
-    async def use(request: Request) -> RelayNamed:
+    async def use(request: Request, params: NewRelay) -> RelayNamed:
         """Test an MQTT broker and add it as a relay."""
         from ...relay.broker_probe import probe_broker, save_probed_broker
 
-        params = await read_json_body(request, NewRelay)
         broker = _parse_requested_url(params.url)
         files = {name: getattr(params, name) for name in ("authority", "certificate", "key")}
         broker = msgspec.structs.replace(
@@ -62,25 +61,18 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         await daemon.reload()
         return RelayNamed(url=broker.url)
 
-    async def leave(request: Request) -> RelayNamed:
+    async def leave(request: Request, params: OldRelay) -> RelayNamed:
         """Stop using an MQTT broker."""
         from ...relay.broker_probe import remove_saved_broker
 
-        url = _parse_requested_url((await read_json_body(request, OldRelay)).url).url
+        url = _parse_requested_url(params.url).url
         remove_saved_broker(daemon.home.path, url)
         await daemon.reload()
         return RelayNamed(url=url)
 
     return [
-        json_route("POST", "/relays", use, RelayNamed, takes=NewRelay, command="chinwag relay use"),
-        json_route(
-            "POST",
-            "/relays/leave",
-            leave,
-            RelayNamed,
-            takes=OldRelay,
-            command="chinwag relay leave",
-        ),
+        json_route("POST", "/relays", use, command="chinwag relay use"),
+        json_route("POST", "/relays/leave", leave, command="chinwag relay leave"),
     ]
 
 

@@ -20,7 +20,7 @@ from ...local_api.api_client import ControlError, Exit, match_tasks
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, parse_query, read_json_body, resolve_task
+from ..routing import json_route, parse_query, resolve_task
 from .task_lifecycle import send_notice
 
 if TYPE_CHECKING:
@@ -116,31 +116,13 @@ class DaysTold(ResponseModel, frozen=True):
 def routes(daemon: Daemon) -> list[Route]:
     sharing = SharingEndpoints(daemon)
     return [
+        json_route("POST", "/tasks/{id}/decline", sharing.decline, command="chinwag task decline"),
+        json_route("GET", "/declined", sharing.declined, command="chinwag task decline"),
         json_route(
-            "POST",
-            "/tasks/{id}/decline",
-            sharing.decline,
-            Declined,
-            takes=Refusal,
-            command="chinwag task decline",
+            "POST", "/declined/{id}/undo", sharing.undo, command="chinwag task decline --undo"
         ),
         json_route(
-            "GET", "/declined", sharing.declined, AllDeclined, command="chinwag task decline"
-        ),
-        json_route(
-            "POST",
-            "/declined/{id}/undo",
-            sharing.undo,
-            AskedAgain,
-            command="chinwag task decline --undo",
-        ),
-        json_route(
-            "GET",
-            "/sent/days",
-            sharing.days,
-            DaysTold,
-            query=NewestDays,
-            command="chinwag sent --days",
+            "GET", "/sent/days", sharing.days, query=NewestDays, command="chinwag sent --days"
         ),
     ]
 
@@ -164,9 +146,8 @@ class SharingEndpoints:
     def __init__(self, daemon: Daemon) -> None:
         self._daemon, self._days = daemon, DailyAuditTotals(daemon.home.path)
 
-    async def decline(self, request: Request) -> Declined:
+    async def decline(self, request: Request, params: Refusal) -> Declined:
         """Decline a task for now, or decline all current and future tasks from its author."""
-        params = await read_json_body(request, Refusal)
         _, task = resolve_task(self._daemon, request)
         name, author = task["name"], task["author"]
         if task["decision"] != "offered":

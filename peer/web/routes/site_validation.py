@@ -58,13 +58,7 @@ def routes(daemon: Daemon) -> list[Route]:
         return Response(image, media_type="image/svg+xml", headers=HEADERS)
 
     return [
-        json_route(
-            "GET",
-            "/models/{id}/validation",
-            get_validation,
-            ValidationStatus,
-            command="chinwag validate",
-        ),
+        json_route("GET", "/models/{id}/validation", get_validation, command="chinwag validate"),
         json_route(
             "GET",
             "/models/{id}/validation/plot",

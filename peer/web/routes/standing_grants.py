@@ -26,7 +26,7 @@ from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..responses.standing_grants import StandingGrants, StandingGrantSummary, UncoveredRequest
-from ..routing import json_route, read_json_body
+from ..routing import json_route
 from ..standing_acceptance import StandingAcceptor
 from ..standing_requests import OwnerRequest
 from .default_updates import read_default_updates
@@ -108,35 +108,13 @@ class StandingSuggestion(ResponseModel, frozen=True):
 def routes(daemon: Daemon, acceptor: StandingAcceptor) -> list[Route]:
     api = StandingGrantApi(daemon, acceptor)
     path = "/standing-grants"
-    summary = StandingGrantSummary
     return [
-        json_route("GET", path, api.list_grants, StandingGrants, command="chinwag grants"),
+        json_route("GET", path, api.list_grants, command="chinwag grants"),
+        json_route("POST", path, api.create, command="chinwag allow"),
+        json_route("POST", path + "/suggest", api.suggest, command="chinwag task accept"),
+        json_route("POST", path + "/{id}/revoke", api.revoke, command="chinwag disallow"),
         json_route(
-            "POST", path, api.create, summary, takes=NewStandingGrant, command="chinwag allow"
-        ),
-        json_route(
-            "POST",
-            path + "/suggest",
-            api.suggest,
-            StandingSuggestion,
-            takes=SuggestionQuery,
-            command="chinwag task accept",
-        ),
-        json_route(
-            "POST",
-            path + "/{id}/revoke",
-            api.revoke,
-            summary,
-            takes=StandingRevocation,
-            command="chinwag disallow",
-        ),
-        json_route(
-            "POST",
-            path + "/{id}/move",
-            api.move,
-            summary,
-            takes=StandingMove,
-            command="chinwag recover LINK --move-consent",
+            "POST", path + "/{id}/move", api.move, command="chinwag recover LINK --move-consent"
         ),
     ]
 
@@ -152,11 +130,10 @@ class StandingGrantApi:
         """List the standing grants, with the requests that each has accepted or does not cover."""
         return StandingGrants(grants=[self._describe(grant) for grant in self._acceptor.load()])
 
-    async def create(self, request: Request) -> StandingGrantSummary:
+    async def create(self, request: Request, params: NewStandingGrant) -> StandingGrantSummary:
         """Give a device standing consent, replacing its earlier one for the same dataset, and
         accept the requests that it covers.
         """
-        params = await read_json_body(request, NewStandingGrant)
         terms = await self._build_terms(params)
         grant = self._sign(terms)
         if params.dry_run:
@@ -167,11 +144,10 @@ class StandingGrantApi:
         await self._daemon.datasets.keep(self._daemon.datasets.require(terms.dataset).source)
         return await self._add(grant, self._acceptor.load())
 
-    async def move(self, request: Request) -> StandingGrantSummary:
+    async def move(self, request: Request, params: StandingMove) -> StandingGrantSummary:
         """Revoke a standing grant and give another device one with the same limits, as after a
         recovery. Accepted tasks go on.
         """
-        params = await read_json_body(request, StandingMove)
         if request.path_params["id"] not in [grant.id for grant in self._acceptor.list_active()]:
             raise RequestRefused(
                 404, "No such standing grant is in force.", "chinwag grants", Exit.USAGE
@@ -207,11 +183,10 @@ class StandingGrantApi:
             self._describe(stored) for stored in self._acceptor.load() if stored.id == grant.id
         )
 
-    async def suggest(self, request: Request) -> StandingSuggestion:
+    async def suggest(self, request: Request, params: SuggestionQuery) -> StandingSuggestion:
         """Draft the narrowest standing grant that covers requests like an accepted one. Nothing is
         granted.
         """
-        params = await read_json_body(request, SuggestionQuery)
         try:
             terms = await self._build_terms_like(params.id)
         except ControlError:
@@ -228,9 +203,8 @@ class StandingGrantApi:
         statement = Statement(terms, form, self._daemon.clock.now())
         return StandingGrant.sign(statement, self._daemon.identity.key)
 
-    async def revoke(self, request: Request) -> StandingGrantSummary:
+    async def revoke(self, request: Request, params: StandingRevocation) -> StandingGrantSummary:
         """Revoke a standing grant, so that further requests ask again."""
-        params = await read_json_body(request, StandingRevocation)
         grants = self._acceptor.load()
         grant = next((grant for grant in grants if grant.id == request.path_params["id"]), None)
         if grant is None:

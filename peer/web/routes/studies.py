@@ -52,7 +52,7 @@ from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..responses.base import MessageDetails
-from ..routing import ApiRoute, json_route, parse_query, read_json_body, submit_command
+from ..routing import ApiRoute, json_route, parse_query, submit_command
 from ..static import HEADERS
 from ..study_reports import StudyReporter, describe_answer, describe_columns, describe_size
 from . import study_plans
@@ -114,90 +114,28 @@ class StudyCheck(ResponseModel, frozen=True):
 
 def routes(daemon: Daemon, acceptor: StandingAcceptor) -> list[ApiRoute]:
     api = StudyApi(daemon, acceptor)
-    summary = schemas.StudySummary
-    entry = schemas.StudyQuestion
     path = "/studies/{id}/questions"
-    acceptance, one = schemas.StudyAcceptance, path + "/{number}"
-    errors = schemas.QuestionErrors
+    one = path + "/{number}"
     return [
+        json_route("GET", "/studies", api.list_studies, command="chinwag study list"),
+        json_route("POST", "/studies", api.create, command="chinwag study new"),
+        json_route("GET", "/studies/{id}", api.describe, command="chinwag study status"),
         json_route(
-            "GET", "/studies", api.list_studies, schemas.StudyList, command="chinwag study list"
+            "POST", "/studies/{id}/check", api.check, StudyCheck, command="chinwag study accept"
         ),
+        json_route("POST", "/studies/{id}/accept", api.accept, command="chinwag study accept"),
+        json_route("POST", "/studies/{id}/leave", api.leave, command="chinwag study leave"),
+        json_route("POST", "/studies/{id}/start", api.start, command="chinwag study start"),
+        json_route("POST", "/studies/{id}/close", api.close, command="chinwag study close"),
+        json_route("GET", path, api.list_questions, command="chinwag study log"),
+        json_route("POST", path, api.ask, command="chinwag ask"),
+        json_route("POST", path + "/check", api.check_questions, command="chinwag study run"),
+        json_route("GET", "/studies/{id}/plan", api.get_plans, command="chinwag study plan"),
         json_route(
-            "POST",
-            "/studies",
-            api.create,
-            schemas.StudyProposal,
-            takes=schemas.NewStudy,
-            command="chinwag study new",
+            "GET", one, api.get_question, query=schemas.AnswerWait, command="chinwag study log"
         ),
-        json_route("GET", "/studies/{id}", api.describe, summary, command="chinwag study status"),
-        json_route(
-            "POST",
-            "/studies/{id}/check",
-            api.check,
-            StudyCheck,
-            takes=StudyCheckRequest,
-            command="chinwag study accept",
-        ),
-        json_route(
-            "POST",
-            "/studies/{id}/accept",
-            api.accept,
-            schemas.StudyAccepted,
-            takes=acceptance,
-            command="chinwag study accept",
-        ),
-        json_route(
-            "POST", "/studies/{id}/leave", api.leave, summary, command="chinwag study leave"
-        ),
-        json_route(
-            "POST",
-            "/studies/{id}/start",
-            api.start,
-            entry,
-            takes=schemas.StudyStart,
-            command="chinwag study start",
-        ),
-        json_route(
-            "POST", "/studies/{id}/close", api.close, summary, command="chinwag study close"
-        ),
-        json_route(
-            "GET", path, api.list_questions, schemas.StudyQuestions, command="chinwag study log"
-        ),
-        json_route("POST", path, api.ask, entry, takes=schemas.NewQuestion, command="chinwag ask"),
-        json_route(
-            "POST",
-            path + "/check",
-            api.check_questions,
-            errors,
-            takes=schemas.QuestionSeries,
-            command="chinwag study run",
-        ),
-        json_route(
-            "GET",
-            "/studies/{id}/plan",
-            api.get_plans,
-            schemas.StudyPlans,
-            command="chinwag study plan",
-        ),
-        json_route(
-            "GET",
-            one,
-            api.get_question,
-            entry,
-            query=schemas.AnswerWait,
-            command="chinwag study log",
-        ),
-        json_route(
-            "POST",
-            one + "/review",
-            api.review,
-            entry,
-            takes=schemas.QuestionReview,
-            command="chinwag study review",
-        ),
-        json_route("POST", one + "/cancel", api.cancel, entry, command="chinwag study cancel"),
+        json_route("POST", one + "/review", api.review, command="chinwag study review"),
+        json_route("POST", one + "/cancel", api.cancel, command="chinwag study cancel"),
         json_route(
             "GET",
             "/studies/{id}/report",
@@ -291,13 +229,13 @@ class StudyApi:
         """
         return self._describe(self.find_study(request))
 
-    async def create(self, request: Request) -> schemas.StudyProposal:
+    async def create(self, request: Request, params: schemas.NewStudy) -> schemas.StudyProposal:
         """Create an analytics study that this device will query, and invite the other devices. This
         contributes no local data.
         """
         from ...analytics.queries.query_builder import build_card, convert_wire_errors
 
-        params, identity = await read_json_body(request, schemas.NewStudy), self._daemon.identity
+        identity = self._daemon.identity
         terms = params.terms
         if terms.updates is None and terms.epsilon is None:
             terms = msgspec.structs.replace(
@@ -346,11 +284,10 @@ class StudyApi:
             form=form,
         )
 
-    async def check(self, request: Request) -> Mapping[str, Any]:
+    async def check(self, request: Request, params: StudyCheckRequest) -> Mapping[str, Any]:
         """Read a dataset as a study would, and list the values that the analyst spells differently.
         This shares nothing.
         """
-        params = await read_json_body(request, StudyCheckRequest)
         study = self._find_open_study(request)
         source = self._choose_source(params.source)
         mapping = self._complete_mapping(study, source, params.map)
@@ -380,9 +317,10 @@ class StudyApi:
             "unconfirmed_units": report.unconfirmed_units,
         }
 
-    async def accept(self, request: Request) -> schemas.StudyAccepted:
+    async def accept(
+        self, request: Request, params: schemas.StudyAcceptance
+    ) -> schemas.StudyAccepted:
         """Contribute a dataset to a study, after checking that it has the study's columns."""
-        params = await read_json_body(request, schemas.StudyAcceptance)
         study = self._find_open_study(request)
         log = study.log
         source = self._choose_source(params.source)
@@ -434,7 +372,7 @@ class StudyApi:
         await self._submit(study := self.find_study(request), "leave")
         return study.describe()
 
-    async def start(self, request: Request) -> schemas.StudyQuestion:
+    async def start(self, request: Request, params: schemas.StudyStart) -> schemas.StudyQuestion:
         """Start or refresh an analytics study.
 
         This queues a query that fixes the participants, snapshots their data and finds its
@@ -442,7 +380,6 @@ class StudyApi:
         """
         from ...analytics.queries.query_builder import build_discovery
 
-        params = await read_json_body(request, schemas.StudyStart)
         study = self._find_own_study(request)
         if study.log.record.version is None and not study.log.card.epsilon:
             await _require_quorum(study)
@@ -462,13 +399,12 @@ class StudyApi:
 
     # Questions
 
-    async def ask(self, request: Request) -> schemas.StudyQuestion:
+    async def ask(self, request: Request, params: schemas.NewQuestion) -> schemas.StudyQuestion:
         """Queue a statistical query in a study, or return an identical earlier query. A dry run
         only estimates the error of the result.
         """
         from ...analytics.queries.query_builder import build_question, predict_error
 
-        params = await read_json_body(request, schemas.NewQuestion)
         study = self.find_started_study(request)
         log = study.log
         snapshot = log.snapshot
@@ -490,11 +426,12 @@ class StudyApi:
                 )
         return await self._queue(study, question, snapshot)
 
-    async def check_questions(self, request: Request) -> schemas.QuestionErrors:
+    async def check_questions(
+        self, request: Request, params: schemas.QuestionSeries
+    ) -> schemas.QuestionErrors:
         """Check the questions of an analysis plan in their order, without asking any."""
         from ...analytics.plans.plan_check import Allowance, check_requests
 
-        params = await read_json_body(request, schemas.QuestionSeries)
         study = self.find_started_study(request)
         log = study.log
         # The check runs in a thread, so it must not read the log, which the core may change
@@ -554,9 +491,10 @@ class StudyApi:
             await asyncio.sleep(POLL_S)
         return study.describe_question(number)
 
-    async def review(self, request: Request) -> schemas.StudyQuestion:
+    async def review(
+        self, request: Request, params: schemas.QuestionReview
+    ) -> schemas.StudyQuestion:
         """Approve or decline the use of this device's data for a pending statistical query."""
-        params = await read_json_body(request, schemas.QuestionReview)
         (study, number) = self._find_question(request)
         await self._submit(study, "review", number=number, is_approved=params.approve)
         return study.describe_question(number)

@@ -25,7 +25,7 @@ from ...local_api.api_client import Control, ControlError, Exit
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import ApiRoute, json_route, parse_query, read_json_body
+from ..routing import ApiRoute, json_route, parse_query
 from ..static import HEADERS
 from ..study_reports import StudyReporter
 from .study_schemas import ReportOptions
@@ -116,13 +116,12 @@ def routes(
     """
     runs: dict[bytes, BackgroundRun] = {}
 
-    async def start_run(request: Request) -> PlanProgress:
+    async def start_run(request: Request, params: PlanRequest) -> PlanProgress:
         """Begin to check and answer an analysis plan. Nothing is asked if the plan has a
         mistake.
         """
         from ...analytics.plans.plan_file import parse_plan
 
-        params = await read_json_body(request, PlanRequest)
         study_id = find_started_study(request).log.id
         if study_id in runs and runs[study_id].progress.state == "running":
             raise ControlError(
@@ -168,10 +167,8 @@ def routes(
     path = "/studies/{id}/plan"
     command = "chinwag study run"
     return [
-        json_route(
-            "POST", f"{path}/run", start_run, PlanProgress, takes=PlanRequest, command=command
-        ),
-        json_route("GET", f"{path}/run", get_progress, PlanProgress, command=command),
+        json_route("POST", f"{path}/run", start_run, command=command),
+        json_route("GET", f"{path}/run", get_progress, command=command),
         json_route(
             "GET",
             f"{path}/report",

@@ -31,7 +31,7 @@ from ...worker.requests import ProposeCategories
 from ..requests import RequestModel
 from ..responses import ResponseModel, TaskNamed
 from ..responses.tasks import ProposedValues
-from ..routing import json_route, read_json_body, resolve_task, submit_command
+from ..routing import json_route, resolve_task, submit_command
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Preview
 
@@ -83,42 +83,21 @@ class Proposal(RequestModel, frozen=True):
 def routes(daemon: Daemon) -> list[Route]:
     tasks = LifecycleEndpoints(daemon)
     return [
+        json_route("POST", "/tasks/{id}/start", tasks.start, command="chinwag task start"),
+        json_route("POST", "/tasks/{id}/close", tasks.close, command="chinwag task close"),
         json_route(
-            "POST", "/tasks/{id}/start", tasks.start, TaskNamed, command="chinwag task start"
+            "POST", "/tasks/{id}/take-over", tasks.take_over, command="chinwag task take-over"
         ),
-        json_route(
-            "POST", "/tasks/{id}/close", tasks.close, TaskNamed, command="chinwag task close"
-        ),
-        json_route(
-            "POST",
-            "/tasks/{id}/take-over",
-            tasks.take_over,
-            TaskNamed,
-            command="chinwag task take-over",
-        ),
-        json_route(
-            "POST",
-            "/tasks/{id}/revise",
-            tasks.revise,
-            Revised,
-            takes=Revision,
-            command="chinwag task revise",
-        ),
+        json_route("POST", "/tasks/{id}/revise", tasks.revise, command="chinwag task revise"),
         json_route(
             "POST",
             "/tasks/{id}/compare",
             tasks.compare,
             FoundProposal,
-            takes=ProposalQuery,
             command="chinwag task accept",
         ),
         json_route(
-            "POST",
-            "/tasks/{id}/propose",
-            tasks.propose,
-            TaskNamed,
-            takes=Proposal,
-            command="chinwag task accept --propose",
+            "POST", "/tasks/{id}/propose", tasks.propose, command="chinwag task accept --propose"
         ),
     ]
 
@@ -216,11 +195,11 @@ class LifecycleEndpoints:
         await send_notice(self._daemon, "take-over", task)
         return TaskNamed(id=task.hex())
 
-    async def revise(self, request: Request) -> Revised:
+    async def revise(self, request: Request, params: Revision) -> Revised:
         """Supersede a task by a revision of the same name. Only its author may do this, and must
         then accept the revision.
         """
-        params, identity = await read_json_body(request, Revision), self._daemon.identity
+        identity = self._daemon.identity
         task_id, summary = resolve_task(self._daemon, request)
         check_task_supported(summary)
         task = self._daemon.node.built_in_tasks.get(task_id)
@@ -273,11 +252,10 @@ class LifecycleEndpoints:
         keeps_consent = is_covered_by_consent(task, revised)
         return Revised(revision.hex(), describe(revision, revised), keeps_consent, warnings)
 
-    async def compare(self, request: Request) -> Mapping[str, Any]:
+    async def compare(self, request: Request, params: ProposalQuery) -> Mapping[str, Any]:
         """List the local classes and frequent categories that a task definition lacks. Nothing
         leaves this device.
         """
-        params = await read_json_body(request, ProposalQuery)
         task, summary = self.resolve_extensible(request)
         table = self._daemon.tables.resolve(task, summary["name"], params.source, params.map)
         if not table.source:
@@ -290,11 +268,10 @@ class LifecycleEndpoints:
         )
         return (await self._daemon.read_file(job)).to_json()
 
-    async def propose(self, request: Request) -> TaskNamed:
+    async def propose(self, request: Request, params: Proposal) -> TaskNamed:
         """Add classes and categories to a task definition on all devices, and return the id of the
         extended task.
         """
-        params = await read_json_body(request, Proposal)
         task, _ = self.resolve_extensible(request)
         await send_notice(
             self._daemon, "propose", task, classes=params.classes, categories=params.categories

@@ -33,7 +33,7 @@ from ...text.user_messages import get_error_message
 from ..noise_forecast import NoiseForecast, forecast_noise
 from ..requests import RequestModel
 from ..responses import Member, ResponseModel
-from ..routing import json_route, read_json_body
+from ..routing import json_route
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Understood
 
@@ -114,11 +114,10 @@ class Plan(ResponseModel, frozen=True):
 
 
 def routes(daemon: Daemon) -> list[Route]:
-    async def plan(request: Request) -> Plan:
+    async def plan(request: Request, params: PlanRequest) -> Plan:
         """Choose the privacy mode and start condition of a proposed task, and preview it. Nothing
         is created.
         """
-        params = await read_json_body(request, PlanRequest)
         status = daemon.status()
         try:
             draft = await _build_draft(daemon, params, status)
@@ -146,11 +145,10 @@ def routes(daemon: Daemon) -> list[Route]:
             forecast=await _forecast(daemon, task),
         )
 
-    async def define(request: Request) -> Mapping[str, Any]:
+    async def define(request: Request, params: DefinitionsRequest) -> Mapping[str, Any]:
         """Profile the default data file with derived columns and a population, and propose a task.
         Nothing is created.
         """
-        params = await read_json_body(request, DefinitionsRequest)
         return {
             "data": await daemon.data_file.profile_with_definitions(
                 params.target, params.define, params.where
@@ -158,17 +156,8 @@ def routes(daemon: Daemon) -> list[Route]:
         }
 
     return [
-        json_route(
-            "POST", "/tasks/plan", plan, Plan, takes=PlanRequest, command="chinwag task new"
-        ),
-        json_route(
-            "POST",
-            "/tasks/define",
-            define,
-            Understood,
-            takes=DefinitionsRequest,
-            command="chinwag task new",
-        ),
+        json_route("POST", "/tasks/plan", plan, command="chinwag task new"),
+        json_route("POST", "/tasks/define", define, Understood, command="chinwag task new"),
     ]
 
 

@@ -29,7 +29,7 @@ from ..auth import RequestRefused
 from ..example_uploads import choose_suffix, parse_label, receive_example, report_data_errors
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, parse_query, read_json_body, resolve_task, submit_command
+from ..routing import json_route, parse_query, resolve_task, submit_command
 from .media import render_preview, require_embedding
 from .models import BINARY
 from .task_lifecycle import LifecycleEndpoints, send_notice
@@ -102,13 +102,11 @@ def routes(daemon: Daemon) -> list[Route]:
     taught = TeachingEndpoints(daemon)
     one = PATH + "/{key}"
     return [
-        json_route("GET", PATH, taught.list_examples, TaughtList, command=None),
-        json_route(
-            "POST", PATH, taught.add, Taught, takes=BINARY, query=LabelledFile, command=None
-        ),
+        json_route("GET", PATH, taught.list_examples, command=None),
+        json_route("POST", PATH, taught.add, takes=BINARY, query=LabelledFile, command=None),
         json_route("GET", f"{one}/preview", taught.get_preview, BINARY, command=None),
-        json_route("POST", f"{one}/label", taught.relabel, Taught, takes=Label, command=None),
-        json_route("POST", f"{one}/delete", taught.delete, TaughtList, command=None),
+        json_route("POST", f"{one}/label", taught.relabel, command=None),
+        json_route("POST", f"{one}/delete", taught.delete, command=None),
     ]
 
 
@@ -149,9 +147,8 @@ class TeachingEndpoints:
                     await self._learn(request, dataset)
         return taught
 
-    async def relabel(self, request: Request) -> Taught:
+    async def relabel(self, request: Request, choice: Label) -> Taught:
         """Give an example another class."""
-        choice = await read_json_body(request, Label)
         async with self._lock:
             dataset = self._find_dataset(request)
             path = dataset.require(request)

@@ -37,7 +37,7 @@ from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel, VerticalTaskStatus
 from ..responses.vertical import JointPredictions
-from ..routing import json_route, read_json_body, submit_command
+from ..routing import json_route, submit_command
 from .datasets import FileName
 from .devices import resolve_peer
 from .models import BINARY, MAX_NOTES, receive_file, send_file
@@ -181,62 +181,13 @@ TableRequest = TypeVar("TableRequest", bound=JoinedTable | VerticalSource)
 def routes(daemon: Daemon) -> list[Route]:
     api, task, status = VerticalApi(daemon), "/vertical/tasks/{id}", VerticalTaskStatus
     return [
-        json_route(
-            "POST",
-            "/vertical/offers",
-            api.offer,
-            OfferedTable,
-            takes=NewTableOffer,
-            command="chinwag data offer",
-        ),
-        json_route(
-            "POST",
-            "/vertical/tasks",
-            api.create,
-            status,
-            takes=NewVerticalTask,
-            command="chinwag task new",
-        ),
-        json_route(
-            "POST",
-            f"{task}/accept",
-            api.accept,
-            status,
-            takes=VerticalAcceptance,
-            command="chinwag task accept",
-        ),
-        json_route(
-            "POST",
-            f"{task}/answer",
-            api.answer,
-            status,
-            takes=PredictionApproval,
-            command="chinwag task answer",
-        ),
-        json_route(
-            "POST",
-            f"{task}/extend",
-            api.extend,
-            status,
-            takes=VerticalSource,
-            command="chinwag task extend",
-        ),
-        json_route(
-            "POST",
-            f"{task}/leave",
-            api.leave,
-            status,
-            takes=VerticalDeparture,
-            command="chinwag leave",
-        ),
-        json_route(
-            "POST",
-            f"{task}/predict",
-            api.predict,
-            JointPredictions,
-            takes=PredictionRows,
-            command="chinwag predict",
-        ),
+        json_route("POST", "/vertical/offers", api.offer, command="chinwag data offer"),
+        json_route("POST", "/vertical/tasks", api.create, status, command="chinwag task new"),
+        json_route("POST", f"{task}/accept", api.accept, status, command="chinwag task accept"),
+        json_route("POST", f"{task}/answer", api.answer, status, command="chinwag task answer"),
+        json_route("POST", f"{task}/extend", api.extend, status, command="chinwag task extend"),
+        json_route("POST", f"{task}/leave", api.leave, status, command="chinwag leave"),
+        json_route("POST", f"{task}/predict", api.predict, command="chinwag predict"),
         json_route(
             "POST",
             f"{task}/predict/file",
@@ -262,11 +213,11 @@ class VerticalApi:
     def _coordinator(self) -> VerticalCoordinator:
         return self._daemon.node.extensions.get(VerticalCoordinator)
 
-    async def offer(self, request: Request) -> OfferedTable:
+    async def offer(self, request: Request, body: NewTableOffer) -> OfferedTable:
         """Offer a local table to another device for vertical learning. That device learns only the
         column names and the feature count.
         """
-        body = await self._read_body(request, NewTableOffer)
+        body = self._resolve_dataset(body)
         to, join = resolve_peer(self._daemon, body.to), body.choose_rule(JoinRule("text", 0))
         inspection = await self._inspect(body, join)
         if inspection.has_padded_identifiers and body.id_kind is None:
@@ -296,11 +247,11 @@ class VerticalApi:
             notes=list(inspection.notes),
         )
 
-    async def create(self, request: Request) -> Mapping[str, Any]:
+    async def create(self, request: Request, body: NewVerticalTask) -> Mapping[str, Any]:
         """Create a vertical learning task that this device coordinates. It replaces an untrained
         task of the same name.
         """
-        body = await self._read_body(request, NewVerticalTask)
+        body = self._resolve_dataset(body)
         if (body.model == "pca") == (body.target is not None):
             raise ControlError(
                 "Every model needs a target, except for pca, which has none.",
@@ -369,11 +320,11 @@ class VerticalApi:
                 )
         return self._coordinator.describe(task) | {"notes": inspection.notes}
 
-    async def accept(self, request: Request) -> Mapping[str, Any]:
+    async def accept(self, request: Request, body: VerticalAcceptance) -> Mapping[str, Any]:
         """Join a vertical learning task, or change the owner's permissions for it. Training that
         has failed is tried again.
         """
-        body = await self._read_body(request, VerticalAcceptance)
+        body = self._resolve_dataset(body)
         task = self._resolve(request)
         changes = {
             name: value
@@ -399,23 +350,23 @@ class VerticalApi:
         async with self._retain(await self._replace_source(task, body)) as table:
             return await self._submit("accept", task, terms=terms, table=table)
 
-    async def answer(self, request: Request) -> Mapping[str, Any]:
+    async def answer(self, request: Request, body: PredictionApproval) -> Mapping[str, Any]:
         """Approve or decline another device's pending prediction request in a vertical task.
 
         Partial predictions are sent when that device asks again.
         """
-        body, task = await read_json_body(request, PredictionApproval), self._resolve(request)
+        task = self._resolve(request)
         if body.digest != task.report.get("request", {}).get("digest"):
             raise ControlError(
                 "This request is no longer waiting for an answer.", "chinwag status", Exit.REFUSED
             )
         return await self._submit("approve", task, digest=body.digest if body.approve else "")
 
-    async def extend(self, request: Request) -> Mapping[str, Any]:
+    async def extend(self, request: Request, body: VerticalSource) -> Mapping[str, Any]:
         """Continue training a vertical task on the records that all parties hold and that have not
         been used yet.
         """
-        body = await self._read_body(request, VerticalSource)
+        body = self._resolve_dataset(body)
         task = self._resolve(request, as_lead=True)
         if task.decision != "accepted":
             raise ControlError(
@@ -426,21 +377,20 @@ class VerticalApi:
         async with self._retain(await self._replace_source(task, body)) as table:
             return await self._submit("extend", task, table=table)
 
-    async def leave(self, request: Request) -> Mapping[str, Any]:
+    async def leave(self, request: Request, body: VerticalDeparture) -> Mapping[str, Any]:
         """Decline or leave a vertical task.
 
         This stops joint predictions, but statistics already sent to the task's creator remain
         there.
         """
-        body = await read_json_body(request, VerticalDeparture)
         async with self._retain(None):
             return await self._submit("leave", self._resolve(request), erase=body.erase)
 
-    async def predict(self, request: Request) -> JointPredictions:
+    async def predict(self, request: Request, body: PredictionRows) -> JointPredictions:
         """Predict the rows of a local file with a vertical federated model. Rows that another party
         does not score use the local model.
         """
-        body = await self._read_body(request, PredictionRows)
+        body = self._resolve_dataset(body)
         task = self._resolve(request, as_lead=True)
         if body.probabilities and not task.table.classes:
             raise ControlError(
@@ -528,11 +478,10 @@ class VerticalApi:
                 [each.source for each in self._coordinator.list_tables()],
             )
 
-    async def _read_body(self, request: Request, body_type: type[TableRequest]) -> TableRequest:
-        """Read a request body, and replace the name or id of a dataset in its `source` with the
-        dataset's file.
+    def _resolve_dataset(self, body: TableRequest) -> TableRequest:
+        """Replace the name or id of a dataset in a request body's `source` with the dataset's
+        file.
         """
-        body = await read_json_body(request, body_type)
         if not body.source:
             return body
         return replace(body, source=self._daemon.datasets.registry.resolve(body.source))
