@@ -31,24 +31,14 @@ Sample = tuple[Mapping[str, str], float | None]
 """The labels and value of one sample. A sample whose value is None is omitted."""
 
 TASK_METRICS: Final = (
-    ("score", "gauge", "Score of the federated model on this device's held-out rows.", "now"),
-    (
-        "score_alone",
-        "gauge",
-        "Score of the local baseline on this device's held-out rows.",
-        "alone",
-    ),
-    ("rows", "gauge", "Training rows on this device.", "rows"),
-    ("epoch", "gauge", "Number of the epoch.", "epoch"),
-    (
-        "exchanges_total",
-        "counter",
-        "Exchanges with other devices that were committed.",
-        "exchanges",
-    ),
-    ("model_contributors", "gauge", "Devices whose rows the model holds.", "peers"),
+    ("score", "Score of the federated model on this device's held-out rows.", "now"),
+    ("score_alone", "Score of the local baseline on this device's held-out rows.", "alone"),
+    ("rows", "Training rows on this device.", "rows"),
+    ("epoch", "Number of the epoch.", "epoch"),
+    ("exchanges_total", "Exchanges with other devices that were committed.", "exchanges"),
+    ("model_contributors", "Devices whose rows the model holds.", "peers"),
 )
-"""Per-task metrics as (name, type, help text, task status field)."""
+"""Per-task metrics as (name, help text, task status field)."""
 
 
 def routes(daemon: Daemon) -> list[Route]:
@@ -105,107 +95,79 @@ def _render_device_metrics(status: Status, peer_states: Sequence[str]) -> Iterat
     states = Counter(peer_states)
     yield from _render_metric(
         "info",
-        "gauge",
         "Device name and version; always 1.",
         [({"name": status.name, "version": status.version}, 1)],
     )
-    yield from _render_metric(
-        "start_time_seconds", "gauge", "When the daemon started.", [({}, status.since)]
-    )
+    yield from _render_value("start_time_seconds", "When the daemon started.", status.since)
     yield from _render_metric(
         "peers",
-        "gauge",
         "Other devices.",
         [({"state": s}, states[s]) for s in ("live", "quiet", "lost", "revoked")],
     )
-    yield from _render_metric(
-        "paused", "gauge", "1 while sharing is paused.", [({}, status.paused_since is not None)]
+    yield from _render_value(
+        "paused", "1 while sharing is paused.", status.paused_since is not None
     )
-    yield from _render_metric(
+    yield from _render_value(
         "last_exchange_time_seconds",
-        "gauge",
         "When an exchange was last committed.",
-        [({}, last.at if last else None)],
+        last.at if last else None,
     )
     refused = [({"reason": reason}, count) for reason, count in status.refused.items()]
-    yield from _render_metric(
-        "refused_total", "counter", "Connections rejected or dropped.", refused
-    )
+    yield from _render_metric("refused_total", "Connections rejected or dropped.", refused)
     if forwarding := status.forwarding:
-        yield from _render_metric(
+        yield from _render_value(
             "forwarded_connections",
-            "gauge",
             "Connections that this device forwards between other members.",
-            [({}, forwarding.n_streams)],
+            forwarding.n_streams,
         )
-        yield from _render_metric(
+        yield from _render_value(
             "forwarded_bytes_total",
-            "counter",
             "Bytes forwarded between other members.",
-            [({}, forwarding.forwarded_bytes)],
+            forwarding.forwarded_bytes,
         )
     if (updates := status.updates) and updates.root:
         yield from _render_metric(
             "update_state",
-            "gauge",
             "State of the newest release; always 1.",
             [({"state": updates.state}, 1)],
         )
-        yield from _render_metric(
-            "release_expiry_time_seconds",
-            "gauge",
-            "When the newest release expires.",
-            [({}, updates.expires)],
+        yield from _render_value(
+            "release_expiry_time_seconds", "When the newest release expires.", updates.expires
         )
 
     membership = status.membership
-    expiry: list[Sample] = [({}, status.certificate_until)]
     warnings = [({"kind": warning.kind}, 1) for warning in membership.warnings]
-    yield from _render_metric(
-        "certificate_expiry_time_seconds", "gauge", "When this device's membership expires.", expiry
+    yield from _render_value(
+        "certificate_expiry_time_seconds",
+        "When this device's membership expires.",
+        status.certificate_until,
+    )
+    yield from _render_value(
+        "revoked", "1 if this device's membership was revoked.", status.is_revoked
+    )
+    yield from _render_value(
+        "inviters", "Devices known to be able to invite.", len(membership.inviters)
     )
     yield from _render_metric(
-        "revoked",
-        "gauge",
-        "1 if this device's membership was revoked.",
-        [({}, status.is_revoked)],
-    )
-    yield from _render_metric(
-        "inviters",
-        "gauge",
-        "Devices known to be able to invite.",
-        [({}, len(membership.inviters))],
-    )
-    yield from _render_metric(
-        "membership_warning",
-        "gauge",
-        "A warning about the network's membership; always 1.",
-        warnings,
+        "membership_warning", "A warning about the network's membership; always 1.", warnings
     )
 
 
 def _render_feed_metrics(feeds: Sequence[FeedStatus]) -> Iterator[str]:
     """Render the state of each feed, or nothing on a device without feeds."""
-    if not feeds:
-        return
     labelled = [({"dataset": feed.dataset}, feed) for feed in feeds]
     failing = [(labels, feed.error is not None) for labels, feed in labelled]
     warnings = [(labels, feed.warning is not None) for labels, feed in labelled]
     times = [(labels, feed.updated_at) for labels, feed in labelled]
     rows = [(labels, feed.rows) for labels, feed in labelled]
+    yield from _render_metric("feed_failing", "1 while a feed cannot update its table.", failing)
     yield from _render_metric(
-        "feed_failing", "gauge", "1 while a feed cannot update its table.", failing
+        "feed_warning", "1 while a feed has a problem that does not stop it.", warnings
     )
     yield from _render_metric(
-        "feed_warning", "gauge", "1 while a feed has a problem that does not stop it.", warnings
+        "feed_update_time_seconds", "When a feed last ran its query or received a reading.", times
     )
-    yield from _render_metric(
-        "feed_update_time_seconds",
-        "gauge",
-        "When a feed last ran its query or received a reading.",
-        times,
-    )
-    yield from _render_metric("feed_rows", "gauge", "Rows in a feed's table.", rows)
+    yield from _render_metric("feed_rows", "Rows in a feed's table.", rows)
 
 
 def _render_request_metrics(tasks: Sequence[Task], guests: int, approvals: int) -> Iterator[str]:
@@ -223,7 +185,7 @@ def _render_request_metrics(tasks: Sequence[Task], guests: int, approvals: int) 
         ({"of": "approval"}, approvals),
     ]
     yield from _render_metric(
-        "requests_waiting", "gauge", "Requests awaiting the owner's decision.", waiting
+        "requests_waiting", "Requests awaiting the owner's decision.", waiting
     )
 
 
@@ -232,31 +194,28 @@ def _render_task_metrics(
 ) -> Iterator[str]:
     """Render the metrics of the tasks that this device takes part in."""
     active = [(_labels(task), task) for task in tasks if task.state not in ("offered", "left")]
-    for name, kind, help, field in TASK_METRICS:
+    for name, help, field in TASK_METRICS:
         yield from _render_metric(
-            name, kind, help, [(labels, getattr(task, field)) for labels, task in active]
+            name, help, [(labels, getattr(task, field)) for labels, task in active]
         )
     traffic = [
         ({**labels, "direction": direction}, size_bytes)
         for labels, task in active
         for direction, size_bytes in (("sent", task.bytes_sent), ("received", task.bytes_received))
     ]
-    yield from _render_metric("bytes_total", "counter", "Bytes transferred in exchanges.", traffic)
+    yield from _render_metric("bytes_total", "Bytes transferred in exchanges.", traffic)
 
     states = [({**labels, "state": task.state}, 1) for labels, task in active]
     causes = [
         ({**labels, "cause": task.blocked.cause}, 1) for labels, task in active if task.blocked
     ]
     approvals = [(labels, task.approval is not None) for labels, task in active]
-    yield from _render_metric("task_state", "gauge", "State of the task; always 1.", states)
+    yield from _render_metric("task_state", "State of the task; always 1.", states)
     yield from _render_metric(
-        "task_blocked", "gauge", "Reason why the model's update waits; always 1.", causes
+        "task_blocked", "Reason why the model's update waits; always 1.", causes
     )
     yield from _render_metric(
-        "task_approval_waiting",
-        "gauge",
-        "1 while the task awaits this owner's approval.",
-        approvals,
+        "task_approval_waiting", "1 while the task awaits this owner's approval.", approvals
     )
 
     ages = [(labels, _compute_age(update_times.get(task.id), now)) for labels, task in active]
@@ -267,42 +226,32 @@ def _render_task_metrics(
         for labels, coverage in coverages
     ]
     yield from _render_metric(
-        "model_age_seconds", "gauge", "Time since the model was last updated on this device.", ages
+        "model_age_seconds", "Time since the model was last updated on this device.", ages
     )
     yield from _render_metric(
-        "model_missing_devices", "gauge", "Participants whose rows the model lacks.", missing
+        "model_missing_devices", "Participants whose rows the model lacks.", missing
     )
     unreadable = [(labels, len(task.unreadable)) for labels, task in active]
     yield from _render_metric(
         "task_unreadable_files",
-        "gauge",
         "Participants whose data file is short or cannot be read.",
         unreadable,
     )
     yield from _render_metric(
         "model_offline_rows_age_seconds",
-        "gauge",
         "Age of the oldest contribution of an offline device to the model.",
         offline_ages,
     )
 
     unread = [(labels, task.unread.rows) for labels, task in active if task.unread]
-    if unread:
-        yield from _render_metric(
-            "task_unread_rows",
-            "gauge",
-            "Appended rows that wait for more before they are learned.",
-            unread,
-        )
+    yield from _render_metric(
+        "task_unread_rows", "Appended rows that wait for more before they are learned.", unread
+    )
     sizes = [(labels, task.source_size) for labels, task in active if task.source_size]
-    if sizes:
-        ratios = [(labels, size.size_bytes / size.limit_bytes) for labels, size in sizes]
-        yield from _render_metric(
-            "task_source_size_ratio",
-            "gauge",
-            "Size of the data relative to the limit, from 0.8 on.",
-            ratios,
-        )
+    ratios = [(labels, size.size_bytes / size.limit_bytes) for labels, size in sizes]
+    yield from _render_metric(
+        "task_source_size_ratio", "Size of the data relative to the limit, from 0.8 on.", ratios
+    )
 
     forecasts: list[tuple[Mapping[str, str], SeriesSummary]] = []
     for labels, task in active:
@@ -311,8 +260,7 @@ def _render_task_metrics(
             forecasts += [({**labels, "series": each.column}, each) for each in forecast.series]
         elif forecast:
             forecasts.append((labels, forecast))
-    if forecasts:
-        yield from _render_forecast_metrics(forecasts)
+    yield from _render_forecast_metrics(forecasts)
 
 
 def _render_forecast_metrics(
@@ -327,12 +275,10 @@ def _render_forecast_metrics(
     stale = [(labels, summary.is_stale) for labels, summary in forecasts]
     unusual = [(labels, summary.is_unusual) for labels, summary in forecasts]
     yield from _render_metric(
-        "forecast_error", "gauge", "Mean absolute error on the held-out readings.", errors
+        "forecast_error", "Mean absolute error on the held-out readings.", errors
     )
-    yield from _render_metric("forecast_stale", "gauge", "1 while the readings are overdue.", stale)
-    yield from _render_metric(
-        "forecast_unusual", "gauge", "1 while the latest reading is unusual.", unusual
-    )
+    yield from _render_metric("forecast_stale", "1 while the readings are overdue.", stale)
+    yield from _render_metric("forecast_unusual", "1 while the latest reading is unusual.", unusual)
 
 
 def _find_oldest_offline_rows(coverage: Coverage) -> float | None:
@@ -355,7 +301,14 @@ def _labels(task: TaskStatus) -> dict[str, str]:
     return {"task": task.name, "id": task.id[:12]}
 
 
-def _render_metric(name: str, kind: str, help: str, samples: Iterable[Sample]) -> Iterator[str]:
+def _render_value(name: str, help: str, value: float | None) -> Iterator[str]:
+    """Render a metric that has one sample without labels."""
+    return _render_metric(name, help, [({}, value)])
+
+
+def _render_metric(name: str, help: str, samples: Iterable[Sample]) -> Iterator[str]:
+    """Render a metric, or nothing if it has no samples. Only a counter's name ends in "_total"."""
+    kind = "counter" if name.endswith("_total") else "gauge"
     present = [(labels, value) for labels, value in samples if value is not None]
     if not present:
         return
