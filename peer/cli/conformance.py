@@ -85,6 +85,8 @@ def prepare(folder: Path) -> None:
 
     This writes the target's key, its certificates, one task and four rows to DIR.
     """
+    from protocol.conformance.fixtures import Kit
+
     from ..home.atomic_files import write_atomic
 
     out = get_output()
@@ -92,7 +94,7 @@ def prepare(folder: Path) -> None:
     now = int(time.time())
     seed = secrets.token_hex(16)
     secret = {"now": now, "seed": seed}
-    kit = _build_kit(now, seed)
+    kit = Kit(now, bytes.fromhex(seed))
     for name, content in {SEED_FILE: json.dumps(secret).encode() + b"\n", **kit.files()}.items():
         write_atomic(folder / name, content)
     out.print_result(
@@ -329,11 +331,13 @@ def export(folder: Path) -> None:
 
 
 def _load_kit(folder: Path) -> Kit:
+    from protocol.conformance.fixtures import Kit
+
     from ..local_api.api_client import ControlError, Exit
 
     try:
         secret = json.loads((folder / SEED_FILE).read_text(encoding="utf-8"))
-        return _build_kit(int(secret["now"]), secret["seed"])
+        return Kit(int(secret["now"]), bytes.fromhex(secret["seed"]))
     except (OSError, ValueError, KeyError, TypeError):
         remedy = f"chinwag conformance prepare {shlex.quote(str(folder))}"
         raise ControlError(
@@ -341,12 +345,6 @@ def _load_kit(folder: Path) -> Kit:
             remedy,
             Exit.USAGE,
         ) from None
-
-
-def _build_kit(now: int, seed: str) -> Kit:
-    from protocol.conformance.fixtures import Kit
-
-    return Kit(now, bytes.fromhex(seed))
 
 
 ROLE_BY_OPTION: Final = {

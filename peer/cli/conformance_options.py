@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import shlex
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -15,11 +15,12 @@ import click
 
 from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import CommandOutput
+from .root_command import combine_options
 
 if TYPE_CHECKING:
     from protocol.conformance.runner import CaseOutcome
 
-SHARED_OPTIONS: Final = (
+add_shared_options: Final = combine_options(
     click.option(
         "--only",
         multiple=True,
@@ -61,7 +62,7 @@ SHARED_OPTIONS: Final = (
 
 @dataclass(frozen=True, kw_only=True)
 class SharedOptions:
-    """The values of `SHARED_OPTIONS`, and the timeout that both commands take."""
+    """The values of `add_shared_options`, and the timeout that both commands take."""
 
     only: tuple[str, ...]
     is_strict: bool
@@ -72,12 +73,6 @@ class SharedOptions:
     junit: Path | None
     page: Path | None
     timeout_s: float
-
-
-def add_shared_options(command: Callable[..., int]) -> Callable[..., int]:
-    for option in reversed(SHARED_OPTIONS):
-        command = option(command)
-    return command
 
 
 def parse_command(command: str) -> list[str]:

@@ -6,7 +6,7 @@ import difflib
 import json
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
@@ -201,6 +201,17 @@ def _make_global_options(is_root: bool) -> list[click.Parameter]:
 yes_option: Final = click.option(
     "--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation."
 )
+
+
+def combine_options(*options: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Return one decorator that adds click options to a command, in the given order."""
+
+    def decorate(command: Any) -> Any:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return decorate
 
 
 class Command(click.Command):

@@ -11,12 +11,15 @@ from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
 from ..core.events import TaskId
-from ..core.tasks.revisions import TaskLineage
-from ..daemon.data_sources import DataSources
 from ..home.config import Home, TaskTable, load_config
 from ..home.store import read_saved
 from ..local_api.api_client import ControlError, Exit
-from .task_lookup import decode_built_in_tasks, describe_model_caveat, load_saved_task
+from .task_lookup import (
+    decode_built_in_tasks,
+    describe_model_caveat,
+    load_saved_task,
+    open_data_sources,
+)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -46,9 +49,7 @@ def load_forecast_task(home: Path, name: str | None) -> StoredForecastTask:
         raise ControlError(
             f"This device does not take part in {task.name} yet.", remedy, Exit.FAILED
         )
-    table = DataSources(Home(home), load_config(Home(home)), TaskLineage(saved).list_former).table(
-        task_id, task.name
-    )
+    table = open_data_sources(home, saved).table(task_id, task.name)
     if table.serves_mixture:
         task = switch_to_mixture(task)
     result = saved.results.get((task_id, "statistics"))

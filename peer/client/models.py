@@ -301,12 +301,9 @@ def load_stored_model(home: Path, name: str | None) -> StoredModel:
     from protocol.cards.task_drafts import switch_to_mixture
 
     from ..core.model_state.model_count import count_model
-    from ..core.tasks.revisions import TaskLineage
-    from ..daemon.data_sources import DataSources
-    from ..home.config import Home, load_config
     from ..learning.models import fit
     from ..local_api.api_client import ControlError, Exit
-    from .task_lookup import load_saved_task
+    from .task_lookup import load_saved_task, open_data_sources
 
     task_id, task, saved = load_saved_task(home, name, for_model=True)
     latest = find_published_result(saved, task_id, task) or _find_local_model(saved, task_id)
@@ -321,9 +318,7 @@ def load_stored_model(home: Path, name: str | None) -> StoredModel:
             f"There is no model of {task.name} on this device yet.", remedy, Exit.FAILED
         )
     result, statistics, weights = latest
-    table = DataSources(Home(home), load_config(Home(home)), TaskLineage(saved).list_former).table(
-        task_id, task.name
-    )
+    table = open_data_sources(home, saved).table(task_id, task.name)
     if table.serves_mixture:
         task = switch_to_mixture(task)
     count = None

@@ -5,15 +5,11 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from ..terminal.output import get_output
-
-if TYPE_CHECKING:
-    pass
-
 
 FEED_URL: Final = re.compile(
     r"\s*([a-z][\w+:-]*\w://|jdbc:|[a-z][\w+]+:\S*@|(.*[;?& ])?(password|pwd)=)", re.IGNORECASE

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
     from ..core.events import TaskId
     from ..core.persisted_records import Saved
+    from ..daemon.data_sources import DataSources
     from ..web.responses import Task as TaskSummary
     from ..web.responses import TaskStatus
     from ..web.routes.disclosure_approvals import OpenApproval
@@ -133,6 +134,15 @@ def load_saved_task(
             f"There is no task {name!r} here; there are: {names}.", "chinwag task list", Exit.USAGE
         )
     raise ControlError(f"More than one task matches: {names}.", "name one with --task", Exit.USAGE)
+
+
+def open_data_sources(home: Path, saved: Saved) -> DataSources:
+    """Return this device's data settings, which a task inherits from its earlier revisions."""
+    from ..core.tasks.revisions import TaskLineage
+    from ..daemon.data_sources import DataSources
+    from ..home.config import Home, load_config
+
+    return DataSources(Home(home), load_config(Home(home)), TaskLineage(saved).list_former)
 
 
 def has_saved_task(home: Path, name: str) -> bool:

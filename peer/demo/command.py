@@ -92,7 +92,11 @@ def demo(
         with out.busy(f"starting {plural(count, 'peer')} …"):
             if is_shown:  # Open the page before training, so that the user sees the scores rise.
                 is_shown = open_browser(page.link())
-            n_rows = _start(network)
+            network.create_homes()
+            for peer in network.peers:
+                peer.start()
+            n_rows = network.write_datasets()
+            network.start_task()
         if is_shown:
             out.note("The page is open in your browser: draw a digit.")
         else:
@@ -118,15 +122,6 @@ def demo(
         "chinwag init --data FILE --target COLUMN",
         "to make this device a peer with rows of its own",
     )
-
-
-def _start(network: DemoNetwork) -> int:
-    network.create_homes()
-    for peer in network.peers:
-        peer.start()
-    n_rows = network.write_datasets()
-    network.start_task()
-    return n_rows
 
 
 def _has_learned(peer: DemoPeer, count: int) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from types import TracebackType
 from typing import Any
 
 
@@ -21,12 +20,7 @@ class KeyReader:
         def __enter__(self) -> KeyReader:
             return self
 
-        def __exit__(
-            self,
-            kind: type[BaseException] | None,
-            error: BaseException | None,
-            trace: TracebackType | None,
-        ) -> None:
+        def __exit__(self, *_: object) -> None:
             pass
 
         def pressed(self) -> str | None:
@@ -44,12 +38,7 @@ class KeyReader:
                 tty.setcbreak(0)
             return self
 
-        def __exit__(
-            self,
-            kind: type[BaseException] | None,
-            error: BaseException | None,
-            trace: TracebackType | None,
-        ) -> None:
+        def __exit__(self, *_: object) -> None:
             if self._before is not None:
                 import termios
 

@@ -12,7 +12,7 @@ from ..text.formatting import format_bytes, format_score, plural
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from .peer_processes import DemoNetwork, DemoPeer
+    from .peer_processes import DemoNetwork
 
 SPARKLINE_WIDTH = 16
 
@@ -82,17 +82,14 @@ def render_dashboard(
             *row[5:],
         ]
         if not peer.is_running:
-            styled = [*row[:4], Text(_describe_exit(peer), style="red"), *row[5:]]
+            state = "crashed" if peer.is_wanted else "killed"
+            styled = [*row[:4], Text(state, style="red"), *row[5:]]
         table.add_row(*styled, style=style)
     below = [t for t in (format_baseline(network), _format_state(network, elapsed_s)) if t]
     parts: list[RenderableType] = [Text(title), Text(), table, Text(), *(Text(t) for t in below)]
     if not is_over:
         parts.append(Text(_format_key_help(network), style="dim"))
     return Group(*parts)
-
-
-def _describe_exit(peer: DemoPeer) -> str:
-    return "crashed" if peer.is_wanted else "killed"
 
 
 def _format_state(network: DemoNetwork, elapsed_s: float) -> str:

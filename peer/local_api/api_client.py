@@ -160,6 +160,15 @@ class Control:
             )
         return cls(host, port, token, pid, mark, home)
 
+    @classmethod
+    def find(cls, home: Path) -> Control | None:
+        """Return a client for the daemon of `home`, or None if no daemon answers."""
+        try:
+            control = cls.of(home)
+        except ControlError:
+            return None
+        return control if control.is_answering() else None
+
     def get(self, path: str, timeout_s: float = CALL_TIMEOUT_S) -> dict[str, Any]:
         """Send a GET request and return the JSON response. Raise ControlError on failure."""
         return self._call("GET", path, None, timeout_s)
@@ -242,6 +251,19 @@ class Control:
             ) from None
         finally:
             connection.close()
+
+
+def reload_daemon(home: Path) -> bool:
+    """Make the daemon follow the stored settings, such as feeds and MQTT brokers. Return False if
+    it is not running; it then reads them when it next starts.
+    """
+    try:
+        Control.of(home).post("/reload")
+    except ControlError as error:
+        if error.exit != Exit.NOT_RUNNING:
+            raise
+        return False
+    return True
 
 
 def make_not_running_error(home: Path | None) -> ControlError:

@@ -29,6 +29,8 @@ from ..text.shell_quoting import adapt_commands, adapt_message_fields
 if TYPE_CHECKING:
     from rich.console import Console
 
+    from ..home.config import Config
+
 BARS: Final = "▁▂▃▄▅▆▇█"
 
 
@@ -79,6 +81,12 @@ class CommandOutput:
         from ..home.layout import Home
 
         return Home.find(self.settings.home).path
+
+    def load_config(self) -> Config:
+        """Read config.toml in the peer's home folder. Raises ConfigError."""
+        from ..home.config import Home, load_config
+
+        return load_config(Home(self.home))
 
     @property
     def is_json(self) -> bool:

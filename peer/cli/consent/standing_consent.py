@@ -93,17 +93,10 @@ def allow(
     device: str,
     source: str | None,
     columns: tuple[str, ...],
-    topics: bool,
-    updates: str | None,
-    trees: bool,
-    exact_answers: bool,
-    exact_times: bool,
-    epsilon: float | None,
-    noisy_only: bool,
     until: datetime | None,
-    no_end: bool,
     is_dry_run: bool,
     is_sure: bool,
+    **choices: Any,
 ) -> None:
     """Give DEVICE standing consent: accept its tasks and studies on one dataset without asking,
     within the given limits.
@@ -116,22 +109,13 @@ def allow(
       chinwag allow north --data patients --updates per-site --exact-answers
     """
     out = get_output()
-    if noisy_only and updates is not None:
+    limits = GrantLimits(**choices)
+    if limits.noisy_only and limits.updates is not None:
         raise click.UsageError(
             "--noisy-only excludes --updates, which applies to requests without noise."
         )
-    if until is not None and no_end:
+    if until is not None and limits.no_end:
         raise click.UsageError("--no-end excludes --until.")
-    limits = GrantLimits(
-        topics=topics,
-        updates=updates,
-        trees=trees,
-        exact_answers=exact_answers,
-        exact_times=exact_times,
-        epsilon=epsilon,
-        noisy_only=noisy_only,
-        no_end=no_end,
-    )
     if source is not None:
         limits = limits._replace(source=resolve_storable_source(source))
     if columns:
@@ -149,11 +133,8 @@ def allow(
             unwrap_response(draft), *form, "", *draft.form.details, "Dry run: nothing was allowed."
         )
         return
-    out.print_info(
-        *format_request(out, draft.form, dataset=draft.terms.dataset_name, details="add --dry-run"),
-        "",
-    )
-    if draft.feed_topics and not topics and not columns:
+    print_draft(out, draft, details="add --dry-run")
+    if draft.feed_topics and not limits.topics and not columns:
         out.print_info(
             "Sensors that first report later are not covered. To include them, add --topics.", ""
         )
@@ -238,17 +219,19 @@ def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool
             "Also boosted trees and k-means, which often reveal single rows?", default=False
         )
     draft = post_grant(control, body, is_dry_run=True)
-    out.print_info(
-        *format_request(
-            out,
-            draft.form,
-            dataset=terms.dataset_name,
-            details="afterwards, chinwag grants --details",
-        ),
-        "",
-    )
+    print_draft(out, draft)
     if click.confirm("Give this standing consent?", default=False):
         out.print_info(*_format_outcome(out, post_grant(control, body)))
+
+
+def print_draft(
+    out: CommandOutput,
+    draft: StandingGrantSummary,
+    details: str = "afterwards, chinwag grants --details",
+) -> None:
+    """Print the form of a standing grant. `details` says where to find its full terms."""
+    form = format_request(out, draft.form, dataset=draft.terms.dataset_name, details=details)
+    out.print_info(*form, "")
 
 
 def _is_first_request(control: Control, terms: StandingTerms) -> bool:

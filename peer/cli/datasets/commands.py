@@ -93,14 +93,13 @@ def check(
 
     FILE may also be a folder or a quoted glob pattern. It defaults to the file given to init.
     """
-    from ...home.config import Home, load_config
     from ...home.dataset_mappings import describe_saved_mapping, list_recodes
     from ...local_api.api_client import ControlError, Exit
     from ...worker.dataset_registration import load_saved_mapping
 
     out = get_output()
     if file is None:
-        config = load_config(Home(out.home))
+        config = out.load_config()
         file, target = config.rows.source, target or config.rows.target
         if file is None:
             raise ControlError("Specify the file to check.", "chinwag data check FILE", Exit.USAGE)
@@ -312,13 +311,10 @@ def _count_usable_rows(home: Path, name: str | None, source: str) -> int:
     incompatible with the task.
     """
     from ...client.task_lookup import load_saved_task
-    from ...home.config import Home, load_config
     from ...tabular.loader import read_rows
 
     task_id, task, _ = load_saved_task(home, name)
-    tables = load_config(Home(home)).tasks
-    table = tables.get(task_id.hex()[:16]) or tables.get(task.name)
-    return len(read_rows(task, source, table.map if table else {}))
+    return len(read_rows(task, source, load_mapping(home, task_id.hex(), task.name)))
 
 
 def _parse_units(units: Iterable[tuple[str, str]], task: Task | None) -> dict[str, str]:

@@ -35,7 +35,7 @@ from ...feeds.storage import (
 from ...home.config import Home
 from ...home.datasets import Dataset, DatasetRegistry, find_by_source
 from ...home.mqtt_settings import BadUrl, parse_broker_url
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import ControlError, Exit, reload_daemon
 from ...relay.web_proxy import remember_proxy
 from ...tabular.io.file_validation import source_id
 from ...terminal.output import CommandOutput
@@ -132,11 +132,7 @@ def add_feed(
             register(str(feed.table), name)
         feed.save_settings(settings)
     except OSError as error:
-        raise ControlError(
-            f"{feed.folder} cannot be written: {error.strerror}.",
-            "free some disk space",
-            Exit.FAILED,
-        ) from None
+        raise _make_write_error(feed, error) from None
     finally:
         if is_new and not feed.is_active:
             feed.delete_folder()
@@ -218,11 +214,7 @@ def refresh_feed(
     try:
         feed.save_settings(settings)
     except OSError as error:
-        raise ControlError(
-            f"{feed.folder} cannot be written: {error.strerror}.",
-            "free some disk space",
-            Exit.FAILED,
-        ) from None
+        raise _make_write_error(feed, error) from None
     reload_daemon(out.home)
     out.print_result(
         {"feed": describe_feed(feed, name, settings, state)},
@@ -235,17 +227,6 @@ def delete_feed(home: Path, feed: Feed) -> None:
     feed.deactivate()
     reload_daemon(home)
     feed.delete_folder()
-
-
-def reload_daemon(home: Path) -> bool:
-    """Make the daemon follow the stored feeds. Return False if it is not running."""
-    try:
-        Control.of(home).post("/reload")
-    except ControlError as error:
-        if error.exit != Exit.NOT_RUNNING:
-            raise
-        return False
-    return True
 
 
 def _build_sql_settings(out: CommandOutput, text: str, options: FeedOptions) -> SqlSettings:
@@ -458,6 +439,11 @@ def _show_rows(out: CommandOutput, message: str) -> Iterator[Callable[[int], Non
             out.note(f"{message}: {plural(noted_rows, 'row')}")
 
     yield note_rows
+
+
+def _make_write_error(feed: Feed, error: OSError) -> ControlError:
+    problem = f"{feed.folder} cannot be written: {error.strerror}."
+    return ControlError(problem, "free some disk space", Exit.FAILED)
 
 
 def _summarize(

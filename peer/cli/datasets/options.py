@@ -17,7 +17,7 @@ import click
 from ...client import routes
 from ...client.sources import resolve_dataset_name, resolve_storable_source
 from ...terminal.output import CommandOutput
-from ..root_command import yes_option
+from ..root_command import combine_options, yes_option
 from ..tasks.evaluation_options import add_evaluation_options, get_evaluation_fields
 from .profile_cache import is_large
 
@@ -76,11 +76,10 @@ def select_sheet(out: CommandOutput, source: str | None, sheet: str | None) -> s
     if sheet is None:
         return source
 
-    from ...home.config import Home, load_config
     from ...local_api.api_client import ControlError, Exit
     from ...tabular.io.file_validation import join_sheet_source
 
-    source = source or load_config(Home(out.home)).rows.source
+    source = source or out.load_config().rows.source
     if source is None:
         raise ControlError(
             "Specify the workbook or data file that the option applies to.",
@@ -90,29 +89,36 @@ def select_sheet(out: CommandOutput, source: str | None, sheet: str | None) -> s
     return join_sheet_source(source, sheet)
 
 
-def add_dataset_options(command: Any) -> Any:
-    """Add the options that select the local dataset for a task: --data, --sheet, --test, --holdout
-    and --yes.
+def resolve_table(out: CommandOutput, source: str | None, sheet: str | None) -> str | None:
+    """Return the absolute source for the values of --data and the layout options, or None if
+    neither was given.
     """
-    for option in (
-        add_evaluation_options,
-        yes_option,
-        click.option(
-            "--holdout",
-            type=click.FloatRange(0, 1, max_open=True),
-            help="Fraction of rows held out for scoring (default: 0.2).",
-        ),
-        click.option("--test", metavar="FILE", help="Test data, used only for scoring."),
-        sheet_option,
-        click.option(
-            "--data",
-            "source",
-            metavar="FILE",
-            help="Data file or dataset name (default: the one given to init).",
-        ),
-    ):
-        command = option(command)
-    return command
+    source = select_sheet(out, source, sheet)
+    return resolve_storable_source(source) if source else None
+
+
+data_option: Final = click.option(
+    "--data",
+    "source",
+    metavar="FILE",
+    help="Data file or dataset name (default: the one given to init).",
+)
+
+add_dataset_options: Final = combine_options(
+    data_option,
+    sheet_option,
+    click.option("--test", metavar="FILE", help="Test data, used only for scoring."),
+    click.option(
+        "--holdout",
+        type=click.FloatRange(0, 1, max_open=True),
+        help="Fraction of rows held out for scoring (default: 0.2).",
+    ),
+    yes_option,
+    add_evaluation_options,
+)
+"""Add the options that select the local dataset for a task: --data, --sheet, --test, --holdout
+and --yes.
+"""
 
 
 class ColumnValueParam(click.ParamType):  # type: ignore[type-arg]
@@ -199,11 +205,10 @@ def accept_task(
 
     Raise ControlError, with a suggested fix, if the data is incompatible with the task.
     """
-    from ...home.config import Home, load_config
     from ...home.dataset_mappings import describe_saved_mapping
     from ...local_api.api_client import READ_TIMEOUT_S, ControlError
 
-    source = fields.get("source") or load_config(Home(out.home)).rows.source
+    source = fields.get("source") or out.load_config().rows.source
     before = load_mapping(out.home, task_id, name)
     body = fields if mapping is None else fields | {"map": mapping}
     try:

@@ -14,6 +14,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import FEED_URL, resolve_storable_source
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ..duration_option import DurationOption
@@ -163,7 +164,7 @@ def list_datasets() -> None:
     from ...local_api.api_client import READ_TIMEOUT_S
 
     out = get_output()
-    control = _connect(out.home)
+    control = Control.find(out.home)
     if control is None:
         datasets = _describe_offline(out.home)
     else:
@@ -267,19 +268,6 @@ def remove(name: str, is_sure: bool) -> None:
     out.print_result(unwrap_response(result), f"Removed {dataset.name}. {file}")
 
 
-def _connect(home: Path) -> Control | None:
-    """Return a client of the daemon, or None if the daemon is not running."""
-    from ...local_api.api_client import Control, ControlError, Exit
-
-    try:
-        control = Control.of(home)
-    except ControlError as error:
-        if error.exit != Exit.NOT_RUNNING:
-            raise
-        return None
-    return control if control.is_answering() else None
-
-
 def _find_feed(home: Path, source: str) -> Feed | None:
     """Return the feed that writes a dataset's file, or None. A device without feeds does not load
     their code.
@@ -311,7 +299,7 @@ def _register(
 ) -> DatasetAdded:
     """Add a file as a dataset, through the daemon if it is running."""
 
-    control = _connect(home)
+    control = Control.find(home)
     if control is None:
         return _add_offline(home, source, name, replace, mapping)
     body = {"source": source, "name": name, "replace": replace, "map": mapping}

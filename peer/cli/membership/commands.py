@@ -51,18 +51,13 @@ def join(link: tuple[str, ...], at: tuple[str, ...], name: str | None, leave_net
     `init`.
     """
     from ...links.join_client import parse_inviter_addresses, parse_link
-    from ...local_api.api_client import Control, ControlError, Exit
+    from ...local_api.api_client import Control
 
     out = get_output()
     text = "".join(link)  # A terminal or mail client may have wrapped the link.
     addresses = parse_inviter_addresses(at, parse_link(text, "join"))
-    try:
-        control: Control | None = Control.of(out.home)
-    except ControlError as error:
-        if error.exit != Exit.NOT_RUNNING:
-            raise
-        control = None
-    if control is not None and control.is_answering():
+    control = Control.find(out.home)
+    if control is not None:
         request: dict[str, object] = {"link": text, "leave_network": leave_network} | (
             {"name": name} if name else {}
         )

@@ -39,7 +39,7 @@ def move(target: Path | None, source: Path | None) -> None:
     """
     from ...home import identity_transfer
     from ...home.config import Home, load_identity
-    from ...local_api.api_client import Control, ControlError
+    from ...local_api.api_client import Control
 
     out = get_output()
     home = Home(out.home)
@@ -49,13 +49,9 @@ def move(target: Path | None, source: Path | None) -> None:
         )
     if target is not None:
         folder = target.expanduser().absolute()
-        try:
-            running = Control.of(home.path)
-        except ControlError:
-            pass
-        else:
-            if running.is_answering():
-                stop_daemon(running)
+        running = Control.find(home.path)
+        if running is not None:
+            stop_daemon(running)
         with out.busy("moving …"):
             identity_transfer.export_peer(home, folder)
         out.print_result(

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from ...client import routes
+from ...client.standing_grants import GrantLimits, allow_device
 from ...terminal.output import CommandOutput
-from ...terminal.short_form import format_request
+from ..consent.standing_consent import print_draft
 from ..tasks.display import require_consent
 
 if TYPE_CHECKING:
@@ -42,22 +43,16 @@ exact_answers_option = click.option(
 
 
 def check_consent_options(
-    out: CommandOutput,
-    *,
-    allow: bool,
-    trees: bool,
-    exact_answers: bool,
-    will_ask: bool,
-    exact_times: bool = False,
+    out: CommandOutput, limits: GrantLimits, *, allow: bool, will_ask: bool
 ) -> None:
     """Refuse options that would fail only after the device has joined. `will_ask` is true if the
     consent needs a confirmation.
     """
-    if trees and not allow:
+    if limits.trees and not allow:
         raise click.UsageError("--trees needs --allow.")
-    if exact_answers and not allow:
+    if limits.exact_answers and not allow:
         raise click.UsageError("--exact-answers needs --allow.")
-    if exact_times and not exact_answers:
+    if limits.exact_times and not limits.exact_answers:
         raise click.UsageError("--exact-times needs --allow and --exact-answers.")
     if allow and will_ask and not out.is_terminal:
         # Without a terminal, this raises the error that names --yes.
@@ -68,29 +63,19 @@ def allow_inviter(
     out: CommandOutput,
     control: Control,
     inviter: str,
+    limits: GrantLimits,
     *,
-    trees: bool,
-    exact_answers: bool,
     is_sure: bool,
-    exact_times: bool = False,
     is_mine: bool = False,
     is_agreed: bool = False,
 ) -> StandingGrantSummary:
     """Show the terms, give the device with the id `inviter` standing consent without an end date,
     and return the grant. If the owner `is_agreed` through `--mine`, nothing is shown or asked.
     """
-    from ...client.standing_grants import GrantLimits, allow_device
 
     with out.busy("connecting …"):
         wait_for_name(control, inviter)
-    limits = GrantLimits(
-        trees=trees,
-        exact_answers=exact_answers,
-        exact_times=exact_times,
-        no_end=True,
-        open_tasks=is_mine,
-        later_columns=is_mine,
-    )
+    limits = limits._replace(no_end=True, open_tasks=is_mine, later_columns=is_mine)
     draft = allow_device(control, inviter, limits, is_dry_run=True)
     if draft.feed_topics:
         # A new feed has only the columns of its first messages, and the consent is meant for the
@@ -99,15 +84,7 @@ def allow_inviter(
         draft = allow_device(control, inviter, limits, is_dry_run=True)
     if is_agreed:
         return allow_device(control, inviter, limits.restrict_to(draft))
-    out.print_info(
-        *format_request(
-            out,
-            draft.form,
-            dataset=draft.terms.dataset_name,
-            details="afterwards, chinwag grants --details",
-        ),
-        "",
-    )
+    print_draft(out, draft)
     require_consent(out, is_sure, "Give this standing consent?")
     return allow_device(control, inviter, limits.restrict_to(draft))
 

@@ -11,8 +11,9 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...client.standing_grants import GrantLimits
 from ...terminal.output import CommandOutput, format_time, get_output
-from ...terminal.short_form import format_request
+from ..consent.standing_consent import print_draft
 from ..duration_option import DurationOption
 from ..root_command import Command, yes_option
 from ..system.start import ensure_daemon
@@ -85,24 +86,14 @@ def recover(
         raise click.UsageError("--move-consent needs a LINK, and replaces --allow.")
     if grantee is not None and not out.is_terminal:
         require_consent(out, is_sure, "")  # Without --yes, this raises before anything has changed.
-    check_consent_options(
-        out, allow=allow, trees=trees, exact_answers=exact_answers, will_ask=not is_sure
-    )
+    limits = GrantLimits(trees=trees, exact_answers=exact_answers)
+    check_consent_options(out, limits, allow=allow, will_ask=not is_sure)
     if link:
         parse_link(text, "recover")
     load_identity(home)  # This raises the usual error if the folder holds no peer.
     control = ensure_daemon(out, home)
     if link:
-        _follow_link(
-            out,
-            control,
-            text,
-            grantee,
-            allow=allow,
-            trees=trees,
-            exact_answers=exact_answers,
-            is_sure=is_sure,
-        )
+        _follow_link(out, control, text, grantee, limits, allow=allow, is_sure=is_sure)
     else:
         _create_link(out, control, ttl, is_sure)
 
@@ -148,10 +139,9 @@ def _follow_link(
     control: Control,
     link: str,
     grantee: str | None,
+    limits: GrantLimits,
     *,
     allow: bool,
-    trees: bool,
-    exact_answers: bool,
     is_sure: bool,
 ) -> None:
     from protocol.membership.identity import format_short_id
@@ -182,14 +172,7 @@ def _follow_link(
     next_step = ("chinwag status", "")
     if allow and is_follower:
         out.print_info(message)
-        granted = allow_inviter(
-            out,
-            control,
-            answer.founder,
-            trees=trees,
-            exact_answers=exact_answers,
-            is_sure=is_sure,
-        )
+        granted = allow_inviter(out, control, answer.founder, limits, is_sure=is_sure)
         result["grant"] = unwrap_response(granted)
         message = format_grant(granted)
     elif grants and (grantee is not None or (out.is_terminal and not is_sure)):
@@ -266,13 +249,8 @@ def _move_grants(
             control, grant.id, body={"device": founder, "dry_run": True}
         )
         terms = draft.terms
-        out.print_info(
-            "",
-            *format_request(
-                out, draft.form, dataset=terms.dataset_name, details="chinwag grants --details"
-            ),
-            "",
-        )
+        out.print_info("")
+        print_draft(out, draft, details="chinwag grants --details")
         question = (
             f"Move this standing consent from {grant.terms.device_name} to {terms.device_name}?"
         )

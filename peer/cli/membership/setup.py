@@ -14,6 +14,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.sources import is_empty_feed, is_feed_table
+from ...client.standing_grants import GrantLimits
 from ...terminal.output import CommandOutput, get_output
 from ..datasets.options import select_sheet, sheet_option
 from ..duration_option import DurationOption
@@ -157,8 +158,8 @@ def setup(
         raise click.UsageError("--map takes THEIRS=OURS or COLUMN:CELL=VALUE.")
     if is_mine and updates not in (None, UPDATES):
         raise click.UsageError(f"--mine contradicts --updates {updates}.")
-    limits = {"trees": trees, "exact_answers": exact_answers, "exact_times": exact_times}
-    check_consent_options(out, allow=allow, will_ask=bool(link) and not is_sure, **limits)
+    limits = GrantLimits(trees=trees, exact_answers=exact_answers, exact_times=exact_times)
+    check_consent_options(out, limits, allow=allow, will_ask=bool(link) and not is_sure)
     text = "".join(link)  # A terminal or mail client may have wrapped the link.
     invite = parse_link(text, "join") if link else None
     if invite is not None:
@@ -209,10 +210,10 @@ def setup(
             out,
             control,
             invite.inviter.hex(),
+            limits,
             is_sure=is_sure,
             is_mine=is_mine,
             is_agreed=not allow,
-            **limits,
         )
         result["grant"] = unwrap_response(grant)
         lines.append(format_grant(grant))
@@ -299,10 +300,10 @@ def _require_default_dataset(out: CommandOutput, option: str) -> None:
     """Refuse standing consent without data before joining, because the others' tasks would wait for
     a member that cannot accept them.
     """
-    from ...home.config import Home, NoPeerHere, load_config
+    from ...home.config import NoPeerHere
 
     try:
-        source = load_config(Home(out.home)).rows.source
+        source = out.load_config().rows.source
     except NoPeerHere:
         source = None
     if source is None:
@@ -315,10 +316,9 @@ def _save_mapping(out: CommandOutput, control: Control, entries: tuple[str, ...]
     """Save mapping entries with the default dataset. This precedes standing consent, which would
     accept tasks without them.
     """
-    from ...home.config import Home, load_config
 
     mapping = dict(entry.rsplit("=", 1) for entry in entries)
-    source = load_config(Home(out.home)).rows.source
+    source = out.load_config().rows.source
     result = routes.ADD_DATASET.call(control, body={"source": source, "map": mapping})
     out.print_info(f"Saved the mapping {', '.join(entries)}.", *result.notes)
 
@@ -380,10 +380,9 @@ def _join_once(
 
 def _format_command(out: CommandOutput, link: str, flags: list[str]) -> str:
     """Return the command that sets up another device like this one."""
-    from ...home.config import Home, load_config
     from ...home.datasets import DatasetRegistry
 
-    config = load_config(Home(out.home))
+    config = out.load_config()
     source = config.rows.source
     if source is not None and is_feed_table(out.home, source):
         # The path of a feed's table depends on the home folder, whereas its name can be the same on

@@ -63,10 +63,8 @@ def use_model(task: str, **choices: Any) -> None:
     import shlex
 
     from ...client.models import find_published_result, load_stored_model, open_model_servers
-    from ...client.task_lookup import has_saved_task, load_saved_task
-    from ...core.tasks.revisions import TaskLineage
-    from ...daemon.data_sources import DataSources
-    from ...home.config import Home, TaskTable, load_config
+    from ...client.task_lookup import has_saved_task, load_saved_task, open_data_sources
+    from ...home.config import TaskTable
     from ...web.requests import ServingChoice
     from .mixture_choice import choose_forecast_method, print_forecast_method
 
@@ -79,9 +77,7 @@ def use_model(task: str, **choices: Any) -> None:
         choices["use"] = task  # `chinwag model use best` refers to the only task.
         task = load_saved_task(out.home, None)[1].name
     task_id, card, saved = load_saved_task(out.home, task)
-    sources = DataSources(
-        Home(out.home), load_config(Home(out.home)), TaskLineage(saved).list_former
-    )
+    sources = open_data_sources(out.home, saved)
     before = sources.table(task_id, card.name)
     description = {"name": card.name, "target": card.target.name, "classes": card.target.classes}
     if card.forecast is not None or choices["use"] == "mixture":

@@ -12,13 +12,17 @@ import click
 
 from ...client import routes
 from ...client.responses import has_field, unwrap_response, view_response
-from ...client.sources import resolve_storable_source
 from ...terminal.output import CommandOutput, align_columns, format_time, get_output
 from ...terminal.short_form import format_request
 from ...text.formatting import plural
 from ..consent.own_columns import name_own_columns
 from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
-from ..datasets.options import ColumnValueParam, select_sheet, sheet_option
+from ..datasets.options import (
+    ColumnValueParam,
+    data_option,
+    resolve_table,
+    sheet_option,
+)
 from ..root_command import Group, yes_option
 from .analysis import ANALYSIS_COMMANDS
 from .display import (
@@ -51,12 +55,6 @@ DECISIONS = {
 PRESENCE = {True: "online", False: "offline", None: ""}
 
 name_argument = click.argument("name", required=False)
-data_option = click.option(
-    "--data",
-    "source",
-    metavar="FILE",
-    help="Data file or dataset name (default: the one given to init).",
-)
 partial_option = click.option(
     "--partial",
     is_flag=True,
@@ -197,7 +195,7 @@ def new(
     if terms["name"] is None:
         raise click.UsageError("Give the study a NAME, or a --plan whose [study] table has one.")
     control = Control.of(out.home)
-    body: dict[str, Any] = {"terms": terms, "source": _resolve_source(out, source, sheet)}
+    body: dict[str, Any] = {"terms": terms, "source": resolve_table(out, source, sheet)}
     if "updates" not in terms and os.environ.get(ENVIRONMENT_VARIABLE):
         # The daemon applies its own default, but it does not see this command's environment.
         body["default_updates"] = load_default_updates(Home(out.home))
@@ -280,7 +278,7 @@ def accept(
     control = Control.of(out.home)
     entries = dict(text.rsplit("=", 1) for text in mapping)
     entries |= {column + UNIT_KEY_SUFFIX: unit for column, unit in units}
-    source = _resolve_source(out, source, sheet) or offer.source
+    source = resolve_table(out, source, sheet) or offer.source
     check: StudyCheck = view_response({"source": source, "notes": [], "unmatched": []})
     if has_field(offer, "updates"):  # A daemon of release 0.3.0 cannot check a file in advance.
         check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
@@ -587,10 +585,6 @@ def _print_acceptance(
     )
     out.print_info(*filter(None, [result.why]))
     out.next(result.next)
-
-
-def _resolve_source(out: CommandOutput, source: str | None, sheet: str | None) -> str | None:
-    return resolve_storable_source(chosen) if (chosen := select_sheet(out, source, sheet)) else None
 
 
 def _split_list(text: str) -> list[str]:

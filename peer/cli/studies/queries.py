@@ -11,7 +11,7 @@ import click
 from ...client import routes
 from ...client.responses import view_response
 from ...terminal.output import get_output
-from ..root_command import Group
+from ..root_command import Group, combine_options
 from .display import (
     connect,
     format_budget,
@@ -52,7 +52,7 @@ study_option = click.option(
 )
 partial_option = click.option("--partial", is_flag=True, help="Do not wait for optional devices.")
 
-MODEL_OPTIONS = (
+add_model_options = combine_options(
     event_option,
     weights_option,
     click.option(
@@ -137,12 +137,6 @@ def add_question(function: Callable[..., None]) -> click.Command:
     for option in SHARED_OPTIONS:
         option(command)
     return command
-
-
-def add_model_options(function: Callable[..., None]) -> Callable[..., None]:
-    for option in reversed(MODEL_OPTIONS):
-        function = option(function)
-    return function
 
 
 def _parse_numbers(text: str, example: str) -> list[float]:

@@ -64,18 +64,14 @@ def _ensure_daemon(out: CommandOutput) -> Control:
     ControlError on failure.
     """
     from ...home.config import Home
-    from ...local_api.api_client import Control, ControlError, Exit
+    from ...local_api.api_client import Control
     from ..membership.init import ensure_peer
     from .start import launch
 
     home = Home(out.home)
-    try:
-        control = Control.of(home.path)
-        if control.is_answering():
-            return control
-    except ControlError as error:
-        if error.exit != Exit.NOT_RUNNING:
-            raise
+    control = Control.find(home.path)
+    if control is not None:
+        return control
     if not home.identity.exists():
         ensure_peer(home)
         out.print_info(f"This device is a peer now: its home is {home.path}.")

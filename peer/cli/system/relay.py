@@ -10,14 +10,13 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
+from ...local_api.api_client import reload_daemon
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ...text.user_messages import get_cause
 from ..root_command import Group
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from ...home.mqtt_settings import BrokerSettings
     from ...web.responses import Relay
 
@@ -139,7 +138,7 @@ def use(
             "Chinwag's traffic is encrypted, but the broker's user name and password are not. Use mqtts:// if it is available."
         )
     out.print_result({"url": broker.url, "is_used": True}, *lines)
-    _reload_daemon(out.home)
+    reload_daemon(out.home)
     options = {"--user": broker.user, "--ca": ca and Path(ca).name, "--pin": pin}
     words = [word for option, value in options.items() if value for word in (option, value)]
     out.next(shlex.join(["chinwag", "relay", "use", broker.url, *words]), "on your other devices")
@@ -185,7 +184,7 @@ def serve(port: int) -> None:
         else:
             own = create_broker_credentials(out.home, port)
         save_brokers(out.home, (*others, own))
-        _reload_daemon(out.home)
+        reload_daemon(out.home)
     try:
         hosts = [
             address.rpartition(":")[0]
@@ -220,7 +219,7 @@ def leave(url: str | None) -> None:
         {"relays": [broker.url for broker in remaining]},
         "Stopped using the broker." if removed else "Stopped using all brokers.",
     )
-    _reload_daemon(out.home)
+    reload_daemon(out.home)
 
 
 def format_broker_status(out: CommandOutput, status: Relay) -> str:
@@ -241,16 +240,3 @@ def _prompt_credentials(broker: BrokerSettings) -> BrokerSettings:
     return msgspec.structs.replace(
         broker, user=user, password=click.prompt(f"Password of {user}", hide_input=True, err=True)
     )
-
-
-def _reload_daemon(home: Path) -> None:
-    """Ask the daemon to reload its MQTT broker settings. A stopped daemon reads them when it next
-    starts.
-    """
-    from ...local_api.api_client import Control, ControlError, Exit
-
-    try:
-        routes.RELOAD.call(Control.of(home))
-    except ControlError as error:
-        if error.exit != Exit.NOT_RUNNING:
-            raise

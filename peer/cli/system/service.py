@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 
 from ...client import routes
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Group
 from .start import START_TIMEOUT_S, stop_daemon
@@ -63,12 +64,12 @@ def install_service(out: CommandOutput, *, is_system: bool) -> Installation:
     """Write the service's definition, and start it if the service manager is running. Raises
     ControlError.
     """
-    from ...home.config import Home, load_config, load_identity
+    from ...home.config import Home, load_identity
     from ...local_api.api_client import Control, ControlError, Exit
     from ...service import install as installer
     from ...service.access_check import check_access
 
-    load_config(Home(out.home))
+    out.load_config()
     load_identity(Home(out.home))
     plan = _build_plan(out, is_system)
     installer.read_service_file(plan)
@@ -94,7 +95,7 @@ def install_service(out: CommandOutput, *, is_system: bool) -> Installation:
     with out.busy("starting …"):
         if installer.is_service_enabled(plan):
             installer.disable_service(plan)
-        if (running := _find_daemon(out)) is not None:
+        if (running := Control.find(out.home)) is not None:
             stop_daemon(running)
         installer.enable_service(plan)
         status = _wait_for_start(out, plan)
@@ -128,7 +129,7 @@ def uninstall(is_system: bool) -> None:
         if installer.is_service_enabled(plan):
             installer.disable_service(plan)
             # Deleting a Windows scheduled task does not end its process.
-            if (running := _find_daemon(out)) is not None:
+            if (running := Control.find(out.home)) is not None:
                 stop_daemon(running)
         plan.file.unlink()
     result = {"system": plan.system, "file": str(plan.file), "removed": was_installed}
@@ -152,7 +153,7 @@ def show(is_system: bool) -> None:
 
     out = get_output()
     plan = _build_plan(out, is_system)
-    text, running = installer.read_service_file(plan), _find_daemon(out)
+    text, running = installer.read_service_file(plan), Control.find(out.home)
     is_on = text is not None and installer.is_service_enabled(plan)
     result = {
         "system": plan.system,
@@ -249,16 +250,6 @@ def _check_permissions(out: CommandOutput, plan: ServicePlan, is_system: bool) -
         )
 
 
-def _find_daemon(out: CommandOutput) -> Control | None:
-    from ...local_api.api_client import Control, ControlError
-
-    try:
-        control = Control.of(out.home)
-    except ControlError:
-        return None
-    return control if control.is_answering() else None
-
-
 def _wait_for_start(out: CommandOutput, plan: ServicePlan) -> Status:
     """Wait for the newly started service to respond and return its status. Raise ControlError on
     timeout.
@@ -266,7 +257,7 @@ def _wait_for_start(out: CommandOutput, plan: ServicePlan) -> Status:
     from ...local_api.api_client import ControlError, Exit
 
     deadline = time.monotonic() + START_TIMEOUT_S
-    while (running := _find_daemon(out)) is None:
+    while (running := Control.find(out.home)) is None:
         if time.monotonic() > deadline:
             raise ControlError(
                 f"{plan.system} started the service, but the daemon did not respond within {START_TIMEOUT_S:.0f} s.",

@@ -59,11 +59,8 @@ def start(background: bool, until_stdin_closes: bool, own_log: bool) -> None:
     out = get_output()
     home = Home(out.home)
     config = load_config(home)
-    try:
-        running: Control | None = Control.of(home.path)
-    except ControlError:
-        running = None
-    if running is not None and running.is_answering():
+    running = Control.find(home.path)
+    if running is not None:
         raise ControlError(
             f"The daemon is already running (process {running.pid}).", "chinwag status", Exit.FAILED
         )
@@ -224,14 +221,11 @@ def ensure_daemon(out: CommandOutput, home: Home) -> Control:
     """Return a client of the peer's daemon, which is started in the background if it is not
     running.
     """
-    from ...local_api.api_client import Control, ControlError
+    from ...local_api.api_client import Control
 
-    try:
-        control = Control.of(home.path)
-        if control.is_answering():
-            return control
-    except ControlError:
-        pass
+    control = Control.find(home.path)
+    if control is not None:
+        return control
     status = launch(out, home)
     out.print_info(f"Started the daemon in the background (process {status.pid}).")
     return Control.of(home.path)

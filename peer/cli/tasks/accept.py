@@ -77,9 +77,8 @@ def accept_built_in(
 
 def _find_saved_source(out: CommandOutput, card: Task) -> str | None:
     """Return the data file that config.toml names for a task, or else the device's default file."""
-    from ...home.config import Home, load_config
 
-    config = load_config(Home(out.home))
+    config = out.load_config()
     for key in (
         card.id[:16],
         *(former[:16] for former in card.former_ids or ()),
@@ -165,10 +164,9 @@ def require_source(out: CommandOutput, source: str | None) -> str:
     """Return the given or configured data file as an absolute source. Raise ControlError if there
     is none.
     """
-    from ...home.config import Home, load_config
     from ...local_api.api_client import ControlError, Exit
 
-    source = source or load_config(Home(out.home)).rows.source
+    source = source or out.load_config().rows.source
     if source is None:
         raise ControlError(
             "Specify this device's data file.",

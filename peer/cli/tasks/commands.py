@@ -30,7 +30,7 @@ from .decline import decline
 from .leave import leave
 from .lifecycle import close, delete_copy, revise, start, take_over
 from .new import new
-from .options import share_rare_columns_option
+from .options import at_once_option, share_rare_columns_option
 from .resolve import fetch_activities, resolve_activity
 
 if TYPE_CHECKING:
@@ -158,11 +158,7 @@ def show(name: str) -> None:
     multiple=True,
     help="Map a column of the task to a local column, as in `chinwag data map`.",
 )
-@click.option(
-    "--at-once",
-    is_flag=True,
-    help="With secure aggregation, waive the release rule: do not wait for new rows elsewhere.",
-)
+@at_once_option
 @click.option(
     "--propose/--no-propose",
     default=None,

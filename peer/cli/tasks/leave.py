@@ -8,6 +8,7 @@ from ...terminal.output import get_output
 from ..activity_handlers import create_handler
 from ..consent.standing_consent import offer_to_end_standing_consent
 from ..root_command import Command, yes_option
+from .options import at_once_option
 from .resolve import resolve_activity
 
 
@@ -28,11 +29,7 @@ from .resolve import resolve_activity
     type=bool,
     help="Delete the model and all other local state of the task.",
 )
-@click.option(
-    "--at-once",
-    is_flag=True,
-    help="With secure aggregation, waive the release rule: do not wait for new rows elsewhere.",
-)
+@at_once_option
 @yes_option
 def leave(task: str, erase: bool, at_once: bool, is_sure: bool) -> None:
     """Stop contributing to TASK.

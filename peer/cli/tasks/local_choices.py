@@ -84,11 +84,10 @@ def offer_time_split(out: CommandOutput, card: Task, fields: dict[str, Any]) -> 
     test rows of a time series resemble their neighbours, and can give a score that later rows never
     reach.
     """
-    from ...home.config import Home, load_config
 
     if not card.target or card.epsilon:
         return
-    config = load_config(Home(out.home))
+    config = out.load_config()
     source = fields.get("source") or config.rows.source
     used_sources = [table.source or config.rows.source for table in config.tasks.values()]
     if source is None or source in used_sources or not SPLIT_FIELDS.isdisjoint(fields):

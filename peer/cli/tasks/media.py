@@ -23,7 +23,6 @@ from ...drafting.network_view import NetworkView
 from ...feeds.media_datasets import EncodedDataset, choose_embedding
 from ...feeds.media_sources import CURRENT_LAYOUT, choose_layout, find_media_settings
 from ...feeds.storage import MediaSettings
-from ...home.config import Home, load_config
 from ...learning.embeddings import NOUNS, Embedding, Medium, parse_embedding
 from ...learning.errors import DataError
 from ...learning.unfamiliar_inputs import describe_background_advice
@@ -367,7 +366,7 @@ def _is_table_meant(out: CommandOutput, source: str, chosen: NewOptions) -> bool
         return True
     if chosen.model is not None and not KINDS[chosen.model].has_target:
         return True
-    targets = chosen.target or [load_config(Home(out.home)).rows.target or ""]
+    targets = chosen.target or [out.load_config().rows.target or ""]
     return targets[0].casefold() in map(str.casefold, names)
 
 
@@ -385,7 +384,7 @@ def _choose_target(out: CommandOutput, chosen: NewOptions) -> str:
         return chosen.target[0]
     if chosen.text is None:
         return FOLDER_TARGET
-    target = load_config(Home(out.home)).rows.target
+    target = out.load_config().rows.target
     if target is None:
         advice = out.settings.extend_command("--target", "COLUMN")
         raise ControlError("Specify the column to predict.", advice, Exit.USAGE)

@@ -34,6 +34,12 @@ updates_option: Final = click.option(
     "once three devices have new rows, which mixes devices. immediate: at once (default: as chosen at init, or batched).",
 )
 
+at_once_option: Final = click.option(
+    "--at-once",
+    is_flag=True,
+    help="With secure aggregation, waive the release rule: do not wait for new rows elsewhere.",
+)
+
 share_rare_columns_option: Final = click.option(
     "--share-rare-columns/--no-share-rare-columns",
     default=None,

@@ -16,7 +16,6 @@ from protocol.model_registry import KINDS
 from ...drafting.task_request import NewTarget
 from ...expressions.definition_text import format_derived_columns
 from ...expressions.task_definitions import list_leaking_columns
-from ...home.config import Home, load_config
 from ...home.dataset_mappings import describe_saved_mapping, list_recodes
 from ...learning.measurement_units import needs_unit_conversion
 from ...local_api.api_client import ControlError, Exit
@@ -179,7 +178,7 @@ def _choose_target(out: CommandOutput, chosen: NewOptions) -> str | None:
         raise ControlError(f"{model} predicts nothing, so it has no target.", remedy, Exit.USAGE)
     if targets:
         return targets[0]
-    target = load_config(Home(out.home)).rows.target
+    target = out.load_config().rows.target
     if target is None and _is_supervised(model):
         raise ControlError(
             "Specify the column to predict.",

@@ -19,13 +19,12 @@ def check_own_tree_limits(out: CommandOutput, task: Task) -> None:
     """
     from protocol.cards.tree_settings import resolve_tree_settings
 
-    from ...home.config import Home, load_config
     from ...learning.trees.privacy_limits import TreeLimits, find_exceeded_limits, format_options
     from ...local_api.api_client import ControlError, Exit
 
     if not KINDS[task.model].is_boosted or task.epsilon is not None:
         return
-    peer = load_config(Home(out.home)).peer
+    peer = out.load_config().peer
     limits = TreeLimits(
         min_leaf=peer.tree_min_leaf, max_bins=peer.tree_max_bins, max_depth=peer.tree_max_depth
     )

@@ -12,12 +12,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ...client.responses import unwrap_response
-from ...client.sources import resolve_storable_source
 from ...client.vertical import post_vertical
 from ...terminal.output import get_output
 from ...terminal.short_form import format_request
 from ...terminal.vertical_tasks import describe_request, format_offer
-from ..datasets.options import column_type_option, select_sheet, sheet_option
+from ..datasets.options import column_type_option, resolve_table, sheet_option
 from ..root_command import Command, yes_option
 from ..tasks.display import require_consent
 from .options import bucket_option, duplicates_option, id_kind_option, timezone_option
@@ -32,14 +31,6 @@ def post_from_cli(path: str, **body: Any) -> dict[str, Any]:
     from ...local_api.api_client import Control
 
     return post_vertical(Control.of(get_output().home), path, **body)
-
-
-def resolve_table(source: str | None, sheet: str | None) -> str | None:
-    """Return the absolute source for the values of --data and the layout options, or None if
-    neither was given.
-    """
-    source = select_sheet(get_output(), source, sheet)
-    return resolve_storable_source(source) if source else None
 
 
 def require_vertical_task(name: str) -> VerticalTaskStatus:
@@ -87,7 +78,7 @@ def offer(
     out = get_output()
     with out.busy("reading the table"):
         offered = post_from_cli(
-            "/offers", source=resolve_table(file, sheet), to=to, kinds=dict(kinds), **options
+            "/offers", source=resolve_table(out, file, sheet), to=to, kinds=dict(kinds), **options
         )
     out.print_result(offered, *format_offer(offered, to))
     out.next(
@@ -110,7 +101,7 @@ def extend(name: str, source: str | None, sheet: str | None, **options: Any) -> 
     """
     task = post_from_cli(
         f"/tasks/{require_vertical_task(name).id}/extend",
-        source=resolve_table(source, sheet),
+        source=resolve_table(get_output(), source, sheet),
         **options,
     )
     get_output().print_result(

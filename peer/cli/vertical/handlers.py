@@ -15,8 +15,9 @@ from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_request
 from ...terminal.vertical_tasks import describe_cost, format_vertical_card, format_vertical_task
 from ...text.formatting import plural
+from ..datasets.options import resolve_table
 from ..tasks.display import require_consent
-from .commands import post_from_cli, require_vertical_task, resolve_table
+from .commands import post_from_cli, require_vertical_task
 from .options import TABLE_PARAMETERS, reject_horizontal_options
 
 if TYPE_CHECKING:
@@ -72,9 +73,7 @@ def create_vertical_task(out: CommandOutput, name: str, chosen: NewOptions) -> N
 def _build_creation_request(out: CommandOutput, name: str, chosen: NewOptions) -> dict[str, Any]:
     from protocol.vertical import MAX_PARTIES, MODELS
 
-    from ...home.config import Home, load_config
-
-    defaults = load_config(Home(out.home)).rows
+    defaults = out.load_config().rows
     source = chosen.source or defaults.source
     partners = [device.strip() for text in chosen.partners for device in text.split(",")]
     if not (chosen.join_on and source and 0 < len(partners) < MAX_PARTIES):
@@ -95,7 +94,7 @@ def _build_creation_request(out: CommandOutput, name: str, chosen: NewOptions) -
     return {
         **{field: getattr(chosen, field) for field in _FORWARDED_ON_CREATION},
         "name": name,
-        "source": resolve_table(source, chosen.sheet),
+        "source": resolve_table(out, source, chosen.sheet),
         "partners": partners,
         "target": target,
         "kinds": dict(chosen.kinds),
@@ -110,7 +109,7 @@ def accept_vertical_task(
     owner.
     """
     reject_horizontal_options((*TABLE_PARAMETERS, "is_sure"))
-    source = resolve_table(chosen.source, chosen.sheet)
+    source = resolve_table(out, chosen.source, chosen.sheet)
     predictions = chosen.predictions
     if predictions is not None:
         check_policy(predictions)
@@ -227,16 +226,11 @@ def _write_predictions(
     """Write the table in the file `source` to `target`, with the prediction columns from `result`
     appended.
     """
-    import json
 
-    from ...tabular.io.output_format import write_table
     from ...vertical.prediction_table import append_predictions
+    from ..models.input_stream import write_rows
 
     header, rows, style = append_predictions(
         source, join_on, {"columns": result.columns, "rows": result.rows}, target, form
     )
-    if target == "-" and get_output().is_json:
-        for row in rows:
-            click.echo(json.dumps(dict(zip(header, row, strict=True))))
-    else:
-        write_table(target, header, rows, style)
+    write_rows(get_output(), target, header, rows, style)

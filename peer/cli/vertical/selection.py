@@ -12,10 +12,6 @@ if TYPE_CHECKING:
     from ...web.responses import VerticalTaskStatus
 
 
-def _is_feature_used(out: CommandOutput) -> bool:
-    return (out.home / "vertical").is_dir()  # The worker creates it when it first inspects a table.
-
-
 def find_vertical_task(
     out: CommandOutput, name: str | None, *, must_be_unique: bool = False
 ) -> VerticalTaskStatus | None:
@@ -25,7 +21,8 @@ def find_vertical_task(
     Return None if the name refers to a horizontal task. If it also refers to a vertical task
     created here, `must_be_unique` makes that ambiguity a ControlError.
     """
-    if not _is_feature_used(out):
+    # The worker creates this folder when it first inspects a table.
+    if not (out.home / "vertical").is_dir():
         return None
     from ...client.task_lookup import load_saved_task
     from ...local_api.api_client import Control, ControlError
