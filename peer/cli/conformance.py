@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import get_output
 from ..text.formatting import plural
 from .conformance_check import check
@@ -180,8 +181,6 @@ def run(folder: Path | None, **values: Any) -> int:
     from protocol.conformance.transports import OwnerCommand
     from protocol.conformance.verdicts import Behaviour
 
-    from ..local_api.api_client import ControlError, Exit
-
     out = get_output()
     options = RunOptions(**values)
     roles = _select_roles(options)
@@ -276,7 +275,6 @@ def matrix(runs: tuple[Path, ...], page: Path) -> int:
     from protocol.conformance.report import load_run
 
     from ..home.atomic_files import write_atomic
-    from ..local_api.api_client import ControlError, Exit
     from ..reports.conformance_html import render_conformance_page as render_page
 
     out = get_output()
@@ -333,8 +331,6 @@ def export(folder: Path) -> None:
 def _load_kit(folder: Path) -> Kit:
     from protocol.conformance.fixtures import Kit
 
-    from ..local_api.api_client import ControlError, Exit
-
     try:
         secret = json.loads((folder / SEED_FILE).read_text(encoding="utf-8"))
         return Kit(int(secret["now"]), bytes.fromhex(secret["seed"]))
@@ -379,8 +375,6 @@ def _make_connector(options: RunOptions, count: int) -> tuple[Any, str]:
         TcpConnector,
     )
     from protocol.conformance.verdicts import Unclean
-
-    from ..local_api.api_client import ControlError, Exit
 
     given = [name for name in ROLE_BY_OPTION if getattr(options, name)]
     if len(given) != 1:

@@ -19,6 +19,7 @@ import click
 
 from ..client import routes
 from ..core.tasks.activity import Activity, OpenRequest, RequestKind
+from ..local_api.api_client import Control
 from ..status.references import SHORT_ID_DIGITS, format_reference
 from ..terminal.output import CommandOutput, get_output
 from ..text.formatting import plural
@@ -29,7 +30,6 @@ from .root_command import Command
 from .tasks.resolve import decode_activities, fetch_studies
 
 if TYPE_CHECKING:
-    from ..local_api.api_client import Control
     from ..web.responses import Status
     from ..web.responses.device_status import PendingRevocation
     from ..web.routes.devices import Guest
@@ -80,8 +80,6 @@ def inbox(lists_only: bool) -> None:
 
     Without a terminal, or with --json, the items are only listed.
     """
-    from ..local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     items = _fetch_items(control)

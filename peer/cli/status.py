@@ -11,6 +11,7 @@ import click
 
 from ..client import routes
 from ..client.responses import unwrap_response
+from ..local_api.api_client import Control
 from ..terminal.output import CommandOutput, format_time, get_output, truncate_text
 from ..terminal.status_blocks import format_block, format_commands
 from ..terminal.vertical_tasks import build_offer_blocks
@@ -33,8 +34,6 @@ if TYPE_CHECKING:
 @click.command(cls=Command)
 def status() -> None:
     """Show this peer's connections, tasks and scores."""
-    from ..local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     device = routes.STATUS.call(control)
@@ -77,7 +76,6 @@ def peers() -> None:
     import msgspec
 
     from ..doctor.members import MemberTable
-    from ..local_api.api_client import Control
 
     out = get_output()
     response = routes.PEERS.call(Control.of(out.home))

@@ -17,6 +17,7 @@ import click
 from ..client import routes
 from ..client.responses import unwrap_response, view_response
 from ..core.tasks.activity_kinds import group_tasks
+from ..local_api.api_client import Control, ControlError, Exit, ServerEvent
 from ..terminal.output import CommandOutput, get_output, sparkline, truncate_text
 from ..text.formatting import escape_unprintable, format_bytes, format_duration, format_score
 from ..text.shell_quoting import adapt_commands
@@ -29,7 +30,6 @@ if TYPE_CHECKING:
     from rich.table import Table
     from rich.text import Text
 
-    from ..local_api.api_client import Control, ControlError, ServerEvent
     from ..web.responses import Status, TaskStatus
     from ..web.routes.devices import Peer
 
@@ -46,8 +46,6 @@ MAX_EVENTS_SHOWN: Final = 6
 @click.command(cls=Command)
 def watch() -> None:
     """Show a live dashboard of peers and scores. With --json, print one event per line."""
-    from ..local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     routes.STATUS.call(control)
@@ -82,8 +80,6 @@ class EventFeed:
         self._news.clear()
 
     def _read(self) -> None:
-        from ..local_api.api_client import ControlError
-
         try:
             for event in self._control.events():
                 self.newest.append((time.time(), event))
@@ -95,8 +91,6 @@ class EventFeed:
 
 
 def _make_stopped_error() -> ControlError:
-    from ..local_api.api_client import ControlError, Exit
-
     return ControlError("The daemon has stopped.", "chinwag start", Exit.NOT_RUNNING)
 
 

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from ..local_api.api_client import Control, ControlError, Exit
 from ..text.formatting import format_count
 from . import routes
 
@@ -131,8 +132,6 @@ def load_model(
     """Load the model from `file` if given, otherwise the served model of task `name`. Raise
     ControlError or DataError on failure.
     """
-    from ..local_api.api_client import ControlError, Exit
-
     if file is None:
         return load_served_model(home, name, use)
     if use is not None:
@@ -184,8 +183,6 @@ def select_target_model(stored: StoredModel, target: str | None) -> StoredModel:
 
     Raise ControlError if there is no such model.
     """
-    from ..local_api.api_client import ControlError, Exit
-
     models = {model.task.target.name: model for model in (*stored.per_target, stored.model)}
     if (model := models.get(name := target or stored.task.target.name)) is None:
         raise ControlError(
@@ -285,8 +282,6 @@ def fetch_task_status(home: Path, stored: StoredModel) -> TaskStatus | None:
     """Fetch the task's status, which includes its latest scores. Return None if the daemon is not
     running.
     """
-    from ..local_api.api_client import Control, ControlError
-
     try:
         status = routes.STATUS.call(Control.of(home), timeout_s=2.0)
     except ControlError:
@@ -302,7 +297,6 @@ def load_stored_model(home: Path, name: str | None) -> StoredModel:
 
     from ..core.model_state.model_count import count_model
     from ..learning.models import fit
-    from ..local_api.api_client import ControlError, Exit
     from .task_lookup import load_saved_task, open_data_sources
 
     task_id, task, saved = load_saved_task(home, name, for_model=True)

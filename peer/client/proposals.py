@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from ..local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from . import routes
 from .responses import decode_response
 
 if TYPE_CHECKING:
-    from ..local_api.api_client import Control
     from ..web.responses import Task
     from ..web.responses.tasks import ProposedValues
 
@@ -26,7 +26,6 @@ def find_proposal(
 
     Incompatible data gives an empty result, or raises ControlError if `propose` is True.
     """
-    from ..local_api.api_client import READ_TIMEOUT_S, ControlError, Exit
     from ..web.responses.tasks import ProposedValues
 
     nothing = ProposedValues(classes=[], categories={}, doubtful=[])

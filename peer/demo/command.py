@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from ..cli.root_command import Command
+from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import CommandOutput, get_output
 from ..text.formatting import format_score, plural
 
@@ -71,7 +72,6 @@ def demo(
     computer, and its files are deleted on exit.
     """
     from ..cli.system.open_web_page import has_display, open_browser
-    from ..local_api.api_client import ControlError, Exit
     from .digits import assign_digits
     from .peer_processes import NAMES, DemoNetwork
     from .server import DemoPage

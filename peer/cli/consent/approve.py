@@ -11,7 +11,8 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
-from ...client.task_lookup import match_entries
+from ...client.task_lookup import find_task, match_entries
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_request
 from ..activity_lists import describe_other_request, list_other_requests, review_other_request
@@ -48,8 +49,6 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     approval of the owners whom it would expose. Rows that were only added wait without a request,
     and this command releases them early. An approval is signed and logged, and cannot be undone.
     """
-    from ...client.task_lookup import find_task
-    from ...local_api.api_client import Control, ControlError, Exit
     from ..tasks.display import require_consent
 
     out = get_output()
@@ -123,8 +122,6 @@ def _format_approval(
     out: CommandOutput, request: OpenApproval, is_per_site: bool, is_requested: bool
 ) -> list[str]:
     """Format what the owner is about to approve."""
-    from ...local_api.api_client import Control
-
     if not request.form:  # The daemon is older than this command.
         return _summarize_request(out, request)
     form = request.per_site_form if is_per_site else request.form

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import format_time, get_output
 from ...text.formatting import plural
 from ..root_command import Group
@@ -39,7 +40,6 @@ def verify(noted: str | None) -> None:
     """
     from ...consent.audit_log import AuditLogError, Checkpoint
     from ...home.audit_log import read_witnesses, verify_audit_log
-    from ...local_api.api_client import ControlError, Exit
 
     out = get_output()
     try:

@@ -5,6 +5,7 @@ disclosed.
 from __future__ import annotations
 
 import time
+from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -90,8 +91,6 @@ def _label_recipients(log: SentTold) -> dict[tuple[str, str | None], str]:
     """Return a label for the name and id of each recipient: its shortened name, with a short id
     where two recipients have the same name.
     """
-    from collections import Counter
-
     from protocol.membership.identity import PeerId, format_short_id
 
     summed = {(total.who, total.to) for total in log.sums}

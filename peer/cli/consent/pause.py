@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ...client import routes
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import format_time, get_output
 from ..activity_lists import describe_sharing
 from ..root_command import Command
@@ -55,8 +56,6 @@ def _fetch_removals(home: Path) -> list[tuple[Task, Removal]] | None:
     """Return what the pause has done to each running task with a built-in model, or None if the
     daemon does not answer.
     """
-    from ...local_api.api_client import Control, ControlError
-
     try:
         control = Control.of(home)
         cards = [
@@ -86,8 +85,6 @@ def _update_pause(
 
     Return the Unix time at which the pause began, or None if sharing is active.
     """
-    from ...local_api.api_client import Control, ControlError, Exit
-
     try:
         return route.call(Control.of(home)).paused_since
     except ControlError as error:

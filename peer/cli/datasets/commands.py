@@ -15,8 +15,9 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import resolve_source
-from ...client.task_lookup import find_task, match_entries
+from ...client.task_lookup import find_task, load_saved_task, match_entries
 from ...core.tasks.activity_kinds import decode_task
+from ...local_api.api_client import Control, ControlError, Exit, check_task_supported
 from ...tabular.mapping.column_names import KIND_KEY_SUFFIX
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.formatting import plural
@@ -42,7 +43,6 @@ from .profile_cache import load_profile
 from .registry import add, list_datasets, refresh, remove
 
 if TYPE_CHECKING:
-    from ...local_api.api_client import Control
     from ...tabular.profiling.column_profile import ColumnReport
     from ...tabular.profiling.dataset_profile import DataReport
     from ...web.responses import Task
@@ -94,7 +94,6 @@ def check(
     FILE may also be a folder or a quoted glob pattern. It defaults to the file given to init.
     """
     from ...home.dataset_mappings import describe_saved_mapping, list_recodes
-    from ...local_api.api_client import ControlError, Exit
     from ...worker.dataset_registration import load_saved_mapping
 
     out = get_output()
@@ -156,12 +155,6 @@ def map_columns(
     it. THEIRS= with an empty right side removes an entry.
     """
     from ...client.proposals import find_proposal, send_proposal
-    from ...local_api.api_client import (
-        Control,
-        ControlError,
-        Exit,
-        check_task_supported,
-    )
     from ..tasks.accept import format_proposal
 
     if not texts and not units and not readings:
@@ -223,7 +216,6 @@ def _refer_to_study(
     """Raise ControlError with the equivalent command if `name` is a study, whose mapping is given
     when it is accepted.
     """
-    from ...local_api.api_client import ControlError, Exit
     from ..tasks.resolve import fetch_studies
 
     if all(study.name != name for study in fetch_studies(control)):
@@ -310,7 +302,6 @@ def _count_usable_rows(home: Path, name: str | None, source: str) -> int:
     """Return the number of rows in `source` that the task can use. Raise DataError if the file is
     incompatible with the task.
     """
-    from ...client.task_lookup import load_saved_task
     from ...tabular.loader import read_rows
 
     task_id, task, _ = load_saved_task(home, name)
@@ -349,9 +340,7 @@ def _load_task_card(home: Path, name: str) -> Task | None:
     """Return a stored task definition in its REST representation, or None if this device has not
     received it.
     """
-    from ...client.task_lookup import load_saved_task
     from ...core.tasks.summary import describe
-    from ...local_api.api_client import ControlError
 
     try:
         task_id, task, _ = load_saved_task(home, name)

@@ -16,13 +16,14 @@ import click
 
 from ...client import routes
 from ...client.sources import resolve_dataset_name, resolve_storable_source
+from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ...tabular.io.source_spec import format_selector
 from ...terminal.output import CommandOutput
 from ..root_command import combine_options, yes_option
 from ..tasks.evaluation_options import add_evaluation_options, get_evaluation_fields
 from .profile_cache import is_large
 
 if TYPE_CHECKING:
-    from ...local_api.api_client import Control
     from ...web.responses import Accepted, Task
 
 LAYOUT_OPTIONS: Final = {
@@ -54,8 +55,6 @@ def sheet_option(command: Any) -> Any:
         carry: str | None,
         **kwargs: Any,
     ) -> Any:
-        from ...tabular.io.source_spec import format_selector
-
         selector = (sheet or "") + format_selector(
             None, {"header": header, "pivot": pivot, "carry": carry}
         )
@@ -76,7 +75,6 @@ def select_sheet(out: CommandOutput, source: str | None, sheet: str | None) -> s
     if sheet is None:
         return source
 
-    from ...local_api.api_client import ControlError, Exit
     from ...tabular.io.file_validation import join_sheet_source
 
     source = source or out.load_config().rows.source
@@ -206,7 +204,6 @@ def accept_task(
     Raise ControlError, with a suggested fix, if the data is incompatible with the task.
     """
     from ...home.dataset_mappings import describe_saved_mapping
-    from ...local_api.api_client import READ_TIMEOUT_S, ControlError
 
     source = fields.get("source") or out.load_config().rows.source
     before = load_mapping(out.home, task_id, name)
@@ -231,8 +228,6 @@ def accept_task(
 @contextmanager
 def _show_read_progress(out: CommandOutput, control: Control, source: str) -> Iterator[None]:
     """Display the daemon's progress in reading a large file, using its event stream."""
-    from ...local_api.api_client import ControlError
-
     with out.progress(f"the daemon is reading {Path(source).name}") as on_progress:
 
         def follow() -> None:
@@ -307,8 +302,6 @@ def parse_mapping(texts: Iterable[str], task: Task | None = None) -> dict[str, s
 
 
 def _parse_mapping_entry(text: str, task: Task | None) -> tuple[str, str]:
-    from ...local_api.api_client import ControlError, Exit
-
     splits = [(text[:i], text[i + 1 :]) for i, letter in enumerate(text) if letter == "="]
     if not splits or not splits[0][0]:
         raise click.UsageError(

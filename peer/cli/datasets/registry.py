@@ -14,7 +14,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import FEED_URL, resolve_storable_source
-from ...local_api.api_client import Control
+from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ..duration_option import DurationOption
@@ -25,7 +25,6 @@ from .options import select_sheet, sheet_option
 
 if TYPE_CHECKING:
     from ...feeds.storage import Feed
-    from ...local_api.api_client import Control
     from ...web.responses.device_status import FeedStatus
     from ...web.routes.dataset_registry import DatasetAdded, DatasetReader, DatasetSummary
 
@@ -161,8 +160,6 @@ def list_datasets() -> None:
     """List this device's datasets with their files, their saved mappings and the tasks and studies
     that read them.
     """
-    from ...local_api.api_client import READ_TIMEOUT_S
-
     out = get_output()
     control = Control.find(out.home)
     if control is None:
@@ -240,7 +237,6 @@ def remove(name: str, is_sure: bool) -> None:
     a feed's table and password. The privacy budget that the dataset has spent still counts if the
     file is added again.
     """
-    from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
     from ..tasks.display import require_consent
 
     out = get_output()
@@ -343,7 +339,6 @@ def _describe_offline(path: Path) -> list[DatasetSummary]:
 
 def _format_encoder(feed: Feed) -> list[str]:
     from ...feeds.storage import MediaSettings
-    from ...local_api.api_client import ControlError
 
     try:
         settings = feed.load_settings()

@@ -12,12 +12,12 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command, yes_option
 
 if TYPE_CHECKING:
     from ...core.events import Address
-    from ...local_api.api_client import Control
     from ...web.routes.devices import Joined, RevocationPreview
 
 # A script can pass --yes to every membership command, whether or not that one would ask.
@@ -51,7 +51,6 @@ def join(link: tuple[str, ...], at: tuple[str, ...], name: str | None, leave_net
     `init`.
     """
     from ...links.join_client import parse_inviter_addresses, parse_link
-    from ...local_api.api_client import Control
 
     out = get_output()
     text = "".join(link)  # A terminal or mail client may have wrapped the link.
@@ -111,7 +110,6 @@ def _join_without_daemon(
     from ...home.store import Store, read_saved
     from ...links import join_client
     from ...links.verification_words import derive_verification_words
-    from ...local_api.api_client import ControlError, Exit
     from ...relay.inviter_connection import connect_to_inviter
     from .init import update_config
 
@@ -197,8 +195,6 @@ def admit(device: str | None, is_same: bool | None, is_sure: bool) -> None:
     confirm that both show the same words. If the words differ, its membership is permanently
     revoked. DEVICE is optional if only one device is waiting.
     """
-    from ...local_api.api_client import Control, ControlError, Exit
-
     if is_sure and is_same is None:
         raise click.UsageError("--yes cannot compare the words for you. Add --same or --other.")
     out = get_output()
@@ -253,8 +249,6 @@ def name(device: str, name: str | None) -> None:
     The nickname is visible only on this device. Omit NAME to restore the device's own name.
     """
 
-    from ...local_api.api_client import Control
-
     out = get_output()
     answer = routes.NAME_PEER.call(Control.of(out.home), device, body={"name": name})
     out.print_result(
@@ -279,8 +273,6 @@ def revoke(peer: str, dismiss: bool, is_sure: bool) -> None:
     ahead of other messages. Only the founder can revoke an inviter, which also revokes the members
     whose certificates that inviter signed.
     """
-
-    from ...local_api.api_client import Control, ControlError, Exit
 
     out = get_output()
     control = Control.of(out.home)
@@ -328,8 +320,6 @@ def _fetch_preview(control: Control, reference: str) -> RevocationPreview:
     """Fetch the consequences of a revocation. The daemon of an earlier release reports only who
     signed each certificate.
     """
-    from ...local_api.api_client import ControlError
-
     try:
         return routes.REVOCATION_PREVIEW.call(control, reference)
     except ControlError:
@@ -343,8 +333,6 @@ def _list_dependents(control: Control, reference: str) -> list[str]:
     """Return the names of the members whose certificate a device signed, given its id, short id or
     name.
     """
-    from ...local_api.api_client import ControlError
-
     try:
         known = routes.PEERS.call(control).peers
     except ControlError:
@@ -360,8 +348,6 @@ def _list_dependents(control: Control, reference: str) -> list[str]:
 
 def _has_open_invite(control: Control) -> bool:
     """Return True if an invite still admits new devices."""
-    from ...local_api.api_client import ControlError
-
     try:
         invites = routes.INVITES.call(control).invites
     except ControlError:

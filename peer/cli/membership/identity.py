@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from ...local_api.api_client import Control
 from ...terminal.output import get_output
 from ..root_command import Group
 from ..system.start import stop_daemon
@@ -39,7 +40,6 @@ def move(target: Path | None, source: Path | None) -> None:
     """
     from ...home import identity_transfer
     from ...home.config import Home, load_identity
-    from ...local_api.api_client import Control
 
     out = get_output()
     home = Home(out.home)

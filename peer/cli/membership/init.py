@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from ...client.sources import resolve_storable_source
+from ...client.task_lookup import load_saved_task
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import format_list, plural
 from ..datasets.commands import format_profile
@@ -220,9 +222,7 @@ def _update_task_sources(
     """
     import msgspec
 
-    from ...client.task_lookup import load_saved_task
     from ...learning.errors import DataError
-    from ...local_api.api_client import ControlError
     from ...tabular.io.file_validation import source_label
     from ...tabular.io.table import read_table
     from ...tabular.mapping.column_mapping import locate_columns
@@ -261,7 +261,6 @@ def _ensure_identity(home: Home, force: bool) -> tuple[Identity, bool]:
     from protocol.membership.identity import ROOT_SINCE, found_network
 
     from ...home.config import NoPeerHere, load_identity, save_identity
-    from ...local_api.api_client import Control, ControlError, Exit
 
     if not force:
         try:

@@ -12,12 +12,12 @@ import click
 
 from ...client import routes
 from ...client.standing_grants import GrantLimits, allow_device
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput
 from ..consent.standing_consent import print_draft
 from ..tasks.display import require_consent
 
 if TYPE_CHECKING:
-    from ...local_api.api_client import Control
     from ...web.responses.standing_grants import StandingGrantSummary
 
 CONNECT_TIMEOUT_S: Final = 30.0
@@ -100,8 +100,6 @@ def wait_for_name(control: Control, peer_id: str) -> None:
     """Wait until the device that made a link has announced its name. Raises ControlError on
     timeout.
     """
-    from ...local_api.api_client import ControlError, Exit
-
     deadline = time.monotonic() + CONNECT_TIMEOUT_S
     while not any(
         peer.id == peer_id and peer.own_name for peer in routes.PEERS.call(control).peers

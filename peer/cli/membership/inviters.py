@@ -10,12 +10,12 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 from .commands import unneeded_yes_option
 
 if TYPE_CHECKING:
-    from ...local_api.api_client import Control
     from ...web.responses import Member, Status
 
 
@@ -29,8 +29,6 @@ def promote(device: str | None, is_sure: bool) -> None:
     Run this on the network's founder while DEVICE is connected. The right can be taken back only by
     revoking the device, which from then on only the founder can do.
     """
-    from ...local_api.api_client import Control, ControlError, Exit
-
     out = get_output()
     control = Control.of(out.home)
     if device is not None:
@@ -58,8 +56,6 @@ def renew(devices: tuple[str, ...]) -> None:
     revokes every certificate that it signed. Another inviter can renew only the certificates that
     it signed itself.
     """
-    from ...local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     for device in devices:

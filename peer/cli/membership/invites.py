@@ -9,6 +9,7 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...text.formatting import format_duration, plural
 from ..duration_option import DurationOption
@@ -16,7 +17,6 @@ from ..root_command import Command
 from .inviters import offer_second_inviter
 
 if TYPE_CHECKING:
-    from ...local_api.api_client import Control
     from ...web.routes.invites import Invited
 
 CREATION_OPTIONS = ("ttl", "devices", "may_invite", "confirm", "has_code")
@@ -80,8 +80,6 @@ def invite(
       chinwag invite --devices 19 --ttl 7d    the same link for 19 devices
       chinwag invite --withdraw all
     """
-    from ...local_api.api_client import Control
-
     out = get_output()
     has_options = any(
         context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE

@@ -12,6 +12,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.standing_grants import GrantLimits
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, format_time, get_output
 from ..consent.standing_consent import print_draft
 from ..duration_option import DurationOption
@@ -29,7 +30,6 @@ from .inviter_consent import (
 )
 
 if TYPE_CHECKING:
-    from ...local_api.api_client import Control
     from ...web.responses.standing_grants import StandingGrantSummary
 
 KEPT: Final = "its id, datasets, consent, ledgers, privacy budgets and models"
@@ -203,8 +203,6 @@ def _require_grants(control: Control, reference: str) -> list[StandingGrantSumma
     ControlError unless one device matches.
     """
     from protocol.membership.identity import format_short_id
-
-    from ...local_api.api_client import ControlError, Exit
 
     grants = []
     for grant in _list_active_grants(control):

@@ -15,6 +15,7 @@ from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.sources import is_empty_feed, is_feed_table
 from ...client.standing_grants import GrantLimits
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ..datasets.options import select_sheet, sheet_option
 from ..duration_option import DurationOption
@@ -51,7 +52,6 @@ from .setup_questions import (
 if TYPE_CHECKING:
     from protocol.membership.joining import Invite
 
-    from ...local_api.api_client import Control
 
 DEFAULT_TTL_S: Final = 86_400
 """Default lifetime of the invite in seconds, which leaves a day to visit the devices."""
@@ -328,7 +328,6 @@ def _wait_for_first_reading(out: CommandOutput, name: str) -> None:
     unknown until then.
     """
     from ...home.datasets import DatasetRegistry
-    from ...local_api.api_client import ControlError, Exit
 
     table = DatasetRegistry(out.home).resolve(name)
     deadline = time.monotonic() + FIRST_READING_TIMEOUT_S

@@ -5,17 +5,15 @@ apart from them, and whether it starts at boot.
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from ...client import routes
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput
 from ..system.service import can_start_at_boot
 from ..tasks.display import require_consent
-
-if TYPE_CHECKING:
-    from ...local_api.api_client import Control
 
 NAMES_TIMEOUT_S: Final = 3.0
 """Seconds to wait for the names of the other members, which follow the first connection."""
@@ -73,8 +71,6 @@ def suggest_distinct_name(control: Control) -> str | None:
 
 def rename_device(out: CommandOutput, control: Control, suggestion: str, *, asks: bool) -> str:
     """Give this device the suggested name, or the one that its owner prefers, and return it."""
-    from ...local_api.api_client import ControlError, Exit
-
     while True:
         name = suggestion
         if asks:

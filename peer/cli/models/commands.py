@@ -6,15 +6,27 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from ... import __version__
-from ...client.models import VARIANTS
+from ...client.models import (
+    VARIANTS,
+    StoredModel,
+    fetch_task_status,
+    find_published_result,
+    load_served_model,
+    load_stored_model,
+    open_model_servers,
+    select_target_model,
+)
+from ...client.task_lookup import has_saved_task, load_saved_task, open_data_sources
+from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import describe_serving
 from ...terminal.output import get_output
 from ...text.formatting import format_bytes, plural
@@ -23,9 +35,6 @@ from ..tasks.evaluation_options import OPTIONS, add_variant_options, resolve_var
 from .compare import compare
 from .predict import evaluate
 from .scores import scores
-
-if TYPE_CHECKING:
-    from ...client.models import StoredModel
 
 FORMATS = ("safetensors", "npz", "onnx", "skops", "lightgbm")
 
@@ -60,10 +69,6 @@ def use_model(task: str, **choices: Any) -> None:
     class, not the probabilities. If you publish predictions, those of a personalized or local model
     reveal more about your rows than those of the shared one.
     """
-    import shlex
-
-    from ...client.models import find_published_result, load_stored_model, open_model_servers
-    from ...client.task_lookup import has_saved_task, load_saved_task, open_data_sources
     from ...home.config import TaskTable
     from ...web.requests import ServingChoice
     from .mixture_choice import choose_forecast_method, print_forecast_method
@@ -190,11 +195,9 @@ def export(
 
     None of these files contains executable code, so they are safe to open.
     """
-    from ...client.models import load_served_model, select_target_model
     from ...client.training_rows import load_conventions
     from ...home.atomic_files import write_atomic
     from ...learning.export.formats import list_derived_inputs, list_encoded_inputs, serialize_model
-    from ...local_api.api_client import ControlError, Exit
     from ...reports.card_html import render_model_card
     from ..tasks.custom_models import export_custom
 
@@ -269,7 +272,6 @@ def export(
 
 def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
     """Build the model card, which records the model's description, participants and scores."""
-    from ...client.models import fetch_task_status
     from ...client.training_rows import describe_risk_model
     from ...consent.disclosures import Kind
     from ...consent.task_disclosures import derive_task_record

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import click
 
+from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import METRIC_NAMES, format_estimate, format_number, list_advice
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.formatting import plural
@@ -34,7 +35,6 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
     only if a paired test supports it. Nothing is sent, and the daemon need not run.
     """
     from ...learning.errors import DataError
-    from ...local_api.api_client import ControlError, Exit
     from ...tabular.train_test_split_keys import format_split_advice
 
     out, reports, skipped = get_output(), [], {}

@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...client.models import load_model
 from ...client.responses import unwrap_response, view_response
+from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import get_output
 from ...text.formatting import plural
 from ..datasets.options import sheet_option
@@ -198,7 +200,6 @@ def _forecast_with_task(
 ) -> ForecastReport:
     from ...client.forecast_tasks import load_forecast_task
     from ...home.uploads import is_upload
-    from ...local_api.api_client import ControlError, Exit
     from ...worker.forecast_reports import build_report, fit_fleet_model, read_live_log
 
     stored = load_forecast_task(home, name)
@@ -223,9 +224,7 @@ def _forecast_with_task(
 
 
 def _forecast_with_file(home: Path, exported: Path, file: str, sheet: str | None) -> ForecastReport:
-    from ...client.models import load_model
     from ...learning.models.forecast import ForecastModel
-    from ...local_api.api_client import ControlError, Exit
 
     loaded = load_model(home, None, exported)
     if not isinstance(loaded.model, ForecastModel):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from protocol.cards.forecasts import DAY_S, format_span
 
+from ...local_api.api_client import ControlError, Exit
 from ...text.formatting import plural
 
 if TYPE_CHECKING:
@@ -19,8 +20,6 @@ if TYPE_CHECKING:
 
 def reject_forecast(task: Task) -> None:
     """Raise ControlError for a forecast task, in a command that applies to independent rows."""
-    from ...local_api.api_client import ControlError, Exit
-
     if task.forecast is not None:
         problem = f"{task.name} forecasts a log of readings, so it neither predicts nor scores single rows."
         raise ControlError(problem, shlex.join(["chinwag", "forecast", task.name]), Exit.USAGE)

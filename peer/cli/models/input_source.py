@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,8 +15,6 @@ def open_source(source: str, sheet: str | None = None) -> Iterator[str]:
 
     The source `-` copies standard input to a temporary file, because tables are read twice.
     """
-    import shutil
-    import sys
     import tempfile
 
     from ...client.sources import resolve_source

@@ -12,6 +12,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ...client.models import (
+    ExportedModel,
+    StoredModel,
+    fetch_task_status,
+    load_model,
+    select_target_model,
+)
 from ...client.responses import unwrap_response
 from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import (
@@ -34,7 +41,6 @@ from .forecast_display import reject_forecast
 from .long_recordings import window_option
 
 if TYPE_CHECKING:
-    from ...client.models import ExportedModel, StoredModel
     from ...learning.encoded_dataset import Rows
     from ...learning.fitted_models import Model
     from .media_prediction import MediaModel
@@ -116,9 +122,7 @@ def predict(
     Its last column, `unfamiliar`, is true for an input that resembles none of the classes. A
     terminal shows "None of these" for it.
     """
-    from ...client.models import StoredModel, load_model
     from ...client.training_rows import build_input_mapping, restore_input_header
-    from ...local_api.api_client import ControlError, Exit
     from ...worker.file_prediction import predict_table
     from .input_source import open_source
     from .input_stream import answer_standard_input, write_rows
@@ -251,13 +255,11 @@ def evaluate(
     rows that were not used for training, and a warning says how many of this device's training rows
     it has.
     """
-    from ...client.models import StoredModel, load_model, select_target_model
     from ...client.training_rows import (
         build_input_mapping,
         count_training_rows,
         restore_input_header,
     )
-    from ...local_api.api_client import ControlError, Exit
     from ...tabular.loader import read_rows
     from .input_source import open_source
 
@@ -389,7 +391,6 @@ def _note_model(out: CommandOutput, loaded: StoredModel | ExportedModel) -> None
     """Print to stderr which model made the predictions, and suggest another if its test scores are
     clearly better.
     """
-    from ...client.models import StoredModel, fetch_task_status
     from ...client.task_lookup import describe_model_caveat
     from ..tasks.status import describe_waiting_classes
 

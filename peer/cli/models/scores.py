@@ -10,6 +10,7 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 from ..tasks.status import format_evaluation
@@ -27,8 +28,6 @@ def scores(task: str | None) -> None:
     This requires a task created with --evaluate. Each device scores its own rows and shares only
     summary statistics.
     """
-    from ...local_api.api_client import Control, ControlError, Exit
-
     out = get_output()
     tasks = routes.STATUS.call(Control.of(out.home)).tasks
     matches = [

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ...client.validation import DEFAULT_TIMEOUT_S, validate_task
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ..root_command import Command, yes_option
 from ..studies.display import output_option
@@ -50,8 +51,6 @@ def validate(name: str, outputs: tuple[Path, ...], timeout_s: float, is_sure: bo
     owners must accept it again. A task created with --validate needs no revision. Afterwards any
     member can show the result, which follows every update of the model.
     """
-    from ...local_api.api_client import Control, ControlError, Exit
-
     out = get_output()
     status = validate_task(
         Control.of(out.home), name, timeout_s, out.note, partial(require_consent, out, is_sure)

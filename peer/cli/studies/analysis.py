@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from pathlib import Path
 from typing import Any, Final
@@ -98,8 +99,6 @@ def report(name: str | None, path: Path | None, is_rounded: bool) -> None:
     """Write the populations, tables, plots, methods and data sources of the study NAME to one
     self-contained HTML file.
     """
-    import re
-
     from ...reports.study_report import render_report
 
     out = get_output()

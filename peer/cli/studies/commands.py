@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import os
 import shlex
 from collections.abc import Sequence
@@ -12,6 +13,7 @@ import click
 
 from ...client import routes
 from ...client.responses import has_field, unwrap_response, view_response
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, align_columns, format_time, get_output
 from ...terminal.short_form import format_request
 from ...text.formatting import plural
@@ -24,6 +26,7 @@ from ..datasets.options import (
     sheet_option,
 )
 from ..root_command import Group, yes_option
+from ..tasks.display import require_consent
 from .analysis import ANALYSIS_COMMANDS
 from .display import (
     connect,
@@ -172,8 +175,6 @@ def new(
     """Create the study NAME, offer it to every device, and contribute this device's rows."""
     from ...home.config import Home
     from ...home.default_updates import ENVIRONMENT_VARIABLE, load_default_updates
-    from ...local_api.api_client import Control, ControlError
-    from ..tasks.display import require_consent
 
     out = get_output()
     terms["columns"] = [name for text in columns for name in _split_list(text)]
@@ -266,9 +267,7 @@ def accept(
 
     The dataset keeps the mapping and the units, and later tasks and studies start from them.
     """
-    from ...local_api.api_client import Control, ControlError, Exit
     from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
-    from ..tasks.display import require_consent
     from .units import ask_for_units
 
     out = get_output()
@@ -322,8 +321,6 @@ def accept(
 @yes_option
 def start(name: str | None, partial: bool, timeout_s: float | None, is_sure: bool) -> None:
     """Start the study with the devices that have accepted it."""
-    from ..tasks.display import require_consent
-
     out = get_output()
     summary = fetch_study(out, name)
     if summary.state == "running":
@@ -364,8 +361,6 @@ def refresh(name: str | None, partial: bool, timeout_s: float | None, is_sure: b
 @study.command("list", short_help="List the studies.")
 def list_studies() -> None:
     """List the studies that this device knows."""
-    from ...local_api.api_client import Control
-
     out = get_output()
     response = routes.STUDIES.call(Control.of(out.home))
     rows = [
@@ -459,8 +454,6 @@ def review(name: str | None, numbers: tuple[int, ...], decline: bool, is_sure: b
     """Approve the questions with these NUMBERS, by default all that wait for this device's
     review.
     """
-    from ..tasks.display import require_consent
-
     out = get_output()
     client = connect(out, name)
     summary = routes.STUDY.call(client.control, client.reference)
@@ -505,8 +498,6 @@ def leave(name: str, is_sure: bool) -> None:
     """Answer no further questions of the study NAME, and delete its frozen copy of the rows.
     Earlier answers remain with the members.
     """
-    from ..tasks.display import require_consent
-
     out = get_output()
     require_consent(out, is_sure or not out.is_terminal, f"Leave {name}?")
     client = connect(out, name)
@@ -525,8 +516,6 @@ def close(name: str, is_sure: bool) -> None:
     """Close the study NAME. Every device deletes the study's frozen copy of its rows and keeps the
     log.
     """
-    from ..tasks.display import require_consent
-
     out = get_output()
     require_consent(out, is_sure or not out.is_terminal, f"Close {name} for good?")
     client = connect(out, name)
@@ -588,8 +577,6 @@ def _print_acceptance(
 
 
 def _split_list(text: str) -> list[str]:
-    import csv
-
     return [
         item.strip()
         for row in csv.reader(text.splitlines(), skipinitialspace=True)

@@ -12,6 +12,7 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, align_columns
 
 if TYPE_CHECKING:
@@ -55,7 +56,6 @@ timeout_option: Final = click.option(
 
 def connect(out: CommandOutput, reference: str | None) -> StudyClient:
     from ...analytics.study_api_client import StudyClient
-    from ...local_api.api_client import Control
 
     return StudyClient.find(Control.of(out.home), reference)
 

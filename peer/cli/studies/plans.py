@@ -13,6 +13,7 @@ from click.core import ParameterSource
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
+from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ..root_command import Command
@@ -29,7 +30,6 @@ PLAN_FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 def _convert_study_errors() -> Iterator[None]:
     from ...expressions.errors import StudyError
     from ...learning.errors import DataError
-    from ...local_api.api_client import ControlError, Exit
 
     try:
         yield
@@ -130,7 +130,6 @@ def run(
 def _write_results(
     out: CommandOutput, finished: PlanRun, output: Path, folder: Path | None, is_rounded: bool
 ) -> None:
-    from ...local_api.api_client import Exit
     from ...reports.manuscript import render_manuscript, save_items
 
     try:
@@ -185,8 +184,6 @@ def show_plan(name: str | None, from_log: bool, output: Path | None) -> None:
     """Show the analysis plan that the analyst attached to the study NAME. It does not limit the
     questions that may be asked.
     """
-    from ...local_api.api_client import ControlError, Exit
-
     out = get_output()
     client = connect(out, name)
     plans = routes.STUDY_PLANS.call(client.control, client.reference)

@@ -13,6 +13,7 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ..membership.membership_diagnostics import (
     DOCTOR_COMMAND,
@@ -37,7 +38,6 @@ def doctor(context: click.Context) -> None:
     import asyncio
 
     from ...doctor.checks import run_checks
-    from ...local_api.api_client import Exit
 
     out = get_output()
     settings, failures = _collect_settings(out)
@@ -71,7 +71,6 @@ def _collect_settings(out: CommandOutput) -> tuple[dict[str, Any], list[Check]]:
         load_config,
         load_identity,
     )
-    from ...local_api.api_client import Control, ControlError
 
     home = Home(out.home)
     arguments: dict[str, Any] = {"port": DEFAULT_PORT}

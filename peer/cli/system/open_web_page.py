@@ -5,17 +5,14 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import click
 
 from ...client import routes
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
-
-if TYPE_CHECKING:
-    from ...local_api.api_client import Control
 
 
 @click.command("open", cls=Command, short_help="Open this peer's page in the browser.")
@@ -64,7 +61,6 @@ def _ensure_daemon(out: CommandOutput) -> Control:
     ControlError on failure.
     """
     from ...home.config import Home
-    from ...local_api.api_client import Control
     from ..membership.init import ensure_peer
     from .start import launch
 

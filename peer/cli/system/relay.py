@@ -4,13 +4,15 @@ broker.
 
 from __future__ import annotations
 
+import shlex
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
-from ...local_api.api_client import reload_daemon
+from ...local_api.api_client import Control, ControlError, Exit, reload_daemon
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ...text.user_messages import get_cause
@@ -37,7 +39,6 @@ def relay(context: click.Context) -> None:
     if context.invoked_subcommand is not None:
         return
     from ...home.mqtt_settings import EXAMPLE, load_brokers
-    from ...local_api.api_client import Control, ControlError
 
     out = get_output()
     try:
@@ -96,13 +97,10 @@ def use(
     only web traffic is allowed, use wss://HOST, which goes through the proxy in HTTPS_PROXY.
     """
     import asyncio
-    import shlex
-    from pathlib import Path
 
     import msgspec
 
     from ...home.mqtt_settings import BadUrl, parse_broker_url
-    from ...local_api.api_client import ControlError, Exit
     from ...relay.broker_probe import probe_broker, save_probed_broker
     from ...relay.web_proxy import describe_proxy, find_proxy
 
@@ -160,7 +158,6 @@ def serve(port: int) -> None:
     import msgspec
 
     from ...home.mqtt_settings import load_brokers, save_brokers
-    from ...local_api.api_client import Control, ControlError, Exit
     from ...relay.mosquitto import create_broker_credentials, find_mosquitto
 
     out = get_output()
@@ -206,7 +203,6 @@ def serve(port: int) -> None:
 def leave(url: str | None) -> None:
     """Stop using the broker at URL, or all brokers."""
     from ...home.mqtt_settings import BadUrl, parse_broker_url
-    from ...local_api.api_client import ControlError, Exit
     from ...relay.broker_probe import remove_saved_broker
 
     out = get_output()

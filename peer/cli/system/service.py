@@ -13,13 +13,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 
 from ...client import routes
-from ...local_api.api_client import Control
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Group
 from .start import START_TIMEOUT_S, stop_daemon
 
 if TYPE_CHECKING:
-    from ...local_api.api_client import Control
     from ...service.service_definition import ServicePlan
     from ...web.responses import Status
 
@@ -65,7 +64,6 @@ def install_service(out: CommandOutput, *, is_system: bool) -> Installation:
     ControlError.
     """
     from ...home.config import Home, load_identity
-    from ...local_api.api_client import Control, ControlError, Exit
     from ...service import install as installer
     from ...service.access_check import check_access
 
@@ -215,7 +213,6 @@ def _format_command(verb: str, is_system: bool) -> str:
 
 
 def _build_plan(out: CommandOutput, is_system: bool) -> ServicePlan:
-    from ...local_api.api_client import ControlError, Exit
     from ...service import install as installer
 
     if not out.home.is_dir():
@@ -229,7 +226,6 @@ def _check_permissions(out: CommandOutput, plan: ServicePlan, is_system: bool) -
     The error includes a complete sudo command, because the administrator has a different PATH and
     home folder.
     """
-    from ...local_api.api_client import ControlError, Exit
     from ...service import install as installer
 
     if not installer.may_write(plan):
@@ -254,8 +250,6 @@ def _wait_for_start(out: CommandOutput, plan: ServicePlan) -> Status:
     """Wait for the newly started service to respond and return its status. Raise ControlError on
     timeout.
     """
-    from ...local_api.api_client import ControlError, Exit
-
     deadline = time.monotonic() + START_TIMEOUT_S
     while (running := Control.find(out.home)) is None:
         if time.monotonic() > deadline:

@@ -13,12 +13,12 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...local_api.api_client import LAUNCH_ID_VARIABLE, Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
 
 if TYPE_CHECKING:
     from ...home.config import Config, Home
-    from ...local_api.api_client import Control
     from ...web.responses import Status
 
 START_TIMEOUT_S: Final = 30.0
@@ -54,7 +54,6 @@ def start(background: bool, until_stdin_closes: bool, own_log: bool) -> None:
     Ctrl-C.
     """
     from ...home.config import Home, load_config
-    from ...local_api.api_client import Control, ControlError, Exit
 
     out = get_output()
     home = Home(out.home)
@@ -73,8 +72,6 @@ def start(background: bool, until_stdin_closes: bool, own_log: bool) -> None:
 @click.command(cls=Command)
 def stop() -> None:
     """Stop the daemon and wait for it to exit. Its state is saved for the next start."""
-    from ...local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     stop_daemon(control)
@@ -89,8 +86,6 @@ def reload() -> None:
     task settings are detected automatically. Rows that were appended to a large table and wait for
     more are read now.
     """
-    from ...local_api.api_client import Control
-
     out = get_output()
     answer = routes.RELOAD.call(Control.of(out.home))
     message = "Nothing under [peer] in config.toml has changed."
@@ -101,8 +96,6 @@ def reload() -> None:
 
 def stop_daemon(control: Control) -> None:
     """Stop the daemon and wait for its process to exit. Raise ControlError on timeout."""
-    from ...local_api.api_client import ControlError, Exit
-
     routes.STOP.call(control)
     deadline = time.monotonic() + STOP_TIMEOUT_S
     while not has_exited(control.pid):
@@ -221,8 +214,6 @@ def ensure_daemon(out: CommandOutput, home: Home) -> Control:
     """Return a client of the peer's daemon, which is started in the background if it is not
     running.
     """
-    from ...local_api.api_client import Control
-
     control = Control.find(home.path)
     if control is not None:
         return control
@@ -239,7 +230,6 @@ def launch(out: CommandOutput, home: Home) -> Status:
     import subprocess
 
     from ...client import subprocesses
-    from ...local_api.api_client import LAUNCH_ID_VARIABLE
 
     log = home.log
     argv = subprocesses.command_line(
@@ -274,8 +264,6 @@ def _wait_for_start(process: Any, launch_id: str, home: Home, log: Path, log_off
     `launch_id` is a random token that distinguishes this daemon from any other that uses the same
     home folder.
     """
-    from ...local_api.api_client import Control, ControlError, Exit
-
     deadline = time.monotonic() + START_TIMEOUT_S
     while True:
         code = process.poll()
@@ -298,8 +286,6 @@ def _wait_for_start(process: Any, launch_id: str, home: Home, log: Path, log_off
 
 def _read_startup_error(log: Path, log_offset: int, code: int) -> Exception:
     """Build an error from the last line that a failed daemon logged after `log_offset`."""
-    from ...local_api.api_client import ControlError, Exit
-
     with log.open("rb") as file:
         # it may have been emptied since
         file.seek(log_offset if log_offset <= log.stat().st_size else 0)

@@ -10,17 +10,23 @@ from typing import TYPE_CHECKING
 from ...client.proposals import find_proposal, send_proposal
 from ...client.responses import unwrap_response
 from ...client.sources import resolve_storable_source
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput
 from ..consent.own_columns import fetch_task_mapping
 from ..consent.standing_consent import offer_standing_consent
-from ..datasets.options import accept_task, build_dataset_fields, parse_mapping, select_sheet
+from ..datasets.options import (
+    accept_task,
+    build_dataset_fields,
+    load_mapping,
+    parse_mapping,
+    select_sheet,
+)
 from ..datasets.profile_cache import is_large
 from ..models.daemon_forecast import print_first_answer
 from .display import describe_at_once, format_acceptance, format_consent_request, require_consent
 from .local_choices import add_local_choices
 
 if TYPE_CHECKING:
-    from ...local_api.api_client import Control
     from ...web.responses import Task
     from ...web.responses.tasks import ProposedValues
     from .option_records import AcceptOptions
@@ -33,7 +39,6 @@ def accept_built_in(
     with local data.
     """
     from ...learning.embeddings import parse_embedding
-    from ...local_api.api_client import ControlError, Exit
 
     media = None
     if parse_embedding([column.name for column in card.columns]) is not None:
@@ -138,9 +143,7 @@ def _preview_rows(
     from protocol.cards.task_revisions import extend_task
 
     from ...learning.errors import DataError
-    from ...local_api.api_client import ControlError
     from ...tabular.io.file_validation import source_label
-    from ..datasets.options import load_mapping
     from ..datasets.row_preview import draft_from_card, format_row_preview
 
     task = extend_task(draft_from_card(card), proposal.classes, proposal.categories)
@@ -164,8 +167,6 @@ def require_source(out: CommandOutput, source: str | None) -> str:
     """Return the given or configured data file as an absolute source. Raise ControlError if there
     is none.
     """
-    from ...local_api.api_client import ControlError, Exit
-
     source = source or out.load_config().rows.source
     if source is None:
         raise ControlError(

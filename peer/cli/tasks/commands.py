@@ -11,6 +11,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...core.tasks.activity import Activity, describe_activity, is_paused
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...terminal.status_blocks import format_block
 from ...terminal.vertical_tasks import build_offer_blocks
@@ -75,8 +76,6 @@ for _command in (new, decline, leave, start, revise, close, take_over, delete_co
 @task.command("list", cls=Command)
 def list_tasks() -> None:
     """List the network's tasks and studies, and their state on this device."""
-    from ...local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     status = routes.STATUS.call(control)
@@ -141,8 +140,6 @@ def show(name: str) -> None:
     """Show the details of a task: its model, its columns, and everything that this device would
     share.
     """
-    from ...local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     activity = resolve_activity(out, control, name)
@@ -176,7 +173,6 @@ def show(name: str) -> None:
 def accept(name: str, **values: Any) -> None:
     """Review TASK and take part in it with local data."""
     from ...learning.embeddings import parse_embedding
-    from ...local_api.api_client import Control
     from .option_records import AcceptOptions
 
     out = get_output()

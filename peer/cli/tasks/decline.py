@@ -5,11 +5,13 @@ learning task.
 from __future__ import annotations
 
 import shlex
+import time
 
 import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...local_api.api_client import Control
 from ...terminal.output import get_output
 from ...text.formatting import format_duration
 from ..root_command import Command
@@ -33,10 +35,6 @@ def decline(task: str | None, forever: bool, undo: bool) -> None:
 
     You can still accept the task later. Without TASK, list the declined tasks and devices.
     """
-    import time
-
-    from ...local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     if forever and undo:

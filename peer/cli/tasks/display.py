@@ -16,6 +16,7 @@ from protocol.cards.forecasts import format_span
 from protocol.model_registry import KINDS
 
 from ...client.responses import has_field, unwrap_response
+from ...local_api.api_client import ControlError, Exit
 from ...reports.task_descriptions import (
     MAX_NAMES_SHOWN,
     describe_source_columns,
@@ -294,8 +295,6 @@ def require_consent(out: CommandOutput, is_sure: bool, question: str) -> None:
     """Ask the user a yes/no question unless --yes was given (`is_sure`). Raise ControlError if they
     refuse or there is no terminal.
     """
-    from ...local_api.api_client import ControlError, Exit
-
     if is_sure:
         return
     if not out.is_terminal:

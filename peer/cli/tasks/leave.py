@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from ...local_api.api_client import Control
 from ...terminal.output import get_output
 from ..activity_handlers import create_handler
 from ..consent.standing_consent import offer_to_end_standing_consent
@@ -39,8 +40,6 @@ def leave(task: str, erase: bool, at_once: bool, is_sure: bool) -> None:
     updates three of them must have new rows unless you add --at-once. The command reports whether
     the rows were removed.
     """
-    from ...local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     activity = resolve_activity(out, control, task)

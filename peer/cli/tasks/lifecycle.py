@@ -12,6 +12,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.task_lookup import fetch_task
+from ...local_api.api_client import Control
 from ...terminal.output import get_output
 from ..activity_handlers import create_handler
 from ..datasets.options import ColumnValueParam, accept_task
@@ -30,8 +31,6 @@ def start(name: str, is_sure: bool) -> None:
     """Start or update TASK, or remove deleted rows from it, without the devices that it still
     waits for. Only its author can start it.
     """
-    from ...local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     card = fetch_task(control, name)
@@ -66,7 +65,6 @@ def start(name: str, is_sure: bool) -> None:
 def close(name: str, is_sure: bool) -> None:
     """End TASK on all devices. They keep their models. Only its author can do this."""
     from ...drafting.revision import warn_of_older_members
-    from ...local_api.api_client import Control
 
     out = get_output()
     control = Control.of(out.home)
@@ -94,8 +92,6 @@ def take_over(names: tuple[str, ...]) -> None:
     The tasks keep their models and every owner's consent, and devices that join later receive them.
     A revision has this device as its author, so the other owners are asked about it.
     """
-    from ...local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     activities = [resolve_activity(out, control, name) for name in names]
@@ -145,7 +141,6 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
     are asked again. For changes that have no option here, such as new columns, close the task and
     create it again under the same name.
     """
-    from ...local_api.api_client import Control
     from .schema import group_values, split_values
 
     out = get_output()
@@ -192,8 +187,6 @@ def delete_copy(name: str, is_sure: bool) -> None:
     a new task can start from them while later changes wait. Without the copy, such a task may need
     your approval. The next contribution makes a new copy.
     """
-    from ...local_api.api_client import Control
-
     out = get_output()
     require_consent(out, is_sure, "Delete the copy? Your own file is not affected.")
     answer = routes.DELETE_COPY.call(Control.of(out.home), name)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...local_api.api_client import ControlError
 from ...terminal.output import CommandOutput
 
 if TYPE_CHECKING:
@@ -48,7 +49,6 @@ def add_local_choices(
 def _is_validated(out: CommandOutput, card: Task, chosen: JoinOptions) -> bool:
     """Return True if a task is validated by site, which its description does not say."""
     from ...client.task_lookup import load_saved_task
-    from ...local_api.api_client import ControlError
     from .option_records import NewOptions
 
     if isinstance(chosen, NewOptions):

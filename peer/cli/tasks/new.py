@@ -14,6 +14,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.task_lookup import match_entries
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_columns, format_request
 from ...text.formatting import format_list, join_names
@@ -50,7 +51,6 @@ from .options import (
 )
 
 if TYPE_CHECKING:
-    from ...local_api.api_client import Control
     from ...web.responses import Task
     from .option_records import NewOptions
 
@@ -107,7 +107,6 @@ def new(name: str, **values: Any) -> None:
 
 
 def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
-    from ...local_api.api_client import Control
     from ...tabular.io.table import read_table
     from .card import draft_card
     from .media import prepare_new_task

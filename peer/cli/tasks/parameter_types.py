@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import difflib
 from typing import Any, Final
 
 import click
@@ -58,8 +59,6 @@ class ModelParam(click.Choice):  # type: ignore[type-arg]  # generic only in cli
 
 def suggest_model(name: str) -> str | None:
     """Return the model or models that the unknown `name` probably means, or None."""
-    import difflib
-
     from ...learning.model_plugins import load_plugins
 
     name = name.lower().replace("_", "-")

@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from protocol.versions import parse_version
+
 from ...client import routes
 
 if TYPE_CHECKING:
@@ -133,8 +135,6 @@ def _describe_open_removal(control: Control, card: Task) -> Removal:
 
 def _tracks_departures(control: Control) -> bool:
     """Return False for a daemon of 0.6 or older, which never reports a departure as unheard."""
-    from protocol.versions import parse_version
-
     status = routes.STATUS.call(control)
     return parse_version(status.version) >= (0, 7, 0)
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from protocol.model_registry import KINDS
 
+from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import CommandOutput
 
 if TYPE_CHECKING:
@@ -20,7 +21,6 @@ def check_own_tree_limits(out: CommandOutput, task: Task) -> None:
     from protocol.cards.tree_settings import resolve_tree_settings
 
     from ...learning.trees.privacy_limits import TreeLimits, find_exceeded_limits, format_options
-    from ...local_api.api_client import ControlError, Exit
 
     if not KINDS[task.model].is_boosted or task.epsilon is not None:
         return

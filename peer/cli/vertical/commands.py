@@ -13,6 +13,7 @@ import click
 
 from ...client.responses import unwrap_response
 from ...client.vertical import post_vertical
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import get_output
 from ...terminal.short_form import format_request
 from ...terminal.vertical_tasks import describe_request, format_offer
@@ -28,8 +29,6 @@ if TYPE_CHECKING:
 
 def post_from_cli(path: str, **body: Any) -> dict[str, Any]:
     """Call `post_vertical` with the daemon of the current command."""
-    from ...local_api.api_client import Control
-
     return post_vertical(Control.of(get_output().home), path, **body)
 
 
@@ -37,8 +36,6 @@ def require_vertical_task(name: str) -> VerticalTaskStatus:
     """Return the vertical task with the given name or id prefix. Raises ControlError if there is
     none.
     """
-    from ...local_api.api_client import ControlError, Exit
-
     if (task := find_vertical_task(get_output(), name)) is None:
         raise ControlError(
             f"There is no vertical task {name!r} here.", "chinwag task list", Exit.USAGE

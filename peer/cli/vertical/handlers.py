@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -160,8 +161,6 @@ def _format_consent_request(
 
 def watch_vertical_task(out: CommandOutput, task: VerticalTaskStatus) -> None:
     """Print the status of a vertical task whenever it changes, until training has ended."""
-    import time
-
     shown = None
     while True:
         lines = format_vertical_task(out, task)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from ...client import routes
 from ...client.vertical import select_vertical_task
+from ...local_api.api_client import Control, ControlError
 from ...terminal.output import CommandOutput
 
 if TYPE_CHECKING:
@@ -25,7 +26,6 @@ def find_vertical_task(
     if not (out.home / "vertical").is_dir():
         return None
     from ...client.task_lookup import load_saved_task
-    from ...local_api.api_client import Control, ControlError
 
     try:
         status = routes.STATUS.call(Control.of(out.home))

@@ -25,6 +25,7 @@ from protocol.custom_models.messages import (
     StepOffer,
 )
 from protocol.custom_models.reply_descriptions import MAX_OPEN_METRICS_BYTES, Description
+from protocol.custom_models.task_definition import SharedTensor
 from protocol.wire import WireError
 
 from ...local_api.api_client import ControlError, Exit
@@ -222,8 +223,6 @@ def _check_open_metrics(description: bytes, *, is_allowed: bool) -> None:
 async def _read_update(
     request: Request, protocol: AppProtocol, query: StepQuery
 ) -> tuple[StepUpdate, AppReport | None]:
-    from protocol.custom_models.task_definition import SharedTensor
-
     from ...core.custom_models.step_aggregation import StepUpdate
     from ...learning.custom_models.weight_updates import Delta, Layout
 

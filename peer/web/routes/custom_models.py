@@ -33,6 +33,7 @@ from protocol.custom_models.messages import (
     METRIC_NAME,
     PACED_GOSSIP,
 )
+from protocol.custom_models.task_definition import OPTIMIZER_SLOTS, AppSettings, SharedTensor
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.wire import WireError
 
@@ -264,7 +265,6 @@ class ScriptApi:
     async def create(self, request: Request) -> TaskNamed:
         """Create a task for a custom model and offer it to every device in the network."""
         from protocol.custom_models.task_builder import draft_custom_task
-        from protocol.custom_models.task_definition import AppSettings, SharedTensor
 
         from ...core.custom_models.task_forms import choose_form, is_unpaced_pair
 
@@ -360,8 +360,6 @@ class ScriptApi:
 
         They are ignored if the task already has saved weights.
         """
-        from protocol.custom_models.task_definition import OPTIMIZER_SLOTS
-
         protocol = _resolve_rounds(self._daemon, request)
         state = np.zeros(
             (1 + OPTIMIZER_SLOTS[protocol.settings.optimizer], protocol.layout.size), np.float32
