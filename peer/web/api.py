@@ -62,7 +62,7 @@ from .responses import (
 )
 from .routes import activities, devices
 from .routes.grant_schemas import Terms, describe_grant, parse_full_id
-from .routing import json_route, parse_query, resolve_task, submit_command
+from .routing import json_route, resolve_task, submit_command
 from .standing_acceptance import StandingAcceptor
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ class Api:
             json_route("POST", "/tasks/{id}/leave", self.leave_task, command="chinwag leave"),
             json_route("POST", "/tasks/{id}/grant", self.set_grant, command="chinwag grant"),
             json_route("GET", "/grants", self.grants, command="chinwag grants"),
-            json_route("GET", "/sent", self.sent, SentTold, query=Newest, command="chinwag sent"),
+            json_route("GET", "/sent", self.sent, SentTold, command="chinwag sent"),
             *activities.routes(self._daemon),
             *devices.routes(self._daemon),
             json_route("POST", "/pause", self.pause, command="chinwag pause"),
@@ -243,11 +243,10 @@ class Api:
             track_stream(), media_type="text/event-stream", headers={"Cache-Control": "no-store"}
         )
 
-    async def sent(self, request: Request) -> AuditReport:
+    async def sent(self, request: Request, query: Newest) -> AuditReport:
         """Return the totals and the latest entries of the audit log of outgoing data."""
-        params = parse_query(request, Newest)
         try:
-            return await asyncio.to_thread(read_audit_log, self._daemon.home.path, params.last)
+            return await asyncio.to_thread(read_audit_log, self._daemon.home.path, query.last)
         except StoreError as error:
             raise ControlError(error.sentence, error.next, error.exit) from None
 

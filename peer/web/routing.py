@@ -38,10 +38,12 @@ class ApiRoute(Route):
     OpenAPI document.
 
     `answer` and `takes` are the response and request schemas, or media types for non-JSON content.
-    By default, `answer` is the endpoint's return type. If the endpoint has a parameter after the
-    request, its type is `takes`, and it receives the validated body. `query` is the schema of the
-    query string, and `command` is the equivalent CLI command. The endpoint's docstring becomes the
-    description.
+    `query` is the schema of the query string, and `command` is the equivalent CLI command. The
+    endpoint's docstring becomes the description.
+
+    The schemas default to the endpoint's annotations. `answer` is its return type. After the
+    request, it may have a parameter named `query` and then one for the body, which receive the
+    validated values. An endpoint that must check something else first reads them itself.
     """
 
     def __init__(
@@ -58,21 +60,24 @@ class ApiRoute(Route):
         types = get_type_hints(endpoint)
         return_type = types.pop("return")
         del types["request"]
+        query_type = types.pop("query", None)
         body_type = next(iter(types.values()), None)
 
         async def respond(request: Request) -> Response:
             request.state.route = self
-            if body_type is None:
-                return self.build_response(await endpoint(request))
-            body = await read_json_body(request, body_type)
-            return self.build_response(await endpoint(request, body))
+            arguments = []
+            if query_type is not None:
+                arguments.append(parse_query(request, query_type))
+            if body_type is not None:
+                arguments.append(await read_json_body(request, body_type))
+            return self.build_response(await endpoint(request, *arguments))
 
         super().__init__(API + path, respond, methods=[method])
         self.method, self.description = method, inspect.getdoc(endpoint) or ""
         self.answer = answer or return_type
         self.takes = takes or body_type
         self.command = command
-        self.query = query
+        self.query = query or query_type
 
     def matches(self, scope: Scope) -> tuple[Match, Scope]:
         """Match a request. A percent-encoded slash belongs to its parameter, as in the name of the

@@ -49,7 +49,6 @@ from ..routing import (
     ApiRoute,
     json_route,
     parse_query,
-    read_json_body,
     resolve_task,
     submit_command,
 )
@@ -212,20 +211,9 @@ class FiniteStream(StreamingResponse):
 def routes(daemon: Daemon) -> list[ApiRoute]:
     api, command = ScriptApi(daemon), "chinwag run"
     return [
-        json_route(
-            "POST",
-            "/custom-tasks",
-            api.create,
-            takes=NewCustomTask,
-            query=CreateQuery,
-            command=command,
-        ),
-        json_route(
-            "POST", "/tasks/{id}/script", api.attach, BINARY, query=AttachQuery, command=command
-        ),
-        json_route(
-            "GET", "/tasks/{id}/turn", api.wait_for_turn, BINARY, query=TurnQuery, command=command
-        ),
+        json_route("POST", "/custom-tasks", api.create, command=command),
+        json_route("POST", "/tasks/{id}/script", api.attach, BINARY, command=command),
+        json_route("GET", "/tasks/{id}/turn", api.wait_for_turn, BINARY, command=command),
         json_route("POST", "/tasks/{id}/initial-weights", api.seed, takes=BINARY, command=command),
         json_route(
             "POST",
@@ -262,14 +250,13 @@ class ScriptApi:
         self._buffers: dict[tuple[TaskId, str], ScriptBuffer] = {}
         """The shared memory of the attached scripts, by task and name."""
 
-    async def create(self, request: Request) -> TaskNamed:
+    async def create(self, request: Request, query: CreateQuery, new: NewCustomTask) -> TaskNamed:
         """Create a task for a custom model and offer it to every device in the network."""
         from protocol.custom_models.task_builder import draft_custom_task
 
         from ...core.custom_models.task_forms import choose_form, is_unpaced_pair
 
-        query = parse_query(request, CreateQuery)
-        new, identity = await read_json_body(request, NewCustomTask), self._daemon.identity
+        identity = self._daemon.identity
         origin = {
             "network": identity.network,
             "author": identity.peer,
@@ -319,12 +306,11 @@ class ScriptApi:
             )
         return TaskNamed(id=card_id(card).hex())
 
-    async def attach(self, request: Request) -> Response:
+    async def attach(self, request: Request, query: AttachQuery) -> Response:
         """Register a training script for as long as this response stays open.
 
         Its first line is the signed task definition in hexadecimal.
         """
-        query = parse_query(request, AttachQuery)
         protocol = resolve_protocol(self._daemon, request)
         if protocol.script != "absent":
             raise ControlError(
@@ -334,12 +320,11 @@ class ScriptApi:
             )
         return StreamingResponse(self._hold(protocol, wants_buffer=query.buffer), media_type=BINARY)
 
-    async def wait_for_turn(self, request: Request) -> Response:
+    async def wait_for_turn(self, request: Request, query: TurnQuery) -> Response:
         """Long-poll for a training script's next instruction.
 
         Return a line of JSON and, if its `has_weights` is true, the float32 weights.
         """
-        query = parse_query(request, TurnQuery)
         protocol = _resolve_rounds(self._daemon, request)
         action = await wait_for_action(self._daemon, lambda: _choose_action(protocol, query))
         if action == "stop":

@@ -38,7 +38,7 @@ from ..example_uploads import (
 )
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, parse_query
+from ..routing import json_route
 from .media import require_embedding
 from .models import BINARY
 
@@ -102,12 +102,7 @@ def routes(daemon: Daemon) -> list[Route]:
     endpoints = MediaDatasetEndpoints(daemon)
     return [
         json_route(
-            "POST",
-            "/media-datasets/examples",
-            endpoints.upload,
-            takes=BINARY,
-            query=NewExample,
-            command=None,
+            "POST", "/media-datasets/examples", endpoints.upload, takes=BINARY, command=None
         ),
         json_route("POST", "/media-datasets", endpoints.prepare, command="chinwag task new"),
     ]
@@ -121,9 +116,8 @@ class MediaDatasetEndpoints:
         self._home = daemon.home.path
         self._downloads: dict[str, EncoderDownload] = {}
 
-    async def upload(self, request: Request) -> ExampleStored:
+    async def upload(self, request: Request, query: NewExample) -> ExampleStored:
         """Store the picture, clip or text in the request body as an example of a new dataset."""
-        query = parse_query(request, NewExample)
         label = parse_label(query.label)
         examples = TaughtExamples.of_upload(self._home, query.upload)
         if not examples.folder.exists():

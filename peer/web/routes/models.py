@@ -134,11 +134,11 @@ def routes(daemon: Daemon) -> list[Route]:
         ]
         return ModelFamilies(models=families)
 
-    async def report(request: Request) -> Mapping[str, Any]:
+    async def report(request: Request, query: TargetChoice) -> Mapping[str, Any]:
         """Score the baseline and the local, shared and personalized models on this device's test
         rows.
         """
-        return await reports.get(request, parse_query(request, TargetChoice).target)
+        return await reports.get(request, query.target)
 
     async def use(request: Request, choice: ServingChoice) -> Serving:
         """Set the model variant, class weights and decision threshold with which this device makes
@@ -150,11 +150,10 @@ def routes(daemon: Daemon) -> list[Route]:
         daemon.tables.save(task, card["name"], table)
         return Serving(table.use, table.class_weight, table.threshold)
 
-    async def export(request: Request) -> Response:
+    async def export(request: Request, query: ExportFormat) -> Response:
         """Download the served model. A personalized or local model is fitted to this device's rows
         and may reveal them.
         """
-        query = parse_query(request, ExportFormat)
         count = _describe_count(daemon, request)
         with TemporaryDirectory(prefix="chinwag-") as folder:
             path = Path(folder) / "model"
@@ -180,23 +179,9 @@ def routes(daemon: Daemon) -> list[Route]:
 
     return [
         json_route("GET", "/models", list_families, command=None),
-        json_route(
-            "GET",
-            "/models/{id}/report",
-            report,
-            ModelReport,
-            query=TargetChoice,
-            command="chinwag compare",
-        ),
+        json_route("GET", "/models/{id}/report", report, ModelReport, command="chinwag compare"),
         json_route("POST", "/models/{id}/use", use, command="chinwag model use"),
-        json_route(
-            "GET",
-            "/models/{id}/export",
-            export,
-            BINARY,
-            query=ExportFormat,
-            command="chinwag model export",
-        ),
+        json_route("GET", "/models/{id}/export", export, BINARY, command="chinwag model export"),
         json_route(
             "POST",
             "/predict/{id}/file",

@@ -20,7 +20,7 @@ from ...local_api.api_client import ControlError, Exit, match_tasks
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, parse_query, resolve_task
+from ..routing import json_route, resolve_task
 from .task_lifecycle import send_notice
 
 if TYPE_CHECKING:
@@ -121,9 +121,7 @@ def routes(daemon: Daemon) -> list[Route]:
         json_route(
             "POST", "/declined/{id}/undo", sharing.undo, command="chinwag task decline --undo"
         ),
-        json_route(
-            "GET", "/sent/days", sharing.days, query=NewestDays, command="chinwag sent --days"
-        ),
+        json_route("GET", "/sent/days", sharing.days, command="chinwag sent --days"),
     ]
 
 
@@ -226,11 +224,10 @@ class SharingEndpoints:
         await announce_declined(self._daemon)
         return AskedAgain(ids=ids)
 
-    async def days(self, request: Request) -> DaysTold:
+    async def days(self, request: Request, query: NewestDays) -> DaysTold:
         """Summarize outgoing data by day, partner and task, oldest first."""
-        params = parse_query(request, NewestDays)
         try:
-            entries = await asyncio.to_thread(self._days.read, params.last)
+            entries = await asyncio.to_thread(self._days.read, query.last)
         except StoreError as error:
             raise ControlError(error.sentence, error.next, error.exit) from None
         names = {peer["id"]: peer["name"] for peer in self._daemon.peers()}

@@ -131,9 +131,7 @@ def routes(daemon: Daemon, acceptor: StandingAcceptor) -> list[ApiRoute]:
         json_route("POST", path, api.ask, command="chinwag ask"),
         json_route("POST", path + "/check", api.check_questions, command="chinwag study run"),
         json_route("GET", "/studies/{id}/plan", api.get_plans, command="chinwag study plan"),
-        json_route(
-            "GET", one, api.get_question, query=schemas.AnswerWait, command="chinwag study log"
-        ),
+        json_route("GET", one, api.get_question, command="chinwag study log"),
         json_route("POST", one + "/review", api.review, command="chinwag study review"),
         json_route("POST", one + "/cancel", api.cancel, command="chinwag study cancel"),
         json_route(
@@ -479,11 +477,13 @@ class StudyApi:
         questions = [study.describe_question(number, with_answer=False) for number in numbers]
         return schemas.StudyQuestions(questions=questions)
 
-    async def get_question(self, request: Request) -> schemas.StudyQuestion:
+    async def get_question(
+        self, request: Request, query: schemas.AnswerWait
+    ) -> schemas.StudyQuestion:
         """Return a study's statistical query with its result, waiting up to `wait_s` seconds for it
         to finish.
         """
-        deadline = time.monotonic() + parse_query(request, schemas.AnswerWait).wait_s
+        deadline = time.monotonic() + query.wait_s
         (study, number) = self._find_question(request)
         while time.monotonic() < deadline:
             if study.log.follow_replacements(number) not in study.log.unfinished:

@@ -25,7 +25,7 @@ from ...local_api.api_client import Control, ControlError, Exit
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import ApiRoute, json_route, parse_query
+from ..routing import ApiRoute, json_route
 from ..static import HEADERS
 from ..study_reports import StudyReporter
 from .study_schemas import ReportOptions
@@ -145,13 +145,12 @@ def routes(
         run = runs.get(find_study(request).log.id)
         return PlanProgress(state="none") if run is None else run.progress
 
-    async def export_report(request: Request) -> Response:
+    async def export_report(request: Request, query: ReportOptions) -> Response:
         """Return the self-contained HTML report of the latest analysis plan that was run through
         this API.
         """
         from ...reports.manuscript import render_manuscript
 
-        options = parse_query(request, ReportOptions)
         run = runs.get(find_study(request).log.id)
         if run is None or run.result is None:
             raise RequestRefused(
@@ -160,7 +159,7 @@ def routes(
                 "chinwag study run PLAN",
                 Exit.USAGE,
             )
-        page = await asyncio.to_thread(render_manuscript, run.result, is_rounded=options.rounded)
+        page = await asyncio.to_thread(render_manuscript, run.result, is_rounded=query.rounded)
         headers = {**HEADERS, "Content-Disposition": 'attachment; filename="plan-report.html"'}
         return Response(page, media_type="text/html", headers=headers)
 
@@ -169,12 +168,5 @@ def routes(
     return [
         json_route("POST", f"{path}/run", start_run, command=command),
         json_route("GET", f"{path}/run", get_progress, command=command),
-        json_route(
-            "GET",
-            f"{path}/report",
-            export_report,
-            "text/html",
-            query=ReportOptions,
-            command=command,
-        ),
+        json_route("GET", f"{path}/report", export_report, "text/html", command=command),
     ]

@@ -29,7 +29,7 @@ from ..auth import RequestRefused
 from ..example_uploads import choose_suffix, parse_label, receive_example, report_data_errors
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, parse_query, resolve_task, submit_command
+from ..routing import json_route, resolve_task, submit_command
 from .media import render_preview, require_embedding
 from .models import BINARY
 from .task_lifecycle import LifecycleEndpoints, send_notice
@@ -103,7 +103,7 @@ def routes(daemon: Daemon) -> list[Route]:
     one = PATH + "/{key}"
     return [
         json_route("GET", PATH, taught.list_examples, command=None),
-        json_route("POST", PATH, taught.add, takes=BINARY, query=LabelledFile, command=None),
+        json_route("POST", PATH, taught.add, takes=BINARY, command=None),
         json_route("GET", f"{one}/preview", taught.get_preview, BINARY, command=None),
         json_route("POST", f"{one}/label", taught.relabel, command=None),
         json_route("POST", f"{one}/delete", taught.delete, command=None),
@@ -128,9 +128,8 @@ class TeachingEndpoints:
         medium = dataset.settings.embedding.medium
         return await render_preview(self._daemon, medium, bytes(dataset.require(request)))
 
-    async def add(self, request: Request) -> Taught:
+    async def add(self, request: Request, query: LabelledFile) -> Taught:
         """Add the picture, clip or text in the request body to the task's dataset."""
-        query = parse_query(request, LabelledFile)
         dataset = self._find_dataset(request)
         embedding = dataset.settings.embedding
         _match_label(query.label, dataset.task["classes"])  # Refuse it before the upload.
