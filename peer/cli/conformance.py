@@ -30,7 +30,7 @@ from .conformance_options import (
     print_outcome,
     write_reports,
 )
-from .root_command import Command, Group
+from .root_command import FILE_PATH, Command, Group
 
 if TYPE_CHECKING:
     from protocol.conformance.case import Role
@@ -261,7 +261,7 @@ def run(folder: Path | None, **values: Any) -> int:
 @click.option(
     "--html",
     "page",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE_PATH,
     default=Path("matrix.html"),
     show_default=True,
     help="Output file.",

@@ -15,7 +15,7 @@ import click
 
 from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import CommandOutput
-from .root_command import combine_options
+from .root_command import FILE_PATH, combine_options
 
 if TYPE_CHECKING:
     from protocol.conformance.runner import CaseOutcome
@@ -41,22 +41,9 @@ add_shared_options: Final = combine_options(
         help="Print the frames that the kit sends and receives in each case.",
     ),
     click.option("--name", help="Name of the target in reports (default: its address or command)."),
-    click.option(
-        "--out",
-        type=click.Path(dir_okay=False, path_type=Path),
-        help="Write the results as JSON for the matrix command.",
-    ),
-    click.option(
-        "--junit",
-        type=click.Path(dir_okay=False, path_type=Path),
-        help="Write the results as JUnit XML.",
-    ),
-    click.option(
-        "--html",
-        "page",
-        type=click.Path(dir_okay=False, path_type=Path),
-        help="Write the results as an HTML page.",
-    ),
+    click.option("--out", type=FILE_PATH, help="Write the results as JSON for the matrix command."),
+    click.option("--junit", type=FILE_PATH, help="Write the results as JUnit XML."),
+    click.option("--html", "page", type=FILE_PATH, help="Write the results as an HTML page."),
 )
 
 

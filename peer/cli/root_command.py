@@ -198,6 +198,12 @@ def _make_global_options(is_root: bool) -> list[click.Parameter]:
     ]
 
 
+FILE_PATH: Final = click.Path(dir_okay=False, path_type=Path)
+"""The parameter type of a file that need not exist. Its value is a `Path`."""
+
+EXISTING_FILE: Final = click.Path(exists=True, dir_okay=False)
+"""The parameter type of a file that must exist. Its value is a string."""
+
 yes_option: Final = click.option(
     "--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation."
 )

@@ -18,7 +18,13 @@ from ..client import routes
 from ..client.responses import unwrap_response, view_response
 from ..core.tasks.activity_kinds import group_tasks
 from ..local_api.api_client import Control, ControlError, Exit, ServerEvent
-from ..terminal.output import CommandOutput, get_output, sparkline, truncate_text
+from ..terminal.output import (
+    CommandOutput,
+    get_output,
+    make_dashboard_table,
+    sparkline,
+    truncate_text,
+)
 from ..text.formatting import escape_unprintable, format_bytes, format_duration, format_score
 from ..text.shell_quoting import adapt_commands
 from .root_command import Command
@@ -27,7 +33,6 @@ from .vertical.selection import find_vertical_task
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
-    from rich.table import Table
     from rich.text import Text
 
     from ..web.responses import Status, TaskStatus
@@ -172,7 +177,9 @@ def render_dashboard(
 
 
 def _render_tasks(tasks: list[TaskStatus], columns: int) -> RenderableType:
-    table = _make_table("task", "state", "alone", "now", "history", "from", "exchanges", "sent")
+    table = make_dashboard_table(
+        "task", "state", "alone", "now", "history", "from", "exchanges", "sent"
+    )
     cells = max(8, min(24, columns - 66))
     for task in tasks:
         scores = [score for _, _, score in task.history if score is not None]
@@ -201,7 +208,7 @@ def _render_tasks(tasks: list[TaskStatus], columns: int) -> RenderableType:
 
 
 def _render_peers(peers: list[Peer], now: float, columns: int) -> RenderableType:
-    table = _make_table("peer", "id", "state", "heard", "exchanges", "address")
+    table = make_dashboard_table("peer", "id", "state", "heard", "exchanges", "address")
     for peer in sorted(peers, key=lambda p: (p.state != "live", p.name or "")):
         heard = f"{format_duration(now - peer.last_heard)} ago" if peer.last_heard else "never"
         row = [
@@ -213,20 +220,6 @@ def _render_peers(peers: list[Peer], now: float, columns: int) -> RenderableType
             (peer.addresses or ["–"])[0],
         ]
         table.add_row(*(_render_cell(text) for text in row))
-    return table
-
-
-def _make_table(*headers: str) -> Table:
-    from rich.table import Table
-
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="dim")
-    for header in headers:
-        table.add_column(
-            header,
-            no_wrap=True,
-            overflow="ellipsis",
-            justify="right" if header in ("alone", "now", "exchanges", "sent") else "left",
-        )
     return table
 
 

@@ -53,11 +53,9 @@ def new_session_options() -> dict[str, Any]:
 
 def detach_options() -> dict[str, Any]:
     """Return Popen arguments that let a child outlive this process and its terminal."""
-    if sys.platform == "win32":
-        # The child gets a hidden console that its own children share. With DETACHED_PROCESS, each
-        # of them would open a window.
-        return {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP | subprocess.CREATE_NO_WINDOW}
-    return {"start_new_session": True}
+    # On Windows, the child gets a hidden console that its own children share. With
+    # DETACHED_PROCESS, each of them would open a window.
+    return new_session_options()
 
 
 def spawn_cleanup_process(folder: Path) -> subprocess.Popen[bytes]:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ..terminal.output import align_columns, sparkline
+from ..terminal.output import align_columns, make_dashboard_table, sparkline
 from ..text.formatting import format_bytes, format_score, plural
 
 if TYPE_CHECKING:
@@ -60,17 +60,10 @@ def render_dashboard(
 ) -> RenderableType:
     """Render the dashboard for an 80-column terminal."""
     from rich.console import Group
-    from rich.table import Table
     from rich.text import Text
 
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="dim")
     heads, *cells = build_rows(network)
-    for head in heads:
-        table.add_column(
-            head,
-            no_wrap=True,
-            justify="right" if head in ("alone", "now", "exchanges", "sent") else "left",
-        )
+    table = make_dashboard_table(*heads)
     for peer, row in zip(network.peers, cells, strict=True):
         style = "" if peer.is_running else "dim"
         styled: list[RenderableType] = [

@@ -28,6 +28,7 @@ from ..text.shell_quoting import adapt_commands, adapt_message_fields
 
 if TYPE_CHECKING:
     from rich.console import Console
+    from rich.table import Table
 
     from ..home.config import Config
 
@@ -272,6 +273,21 @@ def align_columns(rows: Sequence[Sequence[str]], gap: int = 3) -> list[str]:
         .rstrip()
         for row in rows
     ]
+
+
+def make_dashboard_table(*headers: str) -> Table:
+    """Create a borderless table for a dashboard, with its numeric columns aligned right."""
+    from rich.table import Table
+
+    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="dim")
+    for header in headers:
+        table.add_column(
+            header,
+            no_wrap=True,
+            overflow="ellipsis",
+            justify="right" if header in ("alone", "now", "exchanges", "sent") else "left",
+        )
+    return table
 
 
 def format_time(at: float, now: float | None = None) -> str:

@@ -100,11 +100,11 @@ class RemoteAccessConfig:
             restrict_permissions(file, 0o600)
             text = file.read_text("utf-8").strip()
         except (OSError, UnicodeDecodeError) as error:
-            raise _make_config_error(
+            raise make_config_error(
                 f"The password cannot be read from {file}: {getattr(error, 'strerror', None) or error}."
             ) from None
         if len(text) < MIN_PASSWORD_LENGTH:
-            raise _make_config_error(
+            raise make_config_error(
                 f"The password in {file} is too short: use at least {MIN_PASSWORD_LENGTH} characters."
             )
         certificate = home / Path(settings.certificate).expanduser()
@@ -162,7 +162,7 @@ class LimitedListener(socket.socket):
         return connection, address
 
 
-def _make_config_error(message: str) -> ControlError:
+def make_config_error(message: str) -> ControlError:
     return ControlError(
         message, "fix it, or remove address from [control] in config.toml", Exit.USAGE
     )

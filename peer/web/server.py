@@ -23,7 +23,7 @@ import uvicorn
 from ..home.atomic_files import write_atomic
 from ..local_api.api_client import LAUNCH_ID_VARIABLE, ControlError, Exit
 from .browser_sessions import Sessions
-from .remote_access import RemoteAccessConfig
+from .remote_access import RemoteAccessConfig, make_config_error
 
 SHUTDOWN_GRACE_S = 0.5
 """Seconds that open responses and streams get to finish at shutdown, out of a total budget of two
@@ -95,9 +95,7 @@ def _build_config(app: Any, remote: RemoteAccessConfig | None = None) -> uvicorn
     except OSError as error:  # This includes ssl.SSLError.
         assert remote is not None
         message = f"The certificate {remote.certificate} cannot be used with the key {remote.key}: {error.strerror or error}."
-        raise ControlError(
-            message, "fix it, or remove address from [control] in config.toml", Exit.USAGE
-        ) from None
+        raise make_config_error(message) from None
     return config
 
 

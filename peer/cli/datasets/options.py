@@ -95,6 +95,15 @@ def resolve_table(out: CommandOutput, source: str | None, sheet: str | None) -> 
     return resolve_storable_source(source) if source else None
 
 
+out_option: Final = click.option(
+    "-o",
+    "--out",
+    "target",
+    metavar="OUT",
+    default="-",
+    help="Output file, CSV or .xlsx (default: standard output).",
+)
+
 data_option: Final = click.option(
     "--data",
     "source",

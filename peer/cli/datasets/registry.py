@@ -7,7 +7,7 @@ from __future__ import annotations
 import shlex
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -19,7 +19,7 @@ from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ..duration_option import DurationOption
 from ..feed_status import format_feed
-from ..root_command import Command, yes_option
+from ..root_command import EXISTING_FILE, Command, yes_option
 from .media_options import describe_unread_media
 from .options import select_sheet, sheet_option
 
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from ...web.responses.device_status import FeedStatus
     from ...web.routes.dataset_registry import DatasetAdded, DatasetReader, DatasetSummary
 
-EXISTING_FILE: Final = click.Path(exists=True, dir_okay=False)
 
 password_file_option = click.option(
     "--password-file",

@@ -30,7 +30,7 @@ from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import describe_serving
 from ...terminal.output import get_output
 from ...text.formatting import format_bytes, plural
-from ..root_command import Command, Group
+from ..root_command import FILE_PATH, Command, Group
 from ..tasks.evaluation_options import OPTIONS, add_variant_options, resolve_variant
 from .compare import compare
 from .predict import evaluate
@@ -146,13 +146,7 @@ def _describe_choices(
 @model.command(cls=Command)
 @click.argument("task")
 @click.option(
-    "-o",
-    "--out",
-    "target",
-    required=True,
-    metavar="FILE",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="Output file.",
+    "-o", "--out", "target", required=True, metavar="FILE", type=FILE_PATH, help="Output file."
 )
 @click.option(
     "--format",

@@ -15,8 +15,8 @@ from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import get_output
 from ...text.formatting import plural
-from ..datasets.options import sheet_option
-from ..root_command import Command
+from ..datasets.options import out_option, sheet_option
+from ..root_command import FILE_PATH, Command
 from .daemon_forecast import fetch_forecast
 from .forecast_answer import describe_event, format_answers, format_step_table, format_warnings
 from .forecast_display import describe_forecast
@@ -40,20 +40,13 @@ NUMBER_COLUMNS: Final = ("forecast", "low", "high")
     metavar="FILE",
     help="Log of readings to continue (default: the task's data on this device).",
 )
-@click.option(
-    "-o",
-    "--out",
-    "target",
-    metavar="OUT",
-    default="-",
-    help="Output file, CSV or .xlsx (default: standard output).",
-)
+@out_option
 @sheet_option
 @click.option(
     "--model",
     "exported",
     metavar="FILE",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE_PATH,
     help="Use an exported model file instead of a task. This needs --data.",
 )
 @click.option(

@@ -31,8 +31,8 @@ from ...reports.metric_display import (
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.formatting import escape_unprintable, format_list, format_score, plural
 from ..datasets.media_options import encoder_option, reject_media_options, text_option
-from ..datasets.options import sheet_option
-from ..root_command import Command
+from ..datasets.options import out_option, sheet_option
+from ..root_command import FILE_PATH, Command
 from ..tasks.evaluation_options import add_variant_options, resolve_variant
 from ..vertical.handlers import predict_jointly
 from ..vertical.options import reject_vertical_options, require_all_option, timezone_option
@@ -52,7 +52,7 @@ model_file_option = click.option(
     "--model",
     "exported",
     metavar="FILE",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE_PATH,
     help="Use an exported model file, in any format, instead of this device's model.",
 )
 
@@ -60,14 +60,7 @@ model_file_option = click.option(
 @click.command(cls=Command, short_help="Make predictions for the rows of a file.")
 @click.argument("file")
 @click.argument("more_files", metavar="[FILE]...", nargs=-1)
-@click.option(
-    "-o",
-    "--out",
-    "target",
-    metavar="OUT",
-    default="-",
-    help="Output file, CSV or .xlsx (default: standard output).",
-)
+@out_option
 @click.option("--task", "name", help="Task whose model to use. Optional if there is only one.")
 @click.option(
     "--form",

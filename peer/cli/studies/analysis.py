@@ -13,7 +13,7 @@ from ...client import routes
 from ...client.responses import unwrap_response
 from ...terminal.output import get_output
 from ...text.formatting import plural
-from ..root_command import Command
+from ..root_command import FILE_PATH, Command
 from .display import connect, output_option, timeout_option
 from .queries import event_option, partial_option, study_option, submit_question
 
@@ -83,11 +83,7 @@ def population(name: str, criteria: tuple[str, ...], **options: Any) -> None:
 @click.command(cls=Command, short_help="Write all results to one HTML file.")
 @click.argument("name", required=False)
 @click.option(
-    "--output",
-    "-o",
-    "path",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="The file (default: NAME-report.html).",
+    "--output", "-o", "path", type=FILE_PATH, help="The file (default: NAME-report.html)."
 )
 @click.option(
     "--round",

@@ -14,6 +14,7 @@ from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, align_columns
+from ..root_command import FILE_PATH
 
 if TYPE_CHECKING:
     from ...analytics.study_api_client import StudyClient
@@ -39,7 +40,7 @@ output_option: Final = click.option(
     "--output",
     "-o",
     "outputs",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE_PATH,
     multiple=True,
     callback=_check_outputs,
     help="Save the table as .csv or .json, or the plot as .svg. Repeatable.",

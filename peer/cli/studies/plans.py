@@ -16,7 +16,7 @@ from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
-from ..root_command import Command
+from ..root_command import FILE_PATH, Command
 from .display import connect, timeout_option, wait_for_answer
 from .queries import partial_option, study_option
 
@@ -51,12 +51,7 @@ def _convert_study_errors() -> Iterator[None]:
     is_flag=True,
     help="Simulate the study on the FILEs, one per site or one for all. Nothing is shared.",
 )
-@click.option(
-    "--output",
-    "-o",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="The report (default: PLAN-report.html).",
-)
+@click.option("--output", "-o", type=FILE_PATH, help="The report (default: PLAN-report.html).")
 @click.option(
     "--items",
     type=click.Path(file_okay=False, path_type=Path),
@@ -174,12 +169,7 @@ def _write_results(
 @click.option(
     "--from-log", is_flag=True, help="Write a plan that repeats the study's answered questions."
 )
-@click.option(
-    "--output",
-    "-o",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="Save the plan in this new file.",
-)
+@click.option("--output", "-o", type=FILE_PATH, help="Save the plan in this new file.")
 def show_plan(name: str | None, from_log: bool, output: Path | None) -> None:
     """Show the analysis plan that the analyst attached to the study NAME. It does not limit the
     questions that may be asked.

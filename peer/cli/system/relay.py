@@ -16,7 +16,7 @@ from ...local_api.api_client import Control, ControlError, Exit, reload_daemon
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ...text.user_messages import get_cause
-from ..root_command import Group
+from ..root_command import EXISTING_FILE, Group
 
 if TYPE_CHECKING:
     from ...home.mqtt_settings import BrokerSettings
@@ -59,24 +59,12 @@ def relay(context: click.Context) -> None:
 @click.option("--user", help="User name at the broker. It may also be given as mqtts://user@host.")
 @click.option(
     "--password-file",
-    type=click.Path(exists=True, dir_okay=False),
+    type=EXISTING_FILE,
     help="File containing the password (default: prompt for it).",
 )
-@click.option(
-    "--ca",
-    type=click.Path(exists=True, dir_okay=False),
-    help="CA certificate used to verify the broker.",
-)
-@click.option(
-    "--cert",
-    type=click.Path(exists=True, dir_okay=False),
-    help="Client certificate, if the broker requires one.",
-)
-@click.option(
-    "--key",
-    type=click.Path(exists=True, dir_okay=False),
-    help="Private key of the client certificate.",
-)
+@click.option("--ca", type=EXISTING_FILE, help="CA certificate used to verify the broker.")
+@click.option("--cert", type=EXISTING_FILE, help="Client certificate, if the broker requires one.")
+@click.option("--key", type=EXISTING_FILE, help="Private key of the client certificate.")
 @click.option(
     "--pin",
     metavar="HASH",

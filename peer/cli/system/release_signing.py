@@ -13,13 +13,12 @@ from ...local_api.api_client import ControlError, Exit
 from ...software_updates.platforms import EXTRAS, PYTHON, WHEEL_TAGS
 from ...terminal.output import format_time, get_output
 from ...text.formatting import format_bytes
-from ..root_command import Group
+from ..root_command import FILE_PATH, Group
 from .software_update import parse_fingerprint
 
 DAY_S: Final = 86_400
 
 INPUT: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
-OUTPUT: Final = click.Path(dir_okay=False, path_type=Path)
 
 
 @click.group(cls=Group, short_help="Publish signed releases.")
@@ -30,7 +29,7 @@ def release() -> None:
 
 
 @release.command()
-@click.argument("file", type=OUTPUT)
+@click.argument("file", type=FILE_PATH)
 def keygen(file: Path) -> None:
     """Create a root key or a signing key in FILE, and print its fingerprint."""
     from protocol.membership.keys import peer_id
@@ -61,7 +60,7 @@ def keygen(file: Path) -> None:
 @click.option(
     "--output",
     "-o",
-    type=OUTPUT,
+    type=FILE_PATH,
     default="release-keys.card",
     show_default=True,
     help="The file to write.",
@@ -140,7 +139,7 @@ def certify(
     help="Period of validity.",
 )
 @click.option(
-    "--output", "-o", type=OUTPUT, help="The file to write (default: chinwag-VERSION.bundle)."
+    "--output", "-o", type=FILE_PATH, help="The file to write (default: chinwag-VERSION.bundle)."
 )
 def build(
     wheel: Path,
