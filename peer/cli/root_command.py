@@ -129,6 +129,12 @@ SHOWS_ALL_HELP: Final = "chinwag.shows_all_help"
 """The key in `Context.meta` that is set if --help-all was given."""
 
 
+def is_given(name: str) -> bool:
+    """Return True if a parameter of the running command was given on the command line."""
+    source = click.get_current_context().get_parameter_source(name)
+    return source is click.core.ParameterSource.COMMANDLINE
+
+
 def _store_global_option(context: click.Context, parameter: click.Parameter, value: Any) -> None:
     """Store a global option in the shared context, regardless of its position on the command
     line.

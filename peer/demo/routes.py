@@ -21,7 +21,7 @@ from starlette.types import ASGIApp
 from ..client import routes
 from ..local_api.api_client import Control, ControlError, Exit
 from ..web import static
-from ..web.auth import AuthMiddleware, JsonResponse, RequestRefused, build_error_response
+from ..web.auth import AuthMiddleware, JsonResponse, NotFound, RequestRefused, build_error_response
 from ..web.requests import Entry, RequestModel
 from ..web.responses import Entered, Number, ResponseModel
 from ..web.routing import json_route
@@ -138,7 +138,7 @@ def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
             (peer for peer in network.peers if peer.name == request.path_params["name"]), None
         )
         if peer is None or not network.is_ready:
-            raise RequestRefused(404, "There is no such peer in the demo.", None, Exit.USAGE)
+            raise NotFound("There is no such peer in the demo.")
         await asyncio.to_thread(peer.start if params.is_running else peer.kill)
         return _describe_peer(peer)
 

@@ -51,6 +51,13 @@ class RequestRefused(ControlError):
         self.status = status
 
 
+class NotFound(RequestRefused):
+    """A request names something that does not exist."""
+
+    def __init__(self, sentence: str, next: str | None = None) -> None:
+        super().__init__(404, sentence, next, Exit.USAGE)
+
+
 STATUS: dict[int, int] = {
     Exit.FAILED: 500,
     Exit.USAGE: 400,

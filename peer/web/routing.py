@@ -20,7 +20,7 @@ from ..core.notifications import CommandRejected
 from ..local_api.api_client import API, ControlError, Exit, match_tasks
 from ..text.formatting import format_sentence
 from ..text.user_messages import UserMessage, get_plain_text
-from .auth import PASSWORD_SESSION, JsonResponse, RequestRefused, read_bounded_body
+from .auth import PASSWORD_SESSION, JsonResponse, NotFound, read_bounded_body
 from .file_access import require_known_files
 from .requests import RequestModel, parse_body
 from .responses import ResponseModel
@@ -153,5 +153,5 @@ def resolve_task(daemon: Daemon, request: Request) -> tuple[TaskId, Mapping[str,
             message = f"There are {len(result)} tasks {reference[:64]!r}; name one by its id."
         else:
             message = f"There is no task {reference[:64]!r}."
-        raise RequestRefused(404, message, "chinwag task list", Exit.USAGE)
+        raise NotFound(message, "chinwag task list")
     return TaskId(bytes.fromhex(result[0]["id"])), result[0]

@@ -13,7 +13,7 @@ from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...text.formatting import format_duration, plural
 from ..duration_option import DurationOption
-from ..root_command import Command
+from ..root_command import Command, is_given
 from .inviters import offer_second_inviter
 
 if TYPE_CHECKING:
@@ -60,9 +60,7 @@ CREATION_OPTIONS = ("ttl", "devices", "may_invite", "confirm", "has_code")
 @click.option(
     "--yes", "-y", "is_sure", is_flag=True, help="Do not ask whether to appoint a second inviter."
 )
-@click.pass_context
 def invite(
-    context: click.Context,
     ttl: int,
     devices: int,
     may_invite: bool,
@@ -81,10 +79,7 @@ def invite(
       chinwag invite --withdraw all
     """
     out = get_output()
-    has_options = any(
-        context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
-        for name in CREATION_OPTIONS
-    )
+    has_options = any(is_given(name) for name in CREATION_OPTIONS)
     if has_options + is_listing + (withdrawn is not None) > 1:
         raise click.UsageError("--list and --withdraw take no other options.")
     control = Control.of(out.home)

@@ -32,7 +32,7 @@ from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.formatting import escape_unprintable, format_list, format_score, plural
 from ..datasets.media_options import encoder_option, reject_media_options, text_option
 from ..datasets.options import out_option, sheet_option
-from ..root_command import FILE_PATH, Command
+from ..root_command import FILE_PATH, Command, is_given
 from ..tasks.evaluation_options import add_variant_options, resolve_variant
 from ..vertical.handlers import predict_jointly
 from ..vertical.options import reject_vertical_options, require_all_option, timezone_option
@@ -140,16 +140,13 @@ def predict(
         raise ControlError(
             f"A {loaded.task.model} model has no classes.", "leave out --probabilities", Exit.USAGE
         )
-    is_default = (
-        click.get_current_context().get_parameter_source("form")
-        is click.core.ParameterSource.DEFAULT
-    )
+    chosen_form = form if is_given("form") else None
     predict_source = partial(
         predict_table,
         loaded.model,
         mapping=build_input_mapping(loaded),
         target=target,
-        form=None if is_default else form,
+        form=chosen_form,
         per_target=per_target,
         with_probabilities=probabilities,
     )
@@ -160,7 +157,6 @@ def predict(
         _reject_window(window_s)
     with explain_missing_inputs(loaded, file):
         if media is not None:
-            chosen_form = None if is_default else form
             files = [file, *more_files]
             count = media.predict(
                 files, target, chosen_form, window_s, with_probabilities=probabilities

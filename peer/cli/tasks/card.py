@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 import msgspec
-from click.core import ParameterSource
 
 from protocol.cards.forecasts import FORECAST_MODEL
 from protocol.cards.tasks import Settings, Task
@@ -37,6 +36,7 @@ from ...tabular.new_task_request import propose_card, with_secure_aggregation
 from ...terminal.output import CommandOutput
 from ...text.formatting import join_names
 from ..models.forecast_answer import format_kind_advice
+from ..root_command import is_given
 from .evaluation_options import get_evaluation_fields
 from .forecast_options import check_forecast_options, infer_forecast_schema
 from .schema import (
@@ -208,9 +208,6 @@ def _read_options(chosen: NewOptions) -> TaskOptions:
         raise click.UsageError(
             "--cluster must be one of the names given to --clusters, as in --clusters north,south --cluster north."
         )
-    has_min_rows = (
-        click.get_current_context().get_parameter_source("min_rows") is ParameterSource.COMMANDLINE
-    )
     evaluation = get_evaluation_fields()
     return TaskOptions(
         model=FORECAST_MODEL if chosen.forecast is not None else chosen.model,
@@ -230,7 +227,7 @@ def _read_options(chosen: NewOptions) -> TaskOptions:
         epsilon=chosen.epsilon,
         colluders=chosen.colluders,
         about=chosen.about,
-        min_rows=chosen.min_rows if has_min_rows else None,
+        min_rows=chosen.min_rows if is_given("min_rows") else None,
         max_rows=chosen.max_rows,
         min_peers=chosen.min_peers,
         expected=chosen.expect or None,

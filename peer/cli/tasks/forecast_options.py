@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 import click
-from click.core import ParameterSource
 
 from ...terminal.output import CommandOutput
 from ..duration_option import DurationOption
+from ..root_command import is_given
 from .series_kinds import (
     KindChoice,
     ask_for_kind,
@@ -94,7 +94,7 @@ def check_forecast_options(chosen: NewOptions) -> None:
     """
     context = click.get_current_context()
     for parameter in context.command.params:
-        if context.get_parameter_source(str(parameter.name)) is not ParameterSource.COMMANDLINE:
+        if not is_given(str(parameter.name)):
             continue
         if chosen.forecast is None and parameter.name in FORECAST_PARAMETERS:
             raise click.UsageError(f"{parameter.opts[0]} needs --forecast COLUMN.")

@@ -10,9 +10,9 @@ from collections.abc import Callable, Collection
 from typing import Any, Final
 
 import click
-from click.core import ParameterSource
 
 from ...client.vertical import parse_bucket
+from ..root_command import is_given
 
 TABLE_PARAMETERS: Final = ("source", "sheet", "header", "pivot", "carry")
 """The names of the parameters that select a table, for either kind of task."""
@@ -126,8 +126,4 @@ def _list_given_options() -> list[click.Option]:
         for parameter in context.command.params
         if isinstance(parameter, click.Option) and not parameter.hidden
     ]
-    return [
-        option
-        for option in options
-        if context.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE
-    ]
+    return [option for option in options if is_given(str(option.name))]

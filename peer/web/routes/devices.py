@@ -23,7 +23,7 @@ from ...doctor.unreachable_peers import explain_unreachable
 from ...links.verification_words import derive_verification_words
 from ...local_api.api_client import ControlError, Exit
 from ...text.formatting import format_list
-from ..auth import RequestRefused
+from ..auth import NotFound, RequestRefused
 from ..connection_reports import ConnectionReporter, MissingLinkReport, PeerConnection
 from ..requests import RequestModel
 from ..responses import ResponseModel
@@ -319,7 +319,7 @@ class DeviceEndpoints:
                 )
             else:
                 message = f"No device {reference[:64]!r} is waiting."
-            raise RequestRefused(404, message, "chinwag admit", Exit.USAGE)
+            raise NotFound(message, "chinwag admit")
         await submit_command(self._daemon, ConfirmMember(matches[0], params.yes))
         return PeerNamed(peer=matches[0].hex())
 
@@ -455,5 +455,5 @@ def resolve_peer(daemon: Daemon, reference: str) -> PeerId:
             message = f"{len(matches)} peers are called {text!r}; name one by its id."
         else:
             message = f"No peer {text!r} is known here."
-        raise RequestRefused(404, message, "chinwag peers", Exit.USAGE)
+        raise NotFound(message, "chinwag peers")
     return PeerId(bytes.fromhex(matches[0]["id"]))

@@ -21,7 +21,7 @@ from ...core.events import Approve, DeleteSnapshots, ExtensionCommand, Seconds, 
 from ...core.release_rule.blocking_reasons import LedgerReporter
 from ...core.studies.coordinator import Studies
 from ...local_api.api_client import ControlError, Exit, match_tasks
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import PendingApproval, ResponseModel, TaskNamed
 from ..routing import json_route, resolve_task, submit_command
@@ -117,11 +117,8 @@ def routes(daemon: Daemon) -> list[Route]:
             _list_approvals(daemon, is_requested=False), reference
         )
         if len(matches) != 1:
-            raise RequestRefused(
-                404,
-                f"{len(matches)} approval requests match {reference[:64]!r}.",
-                "chinwag approve",
-                Exit.USAGE,
+            raise NotFound(
+                f"{len(matches)} approval requests match {reference[:64]!r}.", "chinwag approve"
             )
         [approval] = matches
         if params.per_site and approval.per_site is None:

@@ -17,7 +17,7 @@ from ...learning.forecasting.report import ForecastReport, SeriesKind
 from ...local_api.api_client import ControlError, Exit
 from ...tabular.mapping.column_names import KIND_KEY_SUFFIX
 from ...worker.requests import ProposeForecast
-from ..auth import RequestRefused
+from ..auth import NotFound, RequestRefused
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import json_route, parse_query, resolve_task, submit_command
@@ -122,9 +122,7 @@ def _resolve_forecast_task(daemon: Daemon, request: Request) -> tuple[TaskId, Ma
 
 
 def _refuse_series(task: str, series: str) -> RequestRefused:
-    return RequestRefused(
-        404, f"{task} has no forecast of {series}.", "chinwag forecast", Exit.USAGE
-    )
+    return NotFound(f"{task} has no forecast of {series}.", "chinwag forecast")
 
 
 def routes(daemon: Daemon) -> list[Route]:

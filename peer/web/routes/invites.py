@@ -17,7 +17,7 @@ from ...core.events import ExtensionCommand, OpenInvite, Seconds
 from ...core.overlay.invites import get_invite_id, get_token_prefix, hash_token
 from ...home.mqtt_settings import broker_for_invite, load_brokers
 from ...local_api.api_client import ControlError, Exit
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..requests import DEFAULT_INVITE_S, MAX_INVITE_S, MIN_INVITE_S, RequestModel
 from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route, submit_command
@@ -161,11 +161,8 @@ class InviteEndpoints:
             if reference in ("all", invite.id)
         }
         if not matches and reference != "all":
-            raise RequestRefused(
-                404,
-                f"This device has no open invite {reference[:64]!r}.",
-                "chinwag invite --list",
-                Exit.USAGE,
+            raise NotFound(
+                f"This device has no open invite {reference[:64]!r}.", "chinwag invite --list"
             )
         await submit_command(
             self._daemon, ExtensionCommand(MEMBERSHIP, "withdraw", {"digests": list(matches)})

@@ -17,7 +17,7 @@ from ...core.model_jobs import PredictRow
 from ...learning.embeddings import Embedding, Medium, parse_embedding
 from ...local_api.api_client import ControlError, Exit
 from ...worker.requests import ReviewModel
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..responses import ResponseModel
 from ..routing import json_route, resolve_task
 from .datasets import FileName
@@ -120,7 +120,7 @@ def routes(daemon: Daemon) -> list[Route]:
         medium = require_embedding(card).medium
         path = previews.get(card["id"], {}).get(request.path_params["key"])
         if path is None:
-            raise RequestRefused(404, "There is no such example.", None, Exit.USAGE)
+            raise NotFound("There is no such example.")
         return await render_preview(daemon, medium, path)
 
     return [
@@ -144,7 +144,7 @@ async def render_preview(daemon: Daemon, medium: Medium, path: bytes) -> Respons
     from ...feeds.encoder_requests import Render
 
     if medium not in PREVIEW_TYPES:
-        raise RequestRefused(404, "A text has no preview.", None, Exit.USAGE)
+        raise NotFound("A text has no preview.")
     answer = await get_encoder_process(daemon.home.path).ask(Render(medium, path))
     headers = {"Cache-Control": "no-store"}
     return Response(answer.content, media_type=PREVIEW_TYPES[medium], headers=headers)

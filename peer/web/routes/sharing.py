@@ -17,7 +17,7 @@ from starlette.routing import Route
 from ...home.daily_audit_totals import DEFAULT_REPORT_DAYS, DailyAuditTotals, format_daily_totals
 from ...home.database import StoreError
 from ...local_api.api_client import ControlError, Exit, match_tasks
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import json_route, resolve_task
@@ -211,11 +211,8 @@ class SharingEndpoints:
             if reference in (entry.id, entry.name) or entry.id in matched_ids
         ]
         if not ids:
-            raise RequestRefused(
-                404,
-                f"No task or device called {reference[:64]!r} was declined.",
-                "chinwag task decline",
-                Exit.USAGE,
+            raise NotFound(
+                f"No task or device called {reference[:64]!r} was declined.", "chinwag task decline"
             )
         with self._update_declined():
             self._daemon.declined.forget(

@@ -22,7 +22,7 @@ from ...home.config import load_config
 from ...home.datasets import Dataset
 from ...home.standing_grants import StandingGrant, Statement
 from ...local_api.api_client import ControlError, Exit
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..responses.standing_grants import StandingGrants, StandingGrantSummary, UncoveredRequest
@@ -149,9 +149,7 @@ class StandingGrantApi:
         recovery. Accepted tasks go on.
         """
         if request.path_params["id"] not in [grant.id for grant in self._acceptor.list_active()]:
-            raise RequestRefused(
-                404, "No such standing grant is in force.", "chinwag grants", Exit.USAGE
-            )
+            raise NotFound("No such standing grant is in force.", "chinwag grants")
         grants = self._acceptor.load()
         earlier = next(grant for grant in grants if grant.id == request.path_params["id"])
         peer = resolve_peer(self._daemon, params.device).hex()
@@ -208,9 +206,7 @@ class StandingGrantApi:
         grants = self._acceptor.load()
         grant = next((grant for grant in grants if grant.id == request.path_params["id"]), None)
         if grant is None:
-            raise RequestRefused(
-                404, "There is no such standing grant.", "chinwag grants", Exit.USAGE
-            )
+            raise NotFound("There is no such standing grant.", "chinwag grants")
         if grant.revoked_at is None:
             grant.revoked_at = self._daemon.clock.now()
             self._acceptor.save(grants)
@@ -315,11 +311,8 @@ class StandingGrantApi:
                 name for name in list_local_columns(request.card, use.mapping) if name in available
             ]
             return msgspec.structs.replace(terms, columns=columns)
-        raise RequestRefused(
-            404,
-            f"This device takes part in no task or study {reference[:64]!r}.",
-            "chinwag task list",
-            Exit.USAGE,
+        raise NotFound(
+            f"This device takes part in no task or study {reference[:64]!r}.", "chinwag task list"
         )
 
     async def _find_dataset(self, reference: str | None) -> Dataset:

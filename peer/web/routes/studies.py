@@ -48,7 +48,7 @@ from ...home.dataset_mappings import describe_saved_mapping
 from ...local_api.api_client import ControlError, Exit, match_tasks
 from ...reports.plots import render_svg
 from ...text.user_messages import UserMessage, add_hint, describe_message, get_error_message
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..responses.base import MessageDetails
@@ -534,7 +534,7 @@ class StudyApi:
         if (plot := label_plot(self._find_answer(request), Labels())) is None or not is_drawable(
             plot
         ):
-            raise RequestRefused(404, "This answer has no plot.", None, Exit.USAGE)
+            raise NotFound("This answer has no plot.")
         return Response(render_svg(plot), media_type="image/svg+xml", headers=HEADERS)
 
     # Look-ups
@@ -573,15 +573,13 @@ class StudyApi:
             reference,
         )
         if len(matches) > 1:
-            raise RequestRefused(
-                404,
+            raise NotFound(
                 f"Several studies are called {reference!r}; name one by its id.",
                 "chinwag study list",
-                Exit.USAGE,
             )
         if not matches:
             message = f"There is no study {reference[:64]!r} here. A new one arrives once its analyst is connected."
-            raise RequestRefused(404, message, "chinwag study list", Exit.USAGE)
+            raise NotFound(message, "chinwag study list")
         return self._make_reporter(bytes.fromhex(matches[0]["id"]))
 
     def _find_open_study(self, request: Request) -> StudyReporter:
@@ -610,18 +608,15 @@ class StudyApi:
     def _find_question(self, request: Request) -> tuple[StudyReporter, int]:
         study, text = self.find_study(request), request.path_params["number"][:16]
         if not text.isdecimal() or int(text) not in study.log.entries:
-            raise RequestRefused(
-                404,
-                f"There is no question {text!r}.",
-                f"chinwag study log {study.reference}",
-                Exit.USAGE,
+            raise NotFound(
+                f"There is no question {text!r}.", f"chinwag study log {study.reference}"
             )
         return study, study.log.follow_replacements(int(text))
 
     def _find_answer(self, request: Request) -> Answer:
         study, number = self._find_question(request)
         if (answer := study.get_answer(number)) is None:
-            raise RequestRefused(404, f"Question {number} has no answer.", None, Exit.USAGE)
+            raise NotFound(f"Question {number} has no answer.")
         return answer
 
     def _choose_source(self, source: str | None) -> str:

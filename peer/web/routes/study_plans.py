@@ -22,7 +22,7 @@ from protocol.studies.study_definition import MAX_PLAN_BYTES
 from ...analytics.study_api_client import StudyClient
 from ...expressions.errors import StudyError
 from ...local_api.api_client import Control, ControlError, Exit
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route
@@ -153,12 +153,7 @@ def routes(
 
         run = runs.get(find_study(request).log.id)
         if run is None or run.result is None:
-            raise RequestRefused(
-                404,
-                "No plan of this study has been run here yet.",
-                "chinwag study run PLAN",
-                Exit.USAGE,
-            )
+            raise NotFound("No plan of this study has been run here yet.", "chinwag study run PLAN")
         page = await asyncio.to_thread(render_manuscript, run.result, is_rounded=query.rounded)
         headers = {**HEADERS, "Content-Disposition": 'attachment; filename="plan-report.html"'}
         return Response(page, media_type="text/html", headers=headers)

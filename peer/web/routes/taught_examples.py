@@ -25,7 +25,7 @@ from ...learning.embeddings import NOUNS
 from ...local_api.api_client import ControlError, Exit
 from ...media.examples import MAX_EXCERPT_CHARACTERS
 from ...tabular.io.label_text import find_spelling
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..example_uploads import choose_suffix, parse_label, receive_example, report_data_errors
 from ..requests import RequestModel
 from ..responses import ResponseModel
@@ -94,7 +94,7 @@ class _Dataset:
         """Return the file of the example that a request names."""
         path = self.examples.find(request.path_params["key"])
         if path is None:
-            raise RequestRefused(404, "There is no such example.", None, Exit.USAGE)
+            raise NotFound("There is no such example.")
         return path
 
 

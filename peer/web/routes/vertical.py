@@ -33,7 +33,7 @@ from ...learning.errors import DataError, describe_os_error
 from ...local_api.api_client import ControlError, Exit
 from ...text.user_messages import UserMessage, add_hint, get_plain_text, suggest_options
 from ...vertical.table_copies import copy_if_uploaded, delete_unused_copies
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import ResponseModel, VerticalTaskStatus
 from ..responses.vertical import JointPredictions
@@ -496,7 +496,7 @@ class VerticalApi:
             None,
         )
         if task is None:
-            raise RequestRefused(404, "No vertical task has this id.", "chinwag status", Exit.USAGE)
+            raise NotFound("No vertical task has this id.", "chinwag status")
         if as_lead and not task.is_lead:
             raise ControlError(
                 f"Only the device that created {task.card.name} has its model.",
