@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from msgspec import UNSET, UnsetType
 
 from ...consent.short_forms import ShortForm
 from ...consent.standing_consent import StandingTerms
 from ...home.standing_grants import AcceptedRequest, GrantState
 from .base import ResponseModel
-
-if TYPE_CHECKING:
-    pass
 
 
 class UncoveredRequest(ResponseModel, frozen=True):

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from peer.cli.membership import recover
+from peer.cli.consent import standing_consent
 from peer.home.config import Home, save_identity
 from protocol.membership.identity import found_network
 
@@ -22,7 +22,7 @@ GRANT = {
 @pytest.fixture
 def follower(daemon, monkeypatch):
     save_identity(Home(daemon.home), found_network(b"r" * 32, b"a" * 32, b"p" * 32, time.time()))
-    monkeypatch.setattr(recover, "format_request", lambda *_, **__: [])
+    monkeypatch.setattr(standing_consent, "format_request", lambda *_, **__: [])
     daemon.respond("GET /status", {"membership": {"former_founders": [LOST]}})
     daemon.respond("GET /peers", {"peers": [{"id": FOUNDER, "name": "barn", "own_name": "barn"}]})
     daemon.respond("GET /standing-grants", {"grants": [GRANT]})
