@@ -7,7 +7,7 @@ from __future__ import annotations
 import csv
 import shlex
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
@@ -20,9 +20,9 @@ from ..cli.studies.display import format_terms, print_answer
 from ..cli.system.open_web_page import has_display, open_browser
 from ..client import routes
 from ..client.responses import view_response
-from ..local_api.api_client import Control
+from ..local_api.api_client import Control, ControlError, Exit
 from ..terminal.output import CommandOutput
-from .peer_processes import NAMES, READY_TIMEOUT_S, DemoNetwork, wait_until
+from .peer_processes import NAMES, READY_TIMEOUT_S, DemoNetwork
 
 COLUMNS: Final = {"age": "age", "sex": "sex", "bmi": "bmi", "bp": "bp", "glucose": "s6"}
 """The demo's column names and their names in scikit-learn's copy of the data (Efron, Hastie,
@@ -97,13 +97,15 @@ def start_study(
     study = routes.NEW_STUDY.call(controls[0], body={"terms": terms, "source": str(sources[0])}).id
 
     def accept(control: Control, source: Path) -> None:
-        wait_until(lambda: any(known.id == study for known in routes.STUDIES.call(control).studies))
+        _wait_until(
+            lambda: any(known.id == study for known in routes.STUDIES.call(control).studies)
+        )
         routes.ACCEPT_STUDY.call(control, study, body={"source": str(source)})
 
     with ThreadPoolExecutor(len(controls)) as pool:
         list(pool.map(accept, controls, sources))
     client = StudyClient(controls[0], study)
-    wait_until(
+    _wait_until(
         lambda: (
             sum(
                 device.decision == "accepted"
@@ -114,6 +116,18 @@ def start_study(
     )
     client.wait(client.post("/start"), 2 * READY_TIMEOUT_S)
     return client
+
+
+def _wait_until(condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + READY_TIMEOUT_S
+    while not condition():
+        if time.monotonic() > deadline:
+            raise ControlError(
+                "The peers on this computer did not find each other.",
+                "chinwag doctor",
+                Exit.TIMEOUT,
+            )
+        time.sleep(0.1)
 
 
 def _write_sites(paths: Sequence[Path]) -> None:

@@ -16,7 +16,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -145,8 +145,9 @@ class DemoPeer:
                 control = Control.of(self.home)
                 if control.mark == self.mark and control.is_answering():
                     return control
-            except ControlError:
-                pass  # The daemon has not written control.json yet.
+            except ControlError as error:
+                if error.exit != Exit.NOT_RUNNING:
+                    raise
             if time.monotonic() > deadline:
                 raise ControlError(f"{self.name} does not answer.", "chinwag doctor", Exit.TIMEOUT)
             time.sleep(0.05)
@@ -301,9 +302,14 @@ class DemoNetwork:
         ).id
 
         def accept(control: Control) -> None:
-            wait_until(
-                lambda: any(t.id == task for t in routes.TASKS.call(control).tasks), deadline
-            )
+            while not any(t.id == task for t in routes.TASKS.call(control).tasks):
+                if time.monotonic() > deadline:
+                    raise ControlError(
+                        "The peers on this computer did not find each other.",
+                        "chinwag doctor",
+                        Exit.TIMEOUT,
+                    )
+                time.sleep(0.1)
             routes.ACCEPT_TASK.call(control, task, body={}, timeout_s=READ_TIMEOUT_S)
 
         with ThreadPoolExecutor(len(controls)) as pool:
@@ -366,16 +372,3 @@ def choose_peer_to_kill(network: DemoNetwork) -> DemoPeer | None:
 def choose_peer_to_restart(network: DemoNetwork) -> DemoPeer | None:
     """Choose the stopped peer that the R key restarts, or None if all are running."""
     return next((p for p in network.peers if not p.is_running), None)
-
-
-def wait_until(condition: Callable[[], bool], deadline: float | None = None) -> None:
-    """Wait for the peers to meet a condition. Raise ControlError after the monotonic `deadline`,
-    or else after `READY_TIMEOUT_S`.
-    """
-    if deadline is None:
-        deadline = time.monotonic() + READY_TIMEOUT_S
-    while not condition():
-        if time.monotonic() > deadline:
-            problem = "The peers on this computer did not find each other."
-            raise ControlError(problem, "chinwag doctor", Exit.TIMEOUT)
-        time.sleep(0.1)

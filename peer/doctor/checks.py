@@ -328,9 +328,11 @@ def check_model_packages() -> list[Check]:
     return [Check("models", False, problem, remedy) for problem in list_plugin_problems()]
 
 
-def check_clock(now: float, validity: tuple[int, int] | None) -> Check:
+def check_clock(
+    now: float, validity: tuple[int, int] | None, platform: str = sys.platform
+) -> Check:
     """Check that the system time is plausible and within the certificate's validity period."""
-    remedy = clock_sync_command(sys.platform)
+    remedy = clock_sync_command(platform)
     if not MIN_PLAUSIBLE_TIME <= now <= MAX_PLAUSIBLE_TIME:
         return Check(
             "clock", False, f"The clock shows the year {time.gmtime(now).tm_year}.", remedy
