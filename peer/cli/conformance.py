@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import get_output
 from ..text.formatting import plural
 from .conformance_check import check
@@ -29,7 +30,7 @@ from .conformance_options import (
     print_outcome,
     write_reports,
 )
-from .root_command import Command, Group
+from .root_command import FILE_PATH, Command, Group
 
 if TYPE_CHECKING:
     from protocol.conformance.case import Role
@@ -85,6 +86,8 @@ def prepare(folder: Path) -> None:
 
     This writes the target's key, its certificates, one task and four rows to DIR.
     """
+    from protocol.conformance.fixtures import Kit
+
     from ..home.atomic_files import write_atomic
 
     out = get_output()
@@ -92,7 +95,7 @@ def prepare(folder: Path) -> None:
     now = int(time.time())
     seed = secrets.token_hex(16)
     secret = {"now": now, "seed": seed}
-    kit = _build_kit(now, seed)
+    kit = Kit(now, bytes.fromhex(seed))
     for name, content in {SEED_FILE: json.dumps(secret).encode() + b"\n", **kit.files()}.items():
         write_atomic(folder / name, content)
     out.print_result(
@@ -178,8 +181,6 @@ def run(folder: Path | None, **values: Any) -> int:
     from protocol.conformance.transports import OwnerCommand
     from protocol.conformance.verdicts import Behaviour
 
-    from ..local_api.api_client import ControlError, Exit
-
     out = get_output()
     options = RunOptions(**values)
     roles = _select_roles(options)
@@ -260,7 +261,7 @@ def run(folder: Path | None, **values: Any) -> int:
 @click.option(
     "--html",
     "page",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE_PATH,
     default=Path("matrix.html"),
     show_default=True,
     help="Output file.",
@@ -274,7 +275,6 @@ def matrix(runs: tuple[Path, ...], page: Path) -> int:
     from protocol.conformance.report import load_run
 
     from ..home.atomic_files import write_atomic
-    from ..local_api.api_client import ControlError, Exit
     from ..reports.conformance_html import render_conformance_page as render_page
 
     out = get_output()
@@ -329,11 +329,11 @@ def export(folder: Path) -> None:
 
 
 def _load_kit(folder: Path) -> Kit:
-    from ..local_api.api_client import ControlError, Exit
+    from protocol.conformance.fixtures import Kit
 
     try:
         secret = json.loads((folder / SEED_FILE).read_text(encoding="utf-8"))
-        return _build_kit(int(secret["now"]), secret["seed"])
+        return Kit(int(secret["now"]), bytes.fromhex(secret["seed"]))
     except (OSError, ValueError, KeyError, TypeError):
         remedy = f"chinwag conformance prepare {shlex.quote(str(folder))}"
         raise ControlError(
@@ -341,12 +341,6 @@ def _load_kit(folder: Path) -> Kit:
             remedy,
             Exit.USAGE,
         ) from None
-
-
-def _build_kit(now: int, seed: str) -> Kit:
-    from protocol.conformance.fixtures import Kit
-
-    return Kit(now, bytes.fromhex(seed))
 
 
 ROLE_BY_OPTION: Final = {
@@ -381,8 +375,6 @@ def _make_connector(options: RunOptions, count: int) -> tuple[Any, str]:
         TcpConnector,
     )
     from protocol.conformance.verdicts import Unclean
-
-    from ..local_api.api_client import ControlError, Exit
 
     given = [name for name in ROLE_BY_OPTION if getattr(options, name)]
     if len(given) != 1:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import shlex
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -15,11 +15,12 @@ import click
 
 from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import CommandOutput
+from .root_command import FILE_PATH, combine_options
 
 if TYPE_CHECKING:
     from protocol.conformance.runner import CaseOutcome
 
-SHARED_OPTIONS: Final = (
+add_shared_options: Final = combine_options(
     click.option(
         "--only",
         multiple=True,
@@ -40,28 +41,15 @@ SHARED_OPTIONS: Final = (
         help="Print the frames that the kit sends and receives in each case.",
     ),
     click.option("--name", help="Name of the target in reports (default: its address or command)."),
-    click.option(
-        "--out",
-        type=click.Path(dir_okay=False, path_type=Path),
-        help="Write the results as JSON for the matrix command.",
-    ),
-    click.option(
-        "--junit",
-        type=click.Path(dir_okay=False, path_type=Path),
-        help="Write the results as JUnit XML.",
-    ),
-    click.option(
-        "--html",
-        "page",
-        type=click.Path(dir_okay=False, path_type=Path),
-        help="Write the results as an HTML page.",
-    ),
+    click.option("--out", type=FILE_PATH, help="Write the results as JSON for the matrix command."),
+    click.option("--junit", type=FILE_PATH, help="Write the results as JUnit XML."),
+    click.option("--html", "page", type=FILE_PATH, help="Write the results as an HTML page."),
 )
 
 
 @dataclass(frozen=True, kw_only=True)
 class SharedOptions:
-    """The values of `SHARED_OPTIONS`, and the timeout that both commands take."""
+    """The values of `add_shared_options`, and the timeout that both commands take."""
 
     only: tuple[str, ...]
     is_strict: bool
@@ -72,12 +60,6 @@ class SharedOptions:
     junit: Path | None
     page: Path | None
     timeout_s: float
-
-
-def add_shared_options(command: Callable[..., int]) -> Callable[..., int]:
-    for option in reversed(SHARED_OPTIONS):
-        command = option(command)
-    return command
 
 
 def parse_command(command: str) -> list[str]:

@@ -6,7 +6,7 @@ import difflib
 import json
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
@@ -129,6 +129,12 @@ SHOWS_ALL_HELP: Final = "chinwag.shows_all_help"
 """The key in `Context.meta` that is set if --help-all was given."""
 
 
+def is_given(name: str) -> bool:
+    """Return True if a parameter of the running command was given on the command line."""
+    source = click.get_current_context().get_parameter_source(name)
+    return source is click.core.ParameterSource.COMMANDLINE
+
+
 def _store_global_option(context: click.Context, parameter: click.Parameter, value: Any) -> None:
     """Store a global option in the shared context, regardless of its position on the command
     line.
@@ -198,9 +204,26 @@ def _make_global_options(is_root: bool) -> list[click.Parameter]:
     ]
 
 
+FILE_PATH: Final = click.Path(dir_okay=False, path_type=Path)
+"""The parameter type of a file that need not exist. Its value is a `Path`."""
+
+EXISTING_FILE: Final = click.Path(exists=True, dir_okay=False)
+"""The parameter type of a file that must exist. Its value is a string."""
+
 yes_option: Final = click.option(
     "--yes", "-y", "is_sure", is_flag=True, help="Do not ask for confirmation."
 )
+
+
+def combine_options(*options: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Return one decorator that adds click options to a command, in the given order."""
+
+    def decorate(command: Any) -> Any:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return decorate
 
 
 class Command(click.Command):

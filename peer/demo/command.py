@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from ..cli.root_command import Command
+from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import CommandOutput, get_output
 from ..text.formatting import format_score, plural
 
@@ -71,7 +72,6 @@ def demo(
     computer, and its files are deleted on exit.
     """
     from ..cli.system.open_web_page import has_display, open_browser
-    from ..local_api.api_client import ControlError, Exit
     from .digits import assign_digits
     from .peer_processes import NAMES, DemoNetwork
     from .server import DemoPage
@@ -92,7 +92,11 @@ def demo(
         with out.busy(f"starting {plural(count, 'peer')} …"):
             if is_shown:  # Open the page before training, so that the user sees the scores rise.
                 is_shown = open_browser(page.link())
-            n_rows = _start(network)
+            network.create_homes()
+            for peer in network.peers:
+                peer.start()
+            n_rows = network.write_datasets()
+            network.start_task()
         if is_shown:
             out.note("The page is open in your browser: draw a digit.")
         else:
@@ -118,15 +122,6 @@ def demo(
         "chinwag init --data FILE --target COLUMN",
         "to make this device a peer with rows of its own",
     )
-
-
-def _start(network: DemoNetwork) -> int:
-    network.create_homes()
-    for peer in network.peers:
-        peer.start()
-    n_rows = network.write_datasets()
-    network.start_task()
-    return n_rows
 
 
 def _has_learned(peer: DemoPeer, count: int) -> bool:

@@ -6,13 +6,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ..terminal.output import align_columns, sparkline
+from ..terminal.output import align_columns, make_dashboard_table, sparkline
 from ..text.formatting import format_bytes, format_score, plural
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from .peer_processes import DemoNetwork, DemoPeer
+    from .peer_processes import DemoNetwork
 
 SPARKLINE_WIDTH = 16
 
@@ -60,17 +60,10 @@ def render_dashboard(
 ) -> RenderableType:
     """Render the dashboard for an 80-column terminal."""
     from rich.console import Group
-    from rich.table import Table
     from rich.text import Text
 
-    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="dim")
     heads, *cells = build_rows(network)
-    for head in heads:
-        table.add_column(
-            head,
-            no_wrap=True,
-            justify="right" if head in ("alone", "now", "exchanges", "sent") else "left",
-        )
+    table = make_dashboard_table(*heads)
     for peer, row in zip(network.peers, cells, strict=True):
         style = "" if peer.is_running else "dim"
         styled: list[RenderableType] = [
@@ -82,17 +75,14 @@ def render_dashboard(
             *row[5:],
         ]
         if not peer.is_running:
-            styled = [*row[:4], Text(_describe_exit(peer), style="red"), *row[5:]]
+            state = "crashed" if peer.is_wanted else "killed"
+            styled = [*row[:4], Text(state, style="red"), *row[5:]]
         table.add_row(*styled, style=style)
     below = [t for t in (format_baseline(network), _format_state(network, elapsed_s)) if t]
     parts: list[RenderableType] = [Text(title), Text(), table, Text(), *(Text(t) for t in below)]
     if not is_over:
         parts.append(Text(_format_key_help(network), style="dim"))
     return Group(*parts)
-
-
-def _describe_exit(peer: DemoPeer) -> str:
-    return "crashed" if peer.is_wanted else "killed"
 
 
 def _format_state(network: DemoNetwork, elapsed_s: float) -> str:

@@ -28,6 +28,9 @@ from ..text.shell_quoting import adapt_commands, adapt_message_fields
 
 if TYPE_CHECKING:
     from rich.console import Console
+    from rich.table import Table
+
+    from ..home.config import Config
 
 BARS: Final = "▁▂▃▄▅▆▇█"
 
@@ -79,6 +82,12 @@ class CommandOutput:
         from ..home.layout import Home
 
         return Home.find(self.settings.home).path
+
+    def load_config(self) -> Config:
+        """Read config.toml in the peer's home folder. Raises ConfigError."""
+        from ..home.config import Home, load_config
+
+        return load_config(Home(self.home))
 
     @property
     def is_json(self) -> bool:
@@ -264,6 +273,21 @@ def align_columns(rows: Sequence[Sequence[str]], gap: int = 3) -> list[str]:
         .rstrip()
         for row in rows
     ]
+
+
+def make_dashboard_table(*headers: str) -> Table:
+    """Create a borderless table for a dashboard, with its numeric columns aligned right."""
+    from rich.table import Table
+
+    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="dim")
+    for header in headers:
+        table.add_column(
+            header,
+            no_wrap=True,
+            overflow="ellipsis",
+            justify="right" if header in ("alone", "now", "exchanges", "sent") else "left",
+        )
+    return table
 
 
 def format_time(at: float, now: float | None = None) -> str:

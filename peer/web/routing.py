@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, get_type_hints
 from urllib.parse import unquote
 
 import msgspec
@@ -20,7 +20,7 @@ from ..core.notifications import CommandRejected
 from ..local_api.api_client import API, ControlError, Exit, match_tasks
 from ..text.formatting import format_sentence
 from ..text.user_messages import UserMessage, get_plain_text
-from .auth import PASSWORD_SESSION, JsonResponse, RequestRefused, read_bounded_body
+from .auth import PASSWORD_SESSION, JsonResponse, NotFound, read_bounded_body
 from .file_access import require_known_files
 from .requests import RequestModel, parse_body
 from .responses import ResponseModel
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from ..daemon.process_lifecycle import Daemon
 
 EndpointResult = ResponseModel | Mapping[str, Any] | Response
-Endpoint = Callable[[Request], Awaitable[EndpointResult]]
+Endpoint = Callable[..., Awaitable[EndpointResult]]
 B = TypeVar("B", bound=RequestModel)
 
 
@@ -40,6 +40,10 @@ class ApiRoute(Route):
     `answer` and `takes` are the response and request schemas, or media types for non-JSON content.
     `query` is the schema of the query string, and `command` is the equivalent CLI command. The
     endpoint's docstring becomes the description.
+
+    The schemas default to the endpoint's annotations. `answer` is its return type. After the
+    request, it may have a parameter named `query` and then one for the body, which receive the
+    validated values. An endpoint that must check something else first reads them itself.
     """
 
     def __init__(
@@ -47,19 +51,33 @@ class ApiRoute(Route):
         method: str,
         path: str,
         endpoint: Endpoint,
-        answer: type[ResponseModel] | str,
+        answer: type[ResponseModel] | str | None = None,
         *,
         command: str | None,
         takes: type[RequestModel] | str | None = None,
         query: type[RequestModel] | None = None,
     ) -> None:
+        types = get_type_hints(endpoint)
+        return_type = types.pop("return")
+        del types["request"]
+        query_type = types.pop("query", None)
+        body_type = next(iter(types.values()), None)
+
         async def respond(request: Request) -> Response:
             request.state.route = self
-            return self.build_response(await endpoint(request))
+            arguments = []
+            if query_type is not None:
+                arguments.append(parse_query(request, query_type))
+            if body_type is not None:
+                arguments.append(await read_json_body(request, body_type))
+            return self.build_response(await endpoint(request, *arguments))
 
         super().__init__(API + path, respond, methods=[method])
         self.method, self.description = method, inspect.getdoc(endpoint) or ""
-        self.answer, self.command, self.takes, self.query = answer, command, takes, query
+        self.answer = answer or return_type
+        self.takes = takes or body_type
+        self.command = command
+        self.query = query or query_type
 
     def matches(self, scope: Scope) -> tuple[Match, Scope]:
         """Match a request. A percent-encoded slash belongs to its parameter, as in the name of the
@@ -135,5 +153,5 @@ def resolve_task(daemon: Daemon, request: Request) -> tuple[TaskId, Mapping[str,
             message = f"There are {len(result)} tasks {reference[:64]!r}; name one by its id."
         else:
             message = f"There is no task {reference[:64]!r}."
-        raise RequestRefused(404, message, "chinwag task list", Exit.USAGE)
+        raise NotFound(message, "chinwag task list")
     return TaskId(bytes.fromhex(result[0]["id"])), result[0]

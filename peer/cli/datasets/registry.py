@@ -7,28 +7,27 @@ from __future__ import annotations
 import shlex
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import FEED_URL, resolve_storable_source
+from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ..duration_option import DurationOption
 from ..feed_status import format_feed
-from ..root_command import Command, yes_option
+from ..root_command import EXISTING_FILE, Command, yes_option
 from .media_options import describe_unread_media
 from .options import select_sheet, sheet_option
 
 if TYPE_CHECKING:
     from ...feeds.storage import Feed
-    from ...local_api.api_client import Control
     from ...web.responses.device_status import FeedStatus
     from ...web.routes.dataset_registry import DatasetAdded, DatasetReader, DatasetSummary
 
-EXISTING_FILE: Final = click.Path(exists=True, dir_okay=False)
 
 password_file_option = click.option(
     "--password-file",
@@ -160,10 +159,8 @@ def list_datasets() -> None:
     """List this device's datasets with their files, their saved mappings and the tasks and studies
     that read them.
     """
-    from ...local_api.api_client import READ_TIMEOUT_S
-
     out = get_output()
-    control = _connect(out.home)
+    control = Control.find(out.home)
     if control is None:
         datasets = _describe_offline(out.home)
     else:
@@ -239,7 +236,6 @@ def remove(name: str, is_sure: bool) -> None:
     a feed's table and password. The privacy budget that the dataset has spent still counts if the
     file is added again.
     """
-    from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
     from ..tasks.display import require_consent
 
     out = get_output()
@@ -265,19 +261,6 @@ def remove(name: str, is_sure: bool) -> None:
         delete_feed(out.home, feed)
         file = "Its feed was stopped, and its table and password were deleted."
     out.print_result(unwrap_response(result), f"Removed {dataset.name}. {file}")
-
-
-def _connect(home: Path) -> Control | None:
-    """Return a client of the daemon, or None if the daemon is not running."""
-    from ...local_api.api_client import Control, ControlError, Exit
-
-    try:
-        control = Control.of(home)
-    except ControlError as error:
-        if error.exit != Exit.NOT_RUNNING:
-            raise
-        return None
-    return control if control.is_answering() else None
 
 
 def _find_feed(home: Path, source: str) -> Feed | None:
@@ -311,7 +294,7 @@ def _register(
 ) -> DatasetAdded:
     """Add a file as a dataset, through the daemon if it is running."""
 
-    control = _connect(home)
+    control = Control.find(home)
     if control is None:
         return _add_offline(home, source, name, replace, mapping)
     body = {"source": source, "name": name, "replace": replace, "map": mapping}
@@ -355,7 +338,6 @@ def _describe_offline(path: Path) -> list[DatasetSummary]:
 
 def _format_encoder(feed: Feed) -> list[str]:
     from ...feeds.storage import MediaSettings
-    from ...local_api.api_client import ControlError
 
     try:
         settings = feed.load_settings()

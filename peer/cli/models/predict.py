@@ -12,6 +12,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ...client.models import (
+    ExportedModel,
+    StoredModel,
+    fetch_task_status,
+    load_model,
+    select_target_model,
+)
 from ...client.responses import unwrap_response
 from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import (
@@ -24,8 +31,8 @@ from ...reports.metric_display import (
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.formatting import escape_unprintable, format_list, format_score, plural
 from ..datasets.media_options import encoder_option, reject_media_options, text_option
-from ..datasets.options import sheet_option
-from ..root_command import Command
+from ..datasets.options import out_option, sheet_option
+from ..root_command import FILE_PATH, Command, is_given
 from ..tasks.evaluation_options import add_variant_options, resolve_variant
 from ..vertical.handlers import predict_jointly
 from ..vertical.options import reject_vertical_options, require_all_option, timezone_option
@@ -34,7 +41,6 @@ from .forecast_display import reject_forecast
 from .long_recordings import window_option
 
 if TYPE_CHECKING:
-    from ...client.models import ExportedModel, StoredModel
     from ...learning.encoded_dataset import Rows
     from ...learning.fitted_models import Model
     from .media_prediction import MediaModel
@@ -46,7 +52,7 @@ model_file_option = click.option(
     "--model",
     "exported",
     metavar="FILE",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=FILE_PATH,
     help="Use an exported model file, in any format, instead of this device's model.",
 )
 
@@ -54,14 +60,7 @@ model_file_option = click.option(
 @click.command(cls=Command, short_help="Make predictions for the rows of a file.")
 @click.argument("file")
 @click.argument("more_files", metavar="[FILE]...", nargs=-1)
-@click.option(
-    "-o",
-    "--out",
-    "target",
-    metavar="OUT",
-    default="-",
-    help="Output file, CSV or .xlsx (default: standard output).",
-)
+@out_option
 @click.option("--task", "name", help="Task whose model to use. Optional if there is only one.")
 @click.option(
     "--form",
@@ -116,9 +115,7 @@ def predict(
     Its last column, `unfamiliar`, is true for an input that resembles none of the classes. A
     terminal shows "None of these" for it.
     """
-    from ...client.models import StoredModel, load_model
     from ...client.training_rows import build_input_mapping, restore_input_header
-    from ...local_api.api_client import ControlError, Exit
     from ...worker.file_prediction import predict_table
     from .input_source import open_source
     from .input_stream import answer_standard_input, write_rows
@@ -143,16 +140,13 @@ def predict(
         raise ControlError(
             f"A {loaded.task.model} model has no classes.", "leave out --probabilities", Exit.USAGE
         )
-    is_default = (
-        click.get_current_context().get_parameter_source("form")
-        is click.core.ParameterSource.DEFAULT
-    )
+    chosen_form = form if is_given("form") else None
     predict_source = partial(
         predict_table,
         loaded.model,
         mapping=build_input_mapping(loaded),
         target=target,
-        form=None if is_default else form,
+        form=chosen_form,
         per_target=per_target,
         with_probabilities=probabilities,
     )
@@ -163,7 +157,6 @@ def predict(
         _reject_window(window_s)
     with explain_missing_inputs(loaded, file):
         if media is not None:
-            chosen_form = None if is_default else form
             files = [file, *more_files]
             count = media.predict(
                 files, target, chosen_form, window_s, with_probabilities=probabilities
@@ -251,13 +244,11 @@ def evaluate(
     rows that were not used for training, and a warning says how many of this device's training rows
     it has.
     """
-    from ...client.models import StoredModel, load_model, select_target_model
     from ...client.training_rows import (
         build_input_mapping,
         count_training_rows,
         restore_input_header,
     )
-    from ...local_api.api_client import ControlError, Exit
     from ...tabular.loader import read_rows
     from .input_source import open_source
 
@@ -389,7 +380,6 @@ def _note_model(out: CommandOutput, loaded: StoredModel | ExportedModel) -> None
     """Print to stderr which model made the predictions, and suggest another if its test scores are
     clearly better.
     """
-    from ...client.models import StoredModel, fetch_task_status
     from ...client.task_lookup import describe_model_caveat
     from ..tasks.status import describe_waiting_classes
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import os
 import shlex
 from collections.abc import Sequence
@@ -12,14 +13,20 @@ import click
 
 from ...client import routes
 from ...client.responses import has_field, unwrap_response, view_response
-from ...client.sources import resolve_storable_source
+from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, align_columns, format_time, get_output
 from ...terminal.short_form import format_request
 from ...text.formatting import plural
 from ..consent.own_columns import name_own_columns
 from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
-from ..datasets.options import ColumnValueParam, select_sheet, sheet_option
+from ..datasets.options import (
+    ColumnValueParam,
+    data_option,
+    resolve_table,
+    sheet_option,
+)
 from ..root_command import Group, yes_option
+from ..tasks.display import require_consent
 from .analysis import ANALYSIS_COMMANDS
 from .display import (
     connect,
@@ -51,12 +58,6 @@ DECISIONS = {
 PRESENCE = {True: "online", False: "offline", None: ""}
 
 name_argument = click.argument("name", required=False)
-data_option = click.option(
-    "--data",
-    "source",
-    metavar="FILE",
-    help="Data file or dataset name (default: the one given to init).",
-)
 partial_option = click.option(
     "--partial",
     is_flag=True,
@@ -174,8 +175,6 @@ def new(
     """Create the study NAME, offer it to every device, and contribute this device's rows."""
     from ...home.config import Home
     from ...home.default_updates import ENVIRONMENT_VARIABLE, load_default_updates
-    from ...local_api.api_client import Control, ControlError
-    from ..tasks.display import require_consent
 
     out = get_output()
     terms["columns"] = [name for text in columns for name in _split_list(text)]
@@ -197,7 +196,7 @@ def new(
     if terms["name"] is None:
         raise click.UsageError("Give the study a NAME, or a --plan whose [study] table has one.")
     control = Control.of(out.home)
-    body: dict[str, Any] = {"terms": terms, "source": _resolve_source(out, source, sheet)}
+    body: dict[str, Any] = {"terms": terms, "source": resolve_table(out, source, sheet)}
     if "updates" not in terms and os.environ.get(ENVIRONMENT_VARIABLE):
         # The daemon applies its own default, but it does not see this command's environment.
         body["default_updates"] = load_default_updates(Home(out.home))
@@ -268,9 +267,7 @@ def accept(
 
     The dataset keeps the mapping and the units, and later tasks and studies start from them.
     """
-    from ...local_api.api_client import Control, ControlError, Exit
     from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
-    from ..tasks.display import require_consent
     from .units import ask_for_units
 
     out = get_output()
@@ -280,7 +277,7 @@ def accept(
     control = Control.of(out.home)
     entries = dict(text.rsplit("=", 1) for text in mapping)
     entries |= {column + UNIT_KEY_SUFFIX: unit for column, unit in units}
-    source = _resolve_source(out, source, sheet) or offer.source
+    source = resolve_table(out, source, sheet) or offer.source
     check: StudyCheck = view_response({"source": source, "notes": [], "unmatched": []})
     if has_field(offer, "updates"):  # A daemon of release 0.3.0 cannot check a file in advance.
         check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
@@ -324,8 +321,6 @@ def accept(
 @yes_option
 def start(name: str | None, partial: bool, timeout_s: float | None, is_sure: bool) -> None:
     """Start the study with the devices that have accepted it."""
-    from ..tasks.display import require_consent
-
     out = get_output()
     summary = fetch_study(out, name)
     if summary.state == "running":
@@ -366,8 +361,6 @@ def refresh(name: str | None, partial: bool, timeout_s: float | None, is_sure: b
 @study.command("list", short_help="List the studies.")
 def list_studies() -> None:
     """List the studies that this device knows."""
-    from ...local_api.api_client import Control
-
     out = get_output()
     response = routes.STUDIES.call(Control.of(out.home))
     rows = [
@@ -461,8 +454,6 @@ def review(name: str | None, numbers: tuple[int, ...], decline: bool, is_sure: b
     """Approve the questions with these NUMBERS, by default all that wait for this device's
     review.
     """
-    from ..tasks.display import require_consent
-
     out = get_output()
     client = connect(out, name)
     summary = routes.STUDY.call(client.control, client.reference)
@@ -507,8 +498,6 @@ def leave(name: str, is_sure: bool) -> None:
     """Answer no further questions of the study NAME, and delete its frozen copy of the rows.
     Earlier answers remain with the members.
     """
-    from ..tasks.display import require_consent
-
     out = get_output()
     require_consent(out, is_sure or not out.is_terminal, f"Leave {name}?")
     client = connect(out, name)
@@ -527,8 +516,6 @@ def close(name: str, is_sure: bool) -> None:
     """Close the study NAME. Every device deletes the study's frozen copy of its rows and keeps the
     log.
     """
-    from ..tasks.display import require_consent
-
     out = get_output()
     require_consent(out, is_sure or not out.is_terminal, f"Close {name} for good?")
     client = connect(out, name)
@@ -589,13 +576,7 @@ def _print_acceptance(
     out.next(result.next)
 
 
-def _resolve_source(out: CommandOutput, source: str | None, sheet: str | None) -> str | None:
-    return resolve_storable_source(chosen) if (chosen := select_sheet(out, source, sheet)) else None
-
-
 def _split_list(text: str) -> list[str]:
-    import csv
-
     return [
         item.strip()
         for row in csv.reader(text.splitlines(), skipinitialspace=True)

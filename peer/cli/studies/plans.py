@@ -13,9 +13,10 @@ from click.core import ParameterSource
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
+from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
-from ..root_command import Command
+from ..root_command import FILE_PATH, Command
 from .display import connect, timeout_option, wait_for_answer
 from .queries import partial_option, study_option
 
@@ -29,7 +30,6 @@ PLAN_FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 def _convert_study_errors() -> Iterator[None]:
     from ...expressions.errors import StudyError
     from ...learning.errors import DataError
-    from ...local_api.api_client import ControlError, Exit
 
     try:
         yield
@@ -51,12 +51,7 @@ def _convert_study_errors() -> Iterator[None]:
     is_flag=True,
     help="Simulate the study on the FILEs, one per site or one for all. Nothing is shared.",
 )
-@click.option(
-    "--output",
-    "-o",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="The report (default: PLAN-report.html).",
-)
+@click.option("--output", "-o", type=FILE_PATH, help="The report (default: PLAN-report.html).")
 @click.option(
     "--items",
     type=click.Path(file_okay=False, path_type=Path),
@@ -130,7 +125,6 @@ def run(
 def _write_results(
     out: CommandOutput, finished: PlanRun, output: Path, folder: Path | None, is_rounded: bool
 ) -> None:
-    from ...local_api.api_client import Exit
     from ...reports.manuscript import render_manuscript, save_items
 
     try:
@@ -175,18 +169,11 @@ def _write_results(
 @click.option(
     "--from-log", is_flag=True, help="Write a plan that repeats the study's answered questions."
 )
-@click.option(
-    "--output",
-    "-o",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="Save the plan in this new file.",
-)
+@click.option("--output", "-o", type=FILE_PATH, help="Save the plan in this new file.")
 def show_plan(name: str | None, from_log: bool, output: Path | None) -> None:
     """Show the analysis plan that the analyst attached to the study NAME. It does not limit the
     questions that may be asked.
     """
-    from ...local_api.api_client import ControlError, Exit
-
     out = get_output()
     client = connect(out, name)
     plans = routes.STUDY_PLANS.call(client.control, client.reference)

@@ -4,20 +4,21 @@ broker.
 
 from __future__ import annotations
 
+import shlex
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
+from ...local_api.api_client import Control, ControlError, Exit, reload_daemon
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ...text.user_messages import get_cause
-from ..root_command import Group
+from ..root_command import EXISTING_FILE, Group
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from ...home.mqtt_settings import BrokerSettings
     from ...web.responses import Relay
 
@@ -38,7 +39,6 @@ def relay(context: click.Context) -> None:
     if context.invoked_subcommand is not None:
         return
     from ...home.mqtt_settings import EXAMPLE, load_brokers
-    from ...local_api.api_client import Control, ControlError
 
     out = get_output()
     try:
@@ -59,24 +59,12 @@ def relay(context: click.Context) -> None:
 @click.option("--user", help="User name at the broker. It may also be given as mqtts://user@host.")
 @click.option(
     "--password-file",
-    type=click.Path(exists=True, dir_okay=False),
+    type=EXISTING_FILE,
     help="File containing the password (default: prompt for it).",
 )
-@click.option(
-    "--ca",
-    type=click.Path(exists=True, dir_okay=False),
-    help="CA certificate used to verify the broker.",
-)
-@click.option(
-    "--cert",
-    type=click.Path(exists=True, dir_okay=False),
-    help="Client certificate, if the broker requires one.",
-)
-@click.option(
-    "--key",
-    type=click.Path(exists=True, dir_okay=False),
-    help="Private key of the client certificate.",
-)
+@click.option("--ca", type=EXISTING_FILE, help="CA certificate used to verify the broker.")
+@click.option("--cert", type=EXISTING_FILE, help="Client certificate, if the broker requires one.")
+@click.option("--key", type=EXISTING_FILE, help="Private key of the client certificate.")
 @click.option(
     "--pin",
     metavar="HASH",
@@ -97,13 +85,10 @@ def use(
     only web traffic is allowed, use wss://HOST, which goes through the proxy in HTTPS_PROXY.
     """
     import asyncio
-    import shlex
-    from pathlib import Path
 
     import msgspec
 
     from ...home.mqtt_settings import BadUrl, parse_broker_url
-    from ...local_api.api_client import ControlError, Exit
     from ...relay.broker_probe import probe_broker, save_probed_broker
     from ...relay.web_proxy import describe_proxy, find_proxy
 
@@ -139,7 +124,7 @@ def use(
             "Chinwag's traffic is encrypted, but the broker's user name and password are not. Use mqtts:// if it is available."
         )
     out.print_result({"url": broker.url, "is_used": True}, *lines)
-    _reload_daemon(out.home)
+    reload_daemon(out.home)
     options = {"--user": broker.user, "--ca": ca and Path(ca).name, "--pin": pin}
     words = [word for option, value in options.items() if value for word in (option, value)]
     out.next(shlex.join(["chinwag", "relay", "use", broker.url, *words]), "on your other devices")
@@ -161,7 +146,6 @@ def serve(port: int) -> None:
     import msgspec
 
     from ...home.mqtt_settings import load_brokers, save_brokers
-    from ...local_api.api_client import Control, ControlError, Exit
     from ...relay.mosquitto import create_broker_credentials, find_mosquitto
 
     out = get_output()
@@ -185,7 +169,7 @@ def serve(port: int) -> None:
         else:
             own = create_broker_credentials(out.home, port)
         save_brokers(out.home, (*others, own))
-        _reload_daemon(out.home)
+        reload_daemon(out.home)
     try:
         hosts = [
             address.rpartition(":")[0]
@@ -207,7 +191,6 @@ def serve(port: int) -> None:
 def leave(url: str | None) -> None:
     """Stop using the broker at URL, or all brokers."""
     from ...home.mqtt_settings import BadUrl, parse_broker_url
-    from ...local_api.api_client import ControlError, Exit
     from ...relay.broker_probe import remove_saved_broker
 
     out = get_output()
@@ -220,7 +203,7 @@ def leave(url: str | None) -> None:
         {"relays": [broker.url for broker in remaining]},
         "Stopped using the broker." if removed else "Stopped using all brokers.",
     )
-    _reload_daemon(out.home)
+    reload_daemon(out.home)
 
 
 def format_broker_status(out: CommandOutput, status: Relay) -> str:
@@ -241,16 +224,3 @@ def _prompt_credentials(broker: BrokerSettings) -> BrokerSettings:
     return msgspec.structs.replace(
         broker, user=user, password=click.prompt(f"Password of {user}", hide_input=True, err=True)
     )
-
-
-def _reload_daemon(home: Path) -> None:
-    """Ask the daemon to reload its MQTT broker settings. A stopped daemon reads them when it next
-    starts.
-    """
-    from ...local_api.api_client import Control, ControlError, Exit
-
-    try:
-        routes.RELOAD.call(Control.of(home))
-    except ControlError as error:
-        if error.exit != Exit.NOT_RUNNING:
-            raise

@@ -11,6 +11,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...core.tasks.activity import Activity, describe_activity, is_paused
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...terminal.status_blocks import format_block
 from ...terminal.vertical_tasks import build_offer_blocks
@@ -30,7 +31,7 @@ from .decline import decline
 from .leave import leave
 from .lifecycle import close, delete_copy, revise, start, take_over
 from .new import new
-from .options import share_rare_columns_option
+from .options import at_once_option, share_rare_columns_option
 from .resolve import fetch_activities, resolve_activity
 
 if TYPE_CHECKING:
@@ -75,8 +76,6 @@ for _command in (new, decline, leave, start, revise, close, take_over, delete_co
 @task.command("list", cls=Command)
 def list_tasks() -> None:
     """List the network's tasks and studies, and their state on this device."""
-    from ...local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     status = routes.STATUS.call(control)
@@ -141,8 +140,6 @@ def show(name: str) -> None:
     """Show the details of a task: its model, its columns, and everything that this device would
     share.
     """
-    from ...local_api.api_client import Control
-
     out = get_output()
     control = Control.of(out.home)
     activity = resolve_activity(out, control, name)
@@ -158,11 +155,7 @@ def show(name: str) -> None:
     multiple=True,
     help="Map a column of the task to a local column, as in `chinwag data map`.",
 )
-@click.option(
-    "--at-once",
-    is_flag=True,
-    help="With secure aggregation, waive the release rule: do not wait for new rows elsewhere.",
-)
+@at_once_option
 @click.option(
     "--propose/--no-propose",
     default=None,
@@ -180,7 +173,6 @@ def show(name: str) -> None:
 def accept(name: str, **values: Any) -> None:
     """Review TASK and take part in it with local data."""
     from ...learning.embeddings import parse_embedding
-    from ...local_api.api_client import Control
     from .option_records import AcceptOptions
 
     out = get_output()

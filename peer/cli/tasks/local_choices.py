@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...local_api.api_client import ControlError
 from ...terminal.output import CommandOutput
 
 if TYPE_CHECKING:
@@ -48,7 +49,6 @@ def add_local_choices(
 def _is_validated(out: CommandOutput, card: Task, chosen: JoinOptions) -> bool:
     """Return True if a task is validated by site, which its description does not say."""
     from ...client.task_lookup import load_saved_task
-    from ...local_api.api_client import ControlError
     from .option_records import NewOptions
 
     if isinstance(chosen, NewOptions):
@@ -84,11 +84,10 @@ def offer_time_split(out: CommandOutput, card: Task, fields: dict[str, Any]) -> 
     test rows of a time series resemble their neighbours, and can give a score that later rows never
     reach.
     """
-    from ...home.config import Home, load_config
 
     if not card.target or card.epsilon:
         return
-    config = load_config(Home(out.home))
+    config = out.load_config()
     source = fields.get("source") or config.rows.source
     used_sources = [table.source or config.rows.source for table in config.tasks.values()]
     if source is None or source in used_sources or not SPLIT_FIELDS.isdisjoint(fields):

@@ -6,14 +6,11 @@ from typing import TYPE_CHECKING
 
 from ...client import routes
 from ...client.vertical import select_vertical_task
+from ...local_api.api_client import Control, ControlError
 from ...terminal.output import CommandOutput
 
 if TYPE_CHECKING:
     from ...web.responses import VerticalTaskStatus
-
-
-def _is_feature_used(out: CommandOutput) -> bool:
-    return (out.home / "vertical").is_dir()  # The worker creates it when it first inspects a table.
 
 
 def find_vertical_task(
@@ -25,10 +22,10 @@ def find_vertical_task(
     Return None if the name refers to a horizontal task. If it also refers to a vertical task
     created here, `must_be_unique` makes that ambiguity a ControlError.
     """
-    if not _is_feature_used(out):
+    # The worker creates this folder when it first inspects a table.
+    if not (out.home / "vertical").is_dir():
         return None
     from ...client.task_lookup import load_saved_task
-    from ...local_api.api_client import Control, ControlError
 
     try:
         status = routes.STATUS.call(Control.of(out.home))

@@ -24,7 +24,7 @@ from ...text.user_messages import get_plain_text
 from ..model_reports import ModelReports
 from ..requests import RequestModel, ServingChoice
 from ..responses import Assessment, Number, ResponseModel, Serving
-from ..routing import json_route, parse_query, read_json_body, resolve_task
+from ..routing import json_route, parse_query, resolve_task
 from . import site_validation
 from .datasets import FileName
 from .predict import run_model_job
@@ -134,28 +134,26 @@ def routes(daemon: Daemon) -> list[Route]:
         ]
         return ModelFamilies(models=families)
 
-    async def report(request: Request) -> Mapping[str, Any]:
+    async def report(request: Request, query: TargetChoice) -> Mapping[str, Any]:
         """Score the baseline and the local, shared and personalized models on this device's test
         rows.
         """
-        return await reports.get(request, parse_query(request, TargetChoice).target)
+        return await reports.get(request, query.target)
 
-    async def use(request: Request) -> Serving:
+    async def use(request: Request, choice: ServingChoice) -> Serving:
         """Set the model variant, class weights and decision threshold with which this device makes
         predictions for a task.
         """
-        choice = await read_json_body(request, ServingChoice)
         task, card = resolve_task(daemon, request)
         check_task_supported(card)
         table = choice.apply(daemon.tables.resolve(task, card["name"]), card)
         daemon.tables.save(task, card["name"], table)
         return Serving(table.use, table.class_weight, table.threshold)
 
-    async def export(request: Request) -> Response:
+    async def export(request: Request, query: ExportFormat) -> Response:
         """Download the served model. A personalized or local model is fitted to this device's rows
         and may reveal them.
         """
-        query = parse_query(request, ExportFormat)
         count = _describe_count(daemon, request)
         with TemporaryDirectory(prefix="chinwag-") as folder:
             path = Path(folder) / "model"
@@ -180,31 +178,10 @@ def routes(daemon: Daemon) -> list[Route]:
             return await send_file(path, "text/csv", result.to_json() | {"notes": notes})
 
     return [
-        json_route("GET", "/models", list_families, ModelFamilies, command=None),
-        json_route(
-            "GET",
-            "/models/{id}/report",
-            report,
-            ModelReport,
-            query=TargetChoice,
-            command="chinwag compare",
-        ),
-        json_route(
-            "POST",
-            "/models/{id}/use",
-            use,
-            Serving,
-            takes=ServingChoice,
-            command="chinwag model use",
-        ),
-        json_route(
-            "GET",
-            "/models/{id}/export",
-            export,
-            BINARY,
-            query=ExportFormat,
-            command="chinwag model export",
-        ),
+        json_route("GET", "/models", list_families, command=None),
+        json_route("GET", "/models/{id}/report", report, ModelReport, command="chinwag compare"),
+        json_route("POST", "/models/{id}/use", use, command="chinwag model use"),
+        json_route("GET", "/models/{id}/export", export, BINARY, command="chinwag model export"),
         json_route(
             "POST",
             "/predict/{id}/file",

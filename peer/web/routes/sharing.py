@@ -17,10 +17,10 @@ from starlette.routing import Route
 from ...home.daily_audit_totals import DEFAULT_REPORT_DAYS, DailyAuditTotals, format_daily_totals
 from ...home.database import StoreError
 from ...local_api.api_client import ControlError, Exit, match_tasks
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, parse_query, read_json_body, resolve_task
+from ..routing import json_route, resolve_task
 from .task_lifecycle import send_notice
 
 if TYPE_CHECKING:
@@ -116,32 +116,12 @@ class DaysTold(ResponseModel, frozen=True):
 def routes(daemon: Daemon) -> list[Route]:
     sharing = SharingEndpoints(daemon)
     return [
+        json_route("POST", "/tasks/{id}/decline", sharing.decline, command="chinwag task decline"),
+        json_route("GET", "/declined", sharing.declined, command="chinwag task decline"),
         json_route(
-            "POST",
-            "/tasks/{id}/decline",
-            sharing.decline,
-            Declined,
-            takes=Refusal,
-            command="chinwag task decline",
+            "POST", "/declined/{id}/undo", sharing.undo, command="chinwag task decline --undo"
         ),
-        json_route(
-            "GET", "/declined", sharing.declined, AllDeclined, command="chinwag task decline"
-        ),
-        json_route(
-            "POST",
-            "/declined/{id}/undo",
-            sharing.undo,
-            AskedAgain,
-            command="chinwag task decline --undo",
-        ),
-        json_route(
-            "GET",
-            "/sent/days",
-            sharing.days,
-            DaysTold,
-            query=NewestDays,
-            command="chinwag sent --days",
-        ),
+        json_route("GET", "/sent/days", sharing.days, command="chinwag sent --days"),
     ]
 
 
@@ -164,9 +144,8 @@ class SharingEndpoints:
     def __init__(self, daemon: Daemon) -> None:
         self._daemon, self._days = daemon, DailyAuditTotals(daemon.home.path)
 
-    async def decline(self, request: Request) -> Declined:
+    async def decline(self, request: Request, params: Refusal) -> Declined:
         """Decline a task for now, or decline all current and future tasks from its author."""
-        params = await read_json_body(request, Refusal)
         _, task = resolve_task(self._daemon, request)
         name, author = task["name"], task["author"]
         if task["decision"] != "offered":
@@ -232,11 +211,8 @@ class SharingEndpoints:
             if reference in (entry.id, entry.name) or entry.id in matched_ids
         ]
         if not ids:
-            raise RequestRefused(
-                404,
-                f"No task or device called {reference[:64]!r} was declined.",
-                "chinwag task decline",
-                Exit.USAGE,
+            raise NotFound(
+                f"No task or device called {reference[:64]!r} was declined.", "chinwag task decline"
             )
         with self._update_declined():
             self._daemon.declined.forget(
@@ -245,11 +221,10 @@ class SharingEndpoints:
         await announce_declined(self._daemon)
         return AskedAgain(ids=ids)
 
-    async def days(self, request: Request) -> DaysTold:
+    async def days(self, request: Request, query: NewestDays) -> DaysTold:
         """Summarize outgoing data by day, partner and task, oldest first."""
-        params = parse_query(request, NewestDays)
         try:
-            entries = await asyncio.to_thread(self._days.read, params.last)
+            entries = await asyncio.to_thread(self._days.read, query.last)
         except StoreError as error:
             raise ControlError(error.sentence, error.next, error.exit) from None
         names = {peer["id"]: peer["name"] for peer in self._daemon.peers()}

@@ -22,10 +22,10 @@ from protocol.studies.study_definition import MAX_PLAN_BYTES
 from ...analytics.study_api_client import StudyClient
 from ...expressions.errors import StudyError
 from ...local_api.api_client import Control, ControlError, Exit
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import ApiRoute, json_route, parse_query, read_json_body
+from ..routing import ApiRoute, json_route
 from ..static import HEADERS
 from ..study_reports import StudyReporter
 from .study_schemas import ReportOptions
@@ -116,13 +116,12 @@ def routes(
     """
     runs: dict[bytes, BackgroundRun] = {}
 
-    async def start_run(request: Request) -> PlanProgress:
+    async def start_run(request: Request, params: PlanRequest) -> PlanProgress:
         """Begin to check and answer an analysis plan. Nothing is asked if the plan has a
         mistake.
         """
         from ...analytics.plans.plan_file import parse_plan
 
-        params = await read_json_body(request, PlanRequest)
         study_id = find_started_study(request).log.id
         if study_id in runs and runs[study_id].progress.state == "running":
             raise ControlError(
@@ -146,38 +145,23 @@ def routes(
         run = runs.get(find_study(request).log.id)
         return PlanProgress(state="none") if run is None else run.progress
 
-    async def export_report(request: Request) -> Response:
+    async def export_report(request: Request, query: ReportOptions) -> Response:
         """Return the self-contained HTML report of the latest analysis plan that was run through
         this API.
         """
         from ...reports.manuscript import render_manuscript
 
-        options = parse_query(request, ReportOptions)
         run = runs.get(find_study(request).log.id)
         if run is None or run.result is None:
-            raise RequestRefused(
-                404,
-                "No plan of this study has been run here yet.",
-                "chinwag study run PLAN",
-                Exit.USAGE,
-            )
-        page = await asyncio.to_thread(render_manuscript, run.result, is_rounded=options.rounded)
+            raise NotFound("No plan of this study has been run here yet.", "chinwag study run PLAN")
+        page = await asyncio.to_thread(render_manuscript, run.result, is_rounded=query.rounded)
         headers = {**HEADERS, "Content-Disposition": 'attachment; filename="plan-report.html"'}
         return Response(page, media_type="text/html", headers=headers)
 
     path = "/studies/{id}/plan"
     command = "chinwag study run"
     return [
-        json_route(
-            "POST", f"{path}/run", start_run, PlanProgress, takes=PlanRequest, command=command
-        ),
-        json_route("GET", f"{path}/run", get_progress, PlanProgress, command=command),
-        json_route(
-            "GET",
-            f"{path}/report",
-            export_report,
-            "text/html",
-            query=ReportOptions,
-            command=command,
-        ),
+        json_route("POST", f"{path}/run", start_run, command=command),
+        json_route("GET", f"{path}/run", get_progress, command=command),
+        json_route("GET", f"{path}/report", export_report, "text/html", command=command),
     ]

@@ -25,11 +25,11 @@ from ...learning.embeddings import NOUNS
 from ...local_api.api_client import ControlError, Exit
 from ...media.examples import MAX_EXCERPT_CHARACTERS
 from ...tabular.io.label_text import find_spelling
-from ..auth import RequestRefused
+from ..auth import NotFound
 from ..example_uploads import choose_suffix, parse_label, receive_example, report_data_errors
 from ..requests import RequestModel
 from ..responses import ResponseModel
-from ..routing import json_route, parse_query, read_json_body, resolve_task, submit_command
+from ..routing import json_route, resolve_task, submit_command
 from .media import render_preview, require_embedding
 from .models import BINARY
 from .task_lifecycle import LifecycleEndpoints, send_notice
@@ -94,7 +94,7 @@ class _Dataset:
         """Return the file of the example that a request names."""
         path = self.examples.find(request.path_params["key"])
         if path is None:
-            raise RequestRefused(404, "There is no such example.", None, Exit.USAGE)
+            raise NotFound("There is no such example.")
         return path
 
 
@@ -102,13 +102,11 @@ def routes(daemon: Daemon) -> list[Route]:
     taught = TeachingEndpoints(daemon)
     one = PATH + "/{key}"
     return [
-        json_route("GET", PATH, taught.list_examples, TaughtList, command=None),
-        json_route(
-            "POST", PATH, taught.add, Taught, takes=BINARY, query=LabelledFile, command=None
-        ),
+        json_route("GET", PATH, taught.list_examples, command=None),
+        json_route("POST", PATH, taught.add, takes=BINARY, command=None),
         json_route("GET", f"{one}/preview", taught.get_preview, BINARY, command=None),
-        json_route("POST", f"{one}/label", taught.relabel, Taught, takes=Label, command=None),
-        json_route("POST", f"{one}/delete", taught.delete, TaughtList, command=None),
+        json_route("POST", f"{one}/label", taught.relabel, command=None),
+        json_route("POST", f"{one}/delete", taught.delete, command=None),
     ]
 
 
@@ -130,9 +128,8 @@ class TeachingEndpoints:
         medium = dataset.settings.embedding.medium
         return await render_preview(self._daemon, medium, bytes(dataset.require(request)))
 
-    async def add(self, request: Request) -> Taught:
+    async def add(self, request: Request, query: LabelledFile) -> Taught:
         """Add the picture, clip or text in the request body to the task's dataset."""
-        query = parse_query(request, LabelledFile)
         dataset = self._find_dataset(request)
         embedding = dataset.settings.embedding
         _match_label(query.label, dataset.task["classes"])  # Refuse it before the upload.
@@ -149,9 +146,8 @@ class TeachingEndpoints:
                     await self._learn(request, dataset)
         return taught
 
-    async def relabel(self, request: Request) -> Taught:
+    async def relabel(self, request: Request, choice: Label) -> Taught:
         """Give an example another class."""
-        choice = await read_json_body(request, Label)
         async with self._lock:
             dataset = self._find_dataset(request)
             path = dataset.require(request)
