@@ -66,12 +66,7 @@ class AllReduceScheduler:
         """
         plan = self._update_schedule(participation, part, now)
         turn = plan.turn if plan is not None else None
-        if (
-            turn is None
-            or turn.partner != link.peer
-            or link.hello is None
-            or PLANS not in link.hello.capabilities
-        ):
+        if turn is None or turn.partner != link.peer or not link.supports(PLANS):
             return None
         return turn.planned
 
@@ -167,13 +162,9 @@ class AllReduceScheduler:
         failed. An orderly close means nothing, because a peer with more than 32 neighbours evicts
         idle connections.
         """
-        hellos = [
-            link.hello
-            for link in self._links.get_established(neighbour.peer)
-            if link.hello is not None
-        ]
-        if hellos:
-            return all(PLANS in hello.capabilities for hello in hellos)
+        links = self._links.get_established(neighbour.peer)
+        if links:
+            return all(link.supports(PLANS) for link in links)
         return not neighbour.was_cut and neighbour.last_error is None
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import cached_property
 from typing import Final
 
@@ -157,27 +157,19 @@ class ConnectionManager:
             return [Send(event.link, connection.close(refusal)), Disconnect(event.link)]
         greeting = connection.start(now)
         self.due = min(self.due, connection.next_deadline())
-        self._links.add(
-            Link(
-                event.link,
-                connection,
-                certificate,
-                event.dialled is not None,
-                now,
-                now,
-                event.remote[0],
-            )
-        )
+        host = event.remote[0]
+        is_dialled = event.dialled is not None
+        self._links.add(Link(event.link, connection, certificate, is_dialled, now, now, host))
         actions: list[Action] = []
         if certificate is not None:
             # A route is no address of the neighbour, so the view must not keep it.
-            address = None if is_forwarded(event.remote[0]) else event.dialled
+            address = None if is_forwarded(host) else event.dialled
             self._view.on_connected(
                 certificate.peer,
                 event.link,
                 address,
-                is_direct=not ev.is_relayed(event.remote[0]),
-                is_forwarded=is_forwarded(event.remote[0]),
+                is_direct=not ev.is_relayed(host),
+                is_forwarded=is_forwarded(host),
             )
             actions += self._deferred.defer(*self._membership.store_certificate(certificate))
         return [*actions, Send(event.link, greeting)] if greeting else actions
@@ -249,9 +241,7 @@ class ConnectionManager:
         self._links.mark_established(link, hello)
         peer = link.certificate.peer
         duplicates = self._links.find_duplicates(peer, self._me, self._exchanges.is_busy)
-        actions = [
-            a for k in duplicates for a in self.close(k, CloseCode.DUPLICATE_CONNECTION, now)
-        ]
+        actions = self.close_all(duplicates, CloseCode.DUPLICATE_CONNECTION, now)
         if link.id not in self._links:
             return actions
         self.alone_since = self.last_error = None
@@ -259,9 +249,8 @@ class ConnectionManager:
             for participation in self._table.supported.values():
                 if self._view.neighbours[peer].takes_part_in(participation.task_id):
                     participation.on_partner_seen(now, is_new=True)
-        if (
-            evicted := self._links.choose_eviction(link, self._is_needed, self._view.has_exchanged)
-        ) is not None:
+        evicted = self._links.choose_eviction(link, self._is_needed, self._view.has_exchanged)
+        if evicted is not None:
             actions += self.close(evicted, CloseCode.NORMAL, now)
         actions += self.notify_connected(link)
         if hello.revocations != self._membership.revocations.digest():
@@ -290,15 +279,9 @@ class ConnectionManager:
         device created are withheld.
         """
         is_open = self._gate.paused_since is None
-        return self._links.send_cards(
-            link,
-            TASK,
-            [
-                known.card
-                for known in self._table.list_gossiped()
-                if is_open or known.task.author != self._me
-            ],
-        )
+        tasks = self._table.list_gossiped()
+        cards = [known.card for known in tasks if is_open or known.task.author != self._me]
+        return self._links.send_cards(link, TASK, cards)
 
     def announce_record(self, now: Seconds) -> list[Action]:
         """Sign and broadcast the record that advertises this peer's name, addresses and tasks, if
@@ -350,8 +333,7 @@ class ConnectionManager:
         had_expired = self._membership.has_expired(now)
         actions = self._membership.accept_renewal(message, now)
         if had_expired and not self._membership.has_expired(now):
-            for link in self._links:
-                actions += self.close(link, CloseCode.NORMAL, now)
+            actions += self.close_all(self._links, CloseCode.NORMAL, now)
             self._view.reset_backoffs(now)
         return actions
 
@@ -362,11 +344,7 @@ class ConnectionManager:
     def send_checkpoint(self, link: Link, now: Seconds) -> list[Action]:
         """Send the neighbour a checkpoint of the audit log if one is due."""
         assert link.peer is not None
-        if (
-            link.hello is None
-            or WITNESS not in link.hello.capabilities
-            or link.peer in self._gate.waiting
-        ):
+        if not link.supports(WITNESS) or link.peer in self._gate.waiting:
             return []
         head = self._witnesses.sign_if_due(link.peer, now)
         return [self._links.send_message(link, Witness(card=head))] if head is not None else []
@@ -392,6 +370,10 @@ class ConnectionManager:
             *self.drop(link.id, f"closed: {code.name.lower().replace('_', ' ')}", now),
             Disconnect(link.id),
         ]
+
+    def close_all(self, links: Iterable[Link], code: CloseCode, now: Seconds) -> list[Action]:
+        """Close several connections with the same code."""
+        return [action for link in links for action in self.close(link, code, now)]
 
     def close_for_offense(self, link: Link, code: CloseCode, now: Seconds) -> list[Action]:
         """Close a connection because the remote peer misbehaved, and count the incident towards a

@@ -15,7 +15,7 @@ import json
 from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import replace
 from hashlib import sha256
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -33,6 +33,7 @@ from ..consent.grants import (
 )
 from ..consent.signed_grant import SignedGrant
 from .custom_models.checkpoints import StoreStep
+from .custom_models.training_run import CustomRun
 from .events import Action, Persist, Seconds, TaskId
 from .model_state import Part, Snapshot
 from .node_config import NodeConfig
@@ -54,29 +55,10 @@ class Consent(NamedTuple):
     grant_name: str = ""
 
 
-class _Named(Protocol):
-    @property
-    def name(self) -> str: ...
-
-
-class GrantedTask(Protocol):
-    """A task whose grant the gate signs and stores. Studies and vertical tasks store theirs, and
-    present a `Consent` directly.
-    """
-
-    @property
-    def task_id(self) -> TaskId: ...
-
-    @property
-    def task(self) -> _Named: ...
-
-    @property
-    def decision(self) -> str: ...
-
-    @property
-    def denial(self) -> DenialReason | None: ...
-
-    def describe(self) -> dict[str, Any]: ...
+GrantedTask = Participation | CustomRun
+"""A task whose grant the gate signs and stores. Studies and vertical tasks store theirs, and
+present a `Consent` directly.
+"""
 
 
 class EgressGate:
@@ -260,19 +242,10 @@ class EgressGate:
 
         `last` is the time at which the previous card was signed.
         """
-        if (
-            self.find_denial(
-                self.get_consent(participation),
-                None,
-                now,
-                self.started_at if last is None else last,
-            )
-            is not None
-        ):
+        since = self.started_at if last is None else last
+        if self.find_denial(self.get_consent(participation), None, now, since) is not None:
             return None
-        return encode(
-            participation.statistics.manifest, own, participation.statistics.encoding, None
-        )
+        return self.encode_scaling(participation, own)
 
     def release_stored_statistics(
         self, participation: Participation, to: PeerId, payload: bytes, number: int, now: Seconds
@@ -291,14 +264,8 @@ class EgressGate:
         ):
             return False
         self._mark_exact(participation)
-        self._log(
-            consent,
-            replace(
-                self._build_entry(consent, "statistics", to, payload, now),
-                epoch=number,
-                is_own=True,
-            ),
-        )
+        entry = self._build_entry(consent, "statistics", to, payload, now)
+        self._log(consent, replace(entry, epoch=number, is_own=True))
         return True
 
     def release_masked_input(
@@ -331,14 +298,8 @@ class EgressGate:
         if refusal is not None:
             return refusal
         self._mark_exact(participation)
-        self._log(
-            consent,
-            replace(
-                self._build_entry(consent, part, to, masked_input, now),
-                epoch=number,
-                is_masked=True,
-            ),
-        )
+        entry = self._build_entry(consent, part, to, masked_input, now)
+        self._log(consent, replace(entry, epoch=number, is_masked=True))
         return None
 
     def get_consent(self, participation: GrantedTask) -> Consent:
@@ -440,19 +401,8 @@ class EgressGate:
         }
         payload = b"".join(messages.values())
         destination = f"{grant.publish.topic} at {grant.publish.broker}"
-        self._log(
-            consent,
-            AuditEntry(
-                now,
-                consent.id,
-                consent.name,
-                part,
-                None,
-                destination,
-                len(payload),
-                sha256(payload).digest(),
-            ),
-        )
+        entry = build_broadcast_entry(consent.id, consent.name, part, payload, now)
+        self._log(consent, replace(entry, who=destination))
         return messages
 
     def release_ledger_offer(self, consent: Consent, offer: bytes, now: Seconds) -> bool:
@@ -484,19 +434,7 @@ class EgressGate:
         return True
 
     def _log_broadcast(self, consent: Consent, part: str, payload: bytes, now: Seconds) -> None:
-        self._log(
-            consent,
-            AuditEntry(
-                now,
-                consent.id,
-                consent.name,
-                part,
-                None,
-                "",
-                len(payload),
-                sha256(payload).digest(),
-            ),
-        )
+        self._log(consent, build_broadcast_entry(consent.id, consent.name, part, payload, now))
 
     def release_proposal(self, participation: Participation, notice: bytes, now: Seconds) -> bool:
         """Return True, and write an audit entry, if local class and category names may be announced
@@ -572,6 +510,13 @@ class EgressGate:
             if self._lines and isinstance(action, Persist) and not _stores_only_steps(action):
                 actions[index] = Persist((*action.records, *self.take_audit_entries()))
         return actions
+
+
+def build_broadcast_entry(
+    task: bytes, name: str, part: str, payload: bytes, now: Seconds
+) -> AuditEntry:
+    """Return the audit entry of a payload that has no single member as its recipient."""
+    return AuditEntry(now, task, name, part, None, "", len(payload), sha256(payload).digest())
 
 
 def _stores_only_steps(action: Persist) -> bool:

@@ -349,6 +349,27 @@ class ExtensionCommand:
     arguments: Mapping[str, Any] = field(default_factory=dict)
 
 
+LocalEvent = (
+    AddTask
+    | AcceptTask
+    | Approve
+    | DeleteSnapshots
+    | LeaveTask
+    | PauseSharing
+    | ResumeSharing
+    | MergeBudgets
+    | SetBudgetCap
+    | SetGrant
+    | Publish
+    | OpenInvite
+    | ConfirmMember
+    | RevokePeer
+    | NamePeer
+    | AddressesChanged
+    | ConditionsChanged
+    | LogGrew
+)
+
 Event = (
     Candidate
     | Connected
@@ -360,25 +381,8 @@ Event = (
     | Trained
     | RowsChanged
     | RowsAppended
-    | AddTask
-    | AcceptTask
-    | LeaveTask
-    | SetGrant
-    | PauseSharing
-    | ResumeSharing
-    | OpenInvite
-    | ConfirmMember
-    | RevokePeer
-    | NamePeer
-    | AddressesChanged
-    | LogGrew
-    | ConditionsChanged
-    | Publish
     | ExtensionCommand
-    | SetBudgetCap
-    | MergeBudgets
-    | Approve
-    | DeleteSnapshots
+    | LocalEvent
 )
 
 

@@ -60,7 +60,7 @@ class ExchangeCoordinator:
         )
         self._fetches = Fetches(self.disclosure)
         self.secagg = SecAggCoordinator(context)
-        self.group_sync = GroupSync(self._tasks, context.links, context.random, self._fetch_total)
+        self.group_sync = GroupSync(self._tasks, context.links, context.random, self.fetch)
         self.sums = context.sums
 
     # Interface for the node
@@ -221,12 +221,8 @@ class ExchangeCoordinator:
         Both changes are persisted in one transaction. Otherwise a crash could leave the peer in the
         old epoch without its prepared updates.
         """
-        return merge_persists(
-            [
-                *self.gossip.abandon(participation, ("statistics",), now),
-                *participation.enter(epoch, now),
-            ]
-        )
+        dropped = self.gossip.abandon(participation, ("statistics",), now)
+        return merge_persists([*dropped, *participation.enter(epoch, now)])
 
     # Catching up with a neighbour
 
@@ -333,8 +329,3 @@ class ExchangeCoordinator:
             elif participation := self._tasks.get(TaskId(effect.subject.task)):
                 actions += participation.on_fetched(effect, now)
         return actions
-
-    def _fetch_total(
-        self, participation: Participation, group: str, link: Link, now: Seconds
-    ) -> list[Action]:
-        return self.fetch(participation, participation.statistics.name, link, now, group)

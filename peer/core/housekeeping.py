@@ -39,26 +39,21 @@ class Housekeeping:
 
     def start(self, now: Seconds) -> list[Action]:
         """Restore the known members and the grants, and have every task read its rows."""
+        context = self._context
+        view = context.view
         self._parts.connections.start(now)
-        self._context.view.load(self._saved_records, self._context.membership.certificates, now)
-        for peer in [
-            peer
-            for peer in self._context.view.neighbours
-            if self._context.membership.is_barred(peer)
-        ]:
-            self._context.view.forget(peer)
-        for address in self._context.config.static:
-            self._context.view.add_candidate(address, now, ev.AddressSource.SETTINGS)
-        self._context.gate.start(now)
-        signed = self._context.gate.sign_unsigned_grants(
-            [*self._context.table.supported.values(), *self._context.table.custom.values()], now
-        )
+        view.load(self._saved_records, context.membership.certificates, now)
+        for peer in list(view.neighbours):
+            if context.membership.is_barred(peer):
+                view.forget(peer)
+        for address in context.config.static:
+            view.add_candidate(address, now, ev.AddressSource.SETTINGS)
+        context.gate.start(now)
+        signed = context.gate.sign_unsigned_grants(context.table.list_runnable(), now)
         actions: list[Action] = [Persist(tuple(signed))] if signed else []
-        actions += [
-            self._context.membership.make_join_window(),
-            *self._parts.commands.enforce_grants(now),
-        ]
-        for participation in self._context.table.supported.values():
+        actions.append(context.membership.invites.make_join_window())
+        actions += self._parts.commands.enforce_grants(now)
+        for participation in context.table.supported.values():
             actions += participation.request_data_load()
         return actions
 
@@ -73,18 +68,16 @@ class Housekeeping:
             *self._context.gate.take_audit_entries(),
         )
         actions: list[Action] = [Persist(hints)] if hints else []
-        actions += (
-            self._context.membership.expire_invites(now)
-            + self._context.membership.renew_self(now)
-            + self._parts.exchanges.retry_requests(now)
-        )
-        for link in [
+        actions += self._context.membership.expire_invites(now)
+        actions += self._context.membership.renew_self(now)
+        actions += self._parts.exchanges.retry_requests(now)
+        expired = [
             k
             for k in self._context.links
             if k.certificate is not None
             and max(k.certificate.not_after, k.opened_at + RENEWAL_GRACE_S) <= now
-        ]:
-            actions += self._parts.connections.close(link, CloseCode.NOT_MEMBER, now)
+        ]
+        actions += self._parts.connections.close_all(expired, CloseCode.NOT_MEMBER, now)
         for neighbour in self._context.view.mark_lost(now):
             actions.append(PeerLost(neighbour.peer.hex(), self._context.view.name(neighbour.peer)))
             for participation in self._context.table.supported.values():

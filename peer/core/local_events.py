@@ -13,40 +13,16 @@ from .node_parts import NodeParts
 from .notifications import CommandRejected
 from .protocol_extension import NodeContext
 
-LocalEvent = (
-    ev.AddTask
-    | ev.AcceptTask
-    | ev.Approve
-    | ev.DeleteSnapshots
-    | ev.LeaveTask
-    | ev.PauseSharing
-    | ev.ResumeSharing
-    | ev.MergeBudgets
-    | ev.SetBudgetCap
-    | ev.SetGrant
-    | ev.Publish
-    | ev.OpenInvite
-    | ev.ConfirmMember
-    | ev.RevokePeer
-    | ev.NamePeer
-    | ev.AddressesChanged
-    | ev.ConditionsChanged
-    | ev.LogGrew
-)
-
 
 def route_local_event(
-    context: NodeContext, parts: NodeParts, event: LocalEvent, now: Seconds
+    context: NodeContext, parts: NodeParts, event: ev.LocalEvent, now: Seconds
 ) -> list[Action]:
     """Pass an event to the part that handles it, and return the resulting actions."""
     match event:
         case ev.AddTask(card):
             if context.gate.paused_since is not None:
-                return [
-                    CommandRejected(
-                        "sharing is paused, and a new task would be announced to all devices"
-                    )
-                ]
+                reason = "sharing is paused, and a new task would be announced to all devices"
+                return [CommandRejected(reason)]
             return parts.cards.add_task(card, None, now)
         case ev.AcceptTask(task, at_once, grant):
             approval = parts.exchanges.secagg.approve_in_advance(task, now) if at_once else []
@@ -64,12 +40,8 @@ def route_local_event(
             return parts.commands.resume(now)
         case ev.MergeBudgets(aliases):
             return [ev.Persist(context.gate.budgets.merge(aliases))]
-        case ev.SetBudgetCap():
-            return [
-                ev.Persist(
-                    (context.gate.budgets.set_cap(event.dataset, event.epsilon, event.label),)
-                )
-            ]
+        case ev.SetBudgetCap(dataset, epsilon, label):
+            return [ev.Persist((context.gate.budgets.set_cap(dataset, epsilon, label),))]
         case ev.SetGrant(task, grant):
             return parts.commands.set_grant(task, grant, now)
         case ev.Publish(task, part, facts):

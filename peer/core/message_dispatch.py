@@ -120,12 +120,9 @@ class MessageDispatcher:
                     if by_us:
                         self._context.reputation.record_close(link.peer, link.host, code, now)
                         actions += self._parts.connections.report_refusal(link, reason)
-                    actions += [
-                        *self._parts.connections.drop(
-                            link_id, reason or f"closed with code {code}", now
-                        ),
-                        Disconnect(link_id),
-                    ]
+                    reason = reason or f"closed with code {code}"
+                    actions += self._parts.connections.drop(link_id, reason, now)
+                    actions.append(Disconnect(link_id))
         for reason in link.connection.take_skip_reasons():
             actions += self._parts.connections.report_refusal(link, reason)
         if events:
@@ -145,21 +142,17 @@ class MessageDispatcher:
         try:
             match message:
                 case Fetch() if not self._context.reputation.may_fetch(peer, now):
-                    return [
-                        self._context.links.send_message(
-                            link, Refuse(xid=message.xid, reason="busy", retry_ms=FETCH_RETRY_MS)
-                        )
-                    ]
+                    refusal = Refuse(xid=message.xid, reason="busy", retry_ms=FETCH_RETRY_MS)
+                    return [self._context.links.send_message(link, refusal)]
                 case Revocation(card):
                     return self._parts.cards.receive(REVOCATION, card, link, now)
                 case TaskCard(card):
                     return self._parts.cards.receive(TASK, card, link, now)
                 case Records(cards):
-                    return [
-                        a
-                        for card in cards
-                        for a in self._parts.cards.receive(RECORD, card, link, now)
-                    ] + self._parts.connections.notify_connected(link)
+                    actions: list[Action] = []
+                    for card in cards:
+                        actions += self._parts.cards.receive(RECORD, card, link, now)
+                    return actions + self._parts.connections.notify_connected(link)
                 case (
                     Propose()
                     | Accept()
@@ -183,10 +176,7 @@ class MessageDispatcher:
                         [self._context.links.send_message(link, renewed)] if renewed else []
                     )
                     if has_ended:
-                        return [
-                            *answer,
-                            *self._parts.connections.close(link, CloseCode.NORMAL, now),
-                        ]
+                        answer += self._parts.connections.close(link, CloseCode.NORMAL, now)
                     return answer
                 case Renewed():
                     return self._parts.connections.on_renewed(message, now)

@@ -107,7 +107,7 @@ def create_parts(context: NodeContext, saved: Saved) -> NodeParts:
     )
     cards = CardSync(context, connections)
     commands = OwnerCommands(context, connections, exchanges, cards)
-    lifecycle = TaskLifecycle(context, saved, exchanges, commands)
+    lifecycle = TaskLifecycle(context, saved, exchanges, commands, cards)
     ledger = LedgerCoordinator(context, saved)
     exchanges.secagg.attach_ledger(ledger, saved)
     group_runs = GroupRuns(context, saved, exchanges.secagg)

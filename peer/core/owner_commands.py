@@ -64,11 +64,8 @@ class OwnerCommands:
         if participation is None:
             later = self._table.unsupported.get(task)
             if later:
-                return [
-                    CommandRejected(
-                        f"the task {later.task.name} was {describe_obstacle(later.task)}"
-                    )
-                ]
+                obstacle = describe_obstacle(later.task)
+                return [CommandRejected(f"the task {later.task.name} was {obstacle}")]
             return []
         if participation.is_closed:
             newest = self._table.supported[self._table.lineage.find_newest(task)]
@@ -107,23 +104,8 @@ class OwnerCommands:
             if participation is not None:
                 records.append(participation.statistics.make_erasure_record())
             self._exchanges.gossip.forget(task)
-        return merge_persists(
-            [
-                *actions,
-                Persist(tuple(records)),
-                TaskLeft(known.task.name, erased=erase),
-            ]
-        )
-
-    def add_task(self, card: bytes, now: Seconds) -> list[Action]:
-        """Store and announce a task definition that this device has signed."""
-        return self._cards.add_task(card, None, now)
-
-    def adopt_task(self, task: TaskId, now: Seconds) -> list[Action]:
-        """Store and announce the definition of a revoked author's task, which a member has taken
-        over.
-        """
-        return self._cards.adopt_task(task, now)
+        notice = TaskLeft(known.task.name, erased=erase)
+        return merge_persists([*actions, Persist(tuple(records)), notice])
 
     def pause(self, now: Seconds) -> list[Action]:
         """Suspend all disclosures. Other peers continue as if this device had left every task."""
@@ -203,12 +185,7 @@ class OwnerCommands:
         """Close all established connections, so that the next handshakes present this device's
         current certificates and capabilities.
         """
-        links = list(self._links.get_established())
-        return [
-            action
-            for link in links
-            for action in self._connections.close(link, CloseCode.NORMAL, now)
-        ]
+        return self._connections.close_all(self._links.get_established(), CloseCode.NORMAL, now)
 
     def confirm_member(self, peer: PeerId, is_same: bool, now: Seconds) -> list[Action]:
         """Confirm a newly joined device if it showed the same verification words as this one
@@ -218,14 +195,10 @@ class OwnerCommands:
             return [CommandRejected("this device is no longer waiting for confirmation")]
         if not is_same:
             return self.revoke(peer, now)
-        return [
-            *self._membership.confirm_member(peer),
-            *(
-                a
-                for link in self._links.get_established(peer)
-                for a in self._connections.send_tasks(link)
-            ),
-        ]
+        actions = self._membership.confirm_member(peer)
+        for link in self._links.get_established(peer):
+            actions += self._connections.send_tasks(link)
+        return actions
 
     def name_peer(self, peer: PeerId, name: str | None) -> list[Action]:
         """Set a peer's display name, or clear it if `name` is None."""

@@ -4,7 +4,6 @@ definitions.
 
 from __future__ import annotations
 
-import hashlib
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -19,8 +18,9 @@ from protocol.messages import (
 from protocol.signed_envelopes import BadSignature, card_id
 from protocol.wire import WireError
 
-from ..consent.audit_log import CARD, AuditEntry
+from ..consent.audit_log import CARD
 from .connections import ConnectionManager
+from .egress import build_broadcast_entry
 from .events import Action, Persist, Seconds, TaskId
 from .notifications import (
     CommandRejected,
@@ -87,11 +87,9 @@ class CardSync:
         """Process a neighbour's signed peer record, revocation or task definition. Raises WireError
         if it violates the protocol.
         """
-        take = {REVOCATION: self._add_revocation, TASK: self.add_task, RECORD: self._add_record}[
-            kind
-        ]
+        handlers = {REVOCATION: self._add_revocation, TASK: self.add_task, RECORD: self._add_record}
         try:
-            return take(card, source, now)
+            return handlers[kind](card, source, now)
         except BadSignature:
             raise
         except WireError:
@@ -111,10 +109,8 @@ class CardSync:
             for k in self._links
             if k.certificate is not None and self._membership.is_revoked(k.certificate)
         ]:
-            actions += [
-                *self._links.send_cards(link, REVOCATION, (card,)),
-                *self._connections.close(link, CloseCode.REVOKED, now),
-            ]
+            actions += self._links.send_cards(link, REVOCATION, (card,))
+            actions += self._connections.close(link, CloseCode.REVOKED, now)
         actions += self._links.broadcast_card(REVOCATION, card, but=source)
         for neighbour in [
             n for n in self._view.neighbours.values() if self._membership.is_barred(n.peer)
@@ -128,9 +124,7 @@ class CardSync:
                 actions.append(Persist((KeepName(neighbour.peer, neighbour.name),)))
             self._view.forget(neighbour.peer)
         if self._membership.is_self_revoked:
-            actions += [
-                a for k in self._links for a in self._connections.close(k, CloseCode.REVOKED, now)
-            ]
+            actions += self._connections.close_all(self._links, CloseCode.REVOKED, now)
             actions.append(IdentityRevoked())
         return actions
 
@@ -203,12 +197,7 @@ class CardSync:
         actions.append(IdentityCopied(clone["name"], addresses, clone["is_silent"], clone["at"]))
         if not self._membership.is_silent(now):
             return actions
-        closings = [
-            action
-            for link in self._links
-            for action in self._connections.close(link, CloseCode.NORMAL, now)
-        ]
-        return actions + closings
+        return actions + self._connections.close_all(self._links, CloseCode.NORMAL, now)
 
     def adopt_task(self, task_id: TaskId, now: Seconds) -> list[Action]:
         """Add the task of a revoked author because a member has taken it over. Neighbours send its
@@ -247,17 +236,6 @@ class CardSync:
         record = KeepTask(task_id, card, "offered")
         self._table.add(record, task, Saved())
         if source is None and signer == self._me:  # Column and class names derive from local data.
-            self._gate.log_disclosure(
-                AuditEntry(
-                    now,
-                    task_id,
-                    task.name,
-                    CARD,
-                    None,
-                    "",
-                    len(card),
-                    hashlib.sha256(card).digest(),
-                )
-            )
+            self._gate.log_disclosure(build_broadcast_entry(task_id, task.name, CARD, card, now))
         notice = TaskOffered(task.name, task_id.hex(), self._view.name(signer))
         return [Persist((record,)), notice, *self._links.broadcast_card(TASK, card, but=source)]

@@ -30,7 +30,6 @@ from .events import Action, LinkId, Seconds, Send, TaskId
 from .model_state import Part, Snapshot
 from .protocol_extension import NodeContext
 from .secagg.statistics import SecureStatistics
-from .tasks.participation import Participation
 from .training_run_sync import TrainingRunSync
 
 NO_RESULT_RETRY_MS: Final = 2_000
@@ -120,32 +119,26 @@ class StateDisclosure:
         """Answer a neighbour's request for a task's converged statistics or weights with the
         serialized result, or with a refusal.
         """
-        participation, part = self._tasks.get(TaskId(subject.task)), self._part(subject)
+        part = self._part(subject)
         result = part.published if part is not None else None
-        return self._release_result(
-            participation, part, (result.epoch, result.arrays) if result is not None else None
-        )
+        if result is None:
+            return Refusal("nothing-yet", NO_RESULT_RETRY_MS)
+        return self._release_result(subject, result.epoch, result.arrays)
 
     def total(self, subject: Subject, group: str) -> Offer | Refusal:
         """Answer a neighbour's request for the sum computed by one secure aggregation group, or
         return a refusal.
         """
-        participation, part = self._tasks.get(TaskId(subject.task)), self._part(subject)
-        return self._release_result(
-            participation,
-            part,
-            part.group_totals.get_total(group) if isinstance(part, SecureStatistics) else None,
-        )
-
-    def _release_result(
-        self,
-        participation: Participation | None,
-        part: Part | None,
-        result: tuple[Epoch, Arrays] | None,
-    ) -> Offer | Refusal:
-        if participation is None or part is None or result is None:
+        part = self._part(subject)
+        total = part.group_totals.get_total(group) if isinstance(part, SecureStatistics) else None
+        if total is None:
             return Refusal("nothing-yet", NO_RESULT_RETRY_MS)
-        snapshot = Snapshot(*result, RESULT_ENCODING[part.name])
+        return self._release_result(subject, *total)
+
+    def _release_result(self, subject: Subject, epoch: Epoch, arrays: Arrays) -> Offer | Refusal:
+        participation = self._tasks[TaskId(subject.task)]
+        part = participation.parts[subject.part]
+        snapshot = Snapshot(epoch, arrays, RESULT_ENCODING[part.name])
         offer = self._gate.release(participation, part, snapshot, self._partner, self._now)
         self._answer = offer if isinstance(offer, Offer) else None
         return offer

@@ -283,14 +283,7 @@ class StatisticsForwarding(Extension):
         if len(actions) >= MAX_SENDS:
             self._schedule(now)
         else:
-            self._send_at = min(
-                (
-                    deadline
-                    for table in self._tables.values()
-                    for _, deadline in table.requests.values()
-                ),
-                default=None,
-            )
+            self._send_at = min((deadline for _, deadline in self._list_requests()), default=None)
         return actions
 
     def _send_indices(self, table: CardTable, limit: int) -> list[Action]:
@@ -316,12 +309,8 @@ class StatisticsForwarding(Extension):
             for peer, version in versions.items():
                 if len(actions) < limit and self._is_wanted(table, peer, version):
                     table.requests[peer] = (link_id, now + REPLY_TIMEOUT_S)
-                    actions.append(
-                        self.send(
-                            self.links[link_id],
-                            StatisticsRequest(table.participation.task_id, peer),
-                        )
-                    )
+                    request = StatisticsRequest(table.participation.task_id, peer)
+                    actions.append(self.send(self.links[link_id], request))
         return actions
 
     def _is_wanted(self, table: CardTable, peer: PeerId, version: Version) -> bool:
@@ -352,11 +341,10 @@ class StatisticsForwarding(Extension):
         """Return True if a card was requested on this link. Unsolicited cards are dropped before
         their signature is checked.
         """
-        return any(
-            link_id == link.id
-            for table in self._tables.values()
-            for link_id, _ in table.requests.values()
-        )
+        return any(link_id == link.id for link_id, _ in self._list_requests())
+
+    def _list_requests(self) -> list[tuple[LinkId, float]]:
+        return [request for table in self._tables.values() for request in table.requests.values()]
 
     def _receive_card(self, card: bytes, link: Link, now: Seconds) -> list[Action]:
         signer, content = open_statistics(card)

@@ -153,7 +153,7 @@ class StatusReporter:
         """Return the neighbour list shown by `chinwag peers`, as JSON values."""
         return self._view.describe(
             {known.task_id: known.task.name for known in self._table.list_all()},
-            self._membership.revoked_peers(),
+            self._membership.register.list_barred(),
         )
 
     def describe_tasks(self) -> list[dict[str, Any]]:
@@ -170,16 +170,12 @@ class StatusReporter:
                 description["form"]["who"] = participants
             runnable = self._table.get_runnable(known.task_id)
             grant = None if runnable is None else self._gate.describe_grant(runnable)
-            details = {"author_name": self._view.name(PeerId(known.task.author)), "grant": grant}
-            former = [task.hex() for task in self._table.lineage.list_former(known.task_id)]
-            descriptions.append(
-                {
-                    **description,
-                    **details,
-                    "former_ids": former,
-                    "is_closed": known.task_id in self._table.closed,
-                }
-            )
+            description["author_name"] = self._view.name(PeerId(known.task.author))
+            description["grant"] = grant
+            former = self._table.lineage.list_former(known.task_id)
+            description["former_ids"] = [task.hex() for task in former]
+            description["is_closed"] = known.task_id in self._table.closed
+            descriptions.append(description)
         return descriptions
 
 
@@ -233,17 +229,12 @@ def describe_stored_coverage(
         return {}
     devices: list[CoveredDevice] = []
     for peer, signed in contributors.items():
-        devices.append(
-            {
-                "name": view.name(peer),
-                "as_of": signed,
-                "is_online": peer == me or view.is_linked(peer),
-            }
-        )
+        is_online = peer == me or view.is_linked(peer)
+        devices.append({"name": view.name(peer), "as_of": signed, "is_online": is_online})
     devices.sort(key=lambda device: device["name"])
     partners = view.partners(participation.task_id, with_lost=True)
-    missing = sorted(
-        view.name(partner.peer) for partner in partners if partner.peer not in contributors
+    missing = view.list_names(
+        partner.peer for partner in partners if partner.peer not in contributors
     )
 
     clauses = []
@@ -297,7 +288,7 @@ def describe_unreadable_files(
     """
     if participation.decision != "accepted" or participation.is_closed:
         return {"unreadable": []}
-    others = sorted(view.name(peer) for peer in participation.unreadable if peer != me)
+    others = view.list_names(participation.unreadable - {me})
     names = list(others)
     sentences = []
     if participation.file_problem is not None:

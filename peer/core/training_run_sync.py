@@ -153,24 +153,16 @@ class TrainingRunSync(Extension):
         run = tracker.weights.run
         scaling = None
         if run.revision > 0 and tracker.weights.scale is not None:
-            values = self.context.gate.encode_scaling(
-                tracker.participation, tracker.weights.scale.arrays
-            )
-            consent = self.context.gate.get_consent(tracker.participation)
-            if (
-                self.context.gate.release_payload(consent, "scaling", link.peer, values, now)
-                is not None
-            ):
+            gate = self.context.gate
+            values = gate.encode_scaling(tracker.participation, tracker.weights.scale.arrays)
+            consent = gate.get_consent(tracker.participation)
+            if gate.release_payload(consent, "scaling", link.peer, values, now) is not None:
                 return []
             scaling = SharedScaling(run.revision, run.is_converged, values)
         elif not run.follows_epochs:
             return []
-        return [
-            self.send(
-                link,
-                TrainingState(task, run.number, self._list_contributors(tracker, link), scaling),
-            )
-        ]
+        contributors = self._list_contributors(tracker, link)
+        return [self.send(link, TrainingState(task, run.number, contributors, scaling))]
 
     # Receiving
 
@@ -213,21 +205,15 @@ class TrainingRunSync(Extension):
         statistics = self._decode_scaling(tracker.participation, number, scaling, now)
         if statistics is None:
             return []
+        revision = scaling.revision
         if current is not None:
-            filled = shared_scaling.fill_gaps(
-                tracker.participation.task, statistics, current.arrays
-            )
+            task = tracker.participation.task
+            filled = shared_scaling.fill_gaps(task, statistics, current.arrays)
             if filled is not statistics:
-                return self._adopt(
-                    tracker,
-                    number,
-                    scaling.revision + 1,
-                    filled,
-                    now,
-                    is_converged=scaling.is_converged,
-                )
+                statistics = filled
+                revision += 1
         return self._adopt(
-            tracker, number, scaling.revision, statistics, now, is_converged=scaling.is_converged
+            tracker, number, revision, statistics, now, is_converged=scaling.is_converged
         )
 
     def _decode_scaling(

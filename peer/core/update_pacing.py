@@ -118,7 +118,7 @@ class UpdatePacer:
         participation = self._tasks.get(task)
         if participation is None or participation.has_ended(now):
             return False
-        return participation.decision == "accepted" and participation.denial is None
+        return participation.may_share
 
     def _is_due(self, participation: Participation, now: Seconds) -> bool:
         unread = self._unread[participation.task_id]

@@ -29,7 +29,7 @@ from protocol.messages import Message
 from ..events import Action, AllowJoins, Dial, LinkId, Seconds, ToStreamEnd
 from ..overlay.connection_table import Link
 from ..overlay.membership import INVITER
-from ..overlay.reputation import LruTable, TokenBucket
+from ..overlay.reputation import RateLimit
 from ..persisted_records import Saved
 from ..protocol_extension import Extension, NodeContext
 from .last_routes import LastRoutes
@@ -84,9 +84,7 @@ class Forwarding(Extension):
         """The open connections through which this device has tried to reach an inviter."""
         self._n_renewal_dials = 0
         self._sent_reports: dict[LinkId, Neighbours] = {}
-        self._handshakes: LruTable[PeerId, TokenBucket] = LruTable(
-            lambda now: TokenBucket.full(HANDSHAKES_PER_S, HANDSHAKES_BURST, now)
-        )
+        self._handshakes = RateLimit(HANDSHAKES_PER_S, HANDSHAKES_BURST)
         self._admits_joiners = False
         self._inputs: tuple[object, ...] = ()
         """The values whose change calls for a review."""
@@ -103,9 +101,7 @@ class Forwarding(Extension):
         if gate.conditions.is_metered is False:
             return "on"
         # As in the egress gate, a network of unknown cost counts as metered.
-        table = self.context.table
-        grants = [gate.grant(task) for task in table.supported.values()]
-        grants += [gate.grant(run) for run in table.custom.values()]
+        grants = [gate.grant(task) for task in self.context.table.list_runnable()]
         if any(grant is not None and grant.not_metered for grant in grants):
             return "metered"
         return "on"
@@ -173,7 +169,7 @@ class Forwarding(Extension):
         if path[position - 1] != link.peer:
             return refusal
         if position == len(path) - 1:
-            if not self._handshakes.get_or_create(link.peer, now).spend(1, now):
+            if not self._handshakes.spend(link.peer, 1, now):
                 return refusal
             return self.switch.open(link.id, LOCAL, message, now)
         hop = self._find_hop(path[position + 1])
@@ -202,8 +198,7 @@ class Forwarding(Extension):
         return [link for link in self.links.values() if link.report.is_inviting]
 
     def _list_inviters(self) -> list[Link]:
-        links = self.links.values()
-        return [link for link in links if link.hello and INVITER in link.hello.capabilities]
+        return [link for link in self.links.values() if link.supports(INVITER)]
 
     def _find_renewal_hop(self, peer: bytes) -> Link | None:
         links = [link for link in self.context.links if link.id in self._renewal_links]
@@ -268,7 +263,7 @@ class Forwarding(Extension):
 
     @property
     def _is_inviting(self) -> bool:
-        return self.context.membership.make_join_window().until is not None
+        return self.context.membership.invites.make_join_window().until is not None
 
     def _review(self, now: Seconds) -> list[Action]:
         """Apply the owner's terms, dial the missing members and send the reports that changed."""

@@ -148,8 +148,8 @@ class LinkDiagnosis:
 
     def make_forwarder_wait(self, lost: LostForwarder) -> Wait:
         """Describe a lost forwarder as a wait, with the action that restores the connections."""
-        cut_off = self._name(lost.cut_off)
-        names = self._name([lost.forwarder])
+        cut_off = self._view.list_names(lost.cut_off)
+        names = self._view.list_names([lost.forwarder])
         neighbour = self._view.neighbours.get(lost.forwarder)
         if neighbour is None:
             detail = "is no longer a member"
@@ -181,15 +181,15 @@ class LinkDiagnosis:
         for lost in self.list_lost_forwarders():
             # A wait for particular devices may have nothing to do with the members behind it.
             is_missed = wait.cause in SHORTAGES and any(map(is_involved, lost.cut_off))
-            if is_missed or named.intersection(self._name(lost.cut_off)):
+            if is_missed or named.intersection(self._view.list_names(lost.cut_off)):
                 return self.make_forwarder_wait(lost)._replace(can_skip=wait.can_skip)
         return wait
 
     def make_wait(self, link: MissingLink) -> Wait:
         """Describe a missing link as a wait, with the action that restores it."""
-        ends = self._name(link.ends)
-        declining = self._name(link.declining)
-        outdated = self._name(link.outdated)
+        ends = self._view.list_names(link.ends)
+        declining = self._view.list_names(link.declining)
+        outdated = self._view.list_names(link.outdated)
         if declining:
             action = Remedy(RemedyKind.FORWARD, declining[:1])
         elif outdated:
@@ -200,7 +200,7 @@ class LinkDiagnosis:
             WaitCause.NO_LINK,
             ends,
             action=action,
-            others=self._name(link.witnesses),
+            others=self._view.list_names(link.witnesses),
             paused=declining,
             offline=outdated,
         )
@@ -264,6 +264,3 @@ class LinkDiagnosis:
             declining = [peer for peer in witnesses if peer in self._declining]
             outdated = [peer for peer in witnesses if peer in unsupported]
         return MissingLink((first, second), tuple(witnesses), tuple(declining), tuple(outdated))
-
-    def _name(self, peers: Collection[PeerId]) -> list[str]:
-        return sorted(map(self._view.name, peers))

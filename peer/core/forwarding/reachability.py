@@ -53,10 +53,9 @@ def describe_reachability(me: PeerId, links: Links) -> Reachability:
     unsupported: set[PeerId] = set()
     for link in links.get_established():
         assert link.peer is not None
-        assert link.hello is not None
         if link.peer not in routes or not link.is_forwarded:
             routes[link.peer] = link.forwarders
-        if FORWARDING not in link.hello.capabilities:
+        if not link.supports(FORWARDING):
             unsupported.add(link.peer)
         if link.report.peers is not None:
             others = frozenset(map(PeerId, link.report.others or ()))

@@ -87,6 +87,10 @@ class Link:
         """The members through which the connection passes, nearest first."""
         return parse_forwarders(self.host)
 
+    def supports(self, capability: str) -> bool:
+        """Return True if the remote peer has advertised a capability."""
+        return self.hello is not None and capability in self.hello.capabilities
+
     def can_decode(self, kind: str, card: bytes) -> bool:
         """Return True if the remote peer's software version can decode this signed document.
 

@@ -45,7 +45,7 @@ from protocol.messages import CertificateChain, Join, Joined, Renewed
 from protocol.signed_envelopes import card_id
 from protocol.wire import decode
 
-from ..events import Action, Address, AllowJoins, Persist, Seconds
+from ..events import Action, Address, Persist, Seconds
 from ..notifications import (
     CommandRejected,
     GuestWelcomed,
@@ -256,10 +256,6 @@ class Membership:
         """
         return self.register.get_certificate(peer)
 
-    def revoked_peers(self) -> list[PeerId]:
-        """Return the sorted ids of all peers known to be revoked."""
-        return self.register.list_barred()
-
     def _check_self_revoked(self) -> bool:
         # Under release 0.5, a founder could be given another inviter's certificate. It replaces
         # that with its own.
@@ -368,17 +364,11 @@ class Membership:
         records = self.invites.add(
             KeepInvite(hash_token(token, prefix), expires, may_invite), devices
         )
-        return [Persist(tuple(records)), self.make_join_window()]
-
-    def make_join_window(self) -> AllowJoins:
-        """Return the action that lets devices without a certificate connect until the last open
-        invite expires.
-        """
-        return self.invites.make_join_window()
+        return [Persist(tuple(records)), self.invites.make_join_window()]
 
     def expire_invites(self, now: Seconds) -> list[Action]:
         records = self.invites.close_expired(now)
-        return [Persist(tuple(records)), self.make_join_window()] if records else []
+        return [Persist(tuple(records)), self.invites.make_join_window()] if records else []
 
     def withdraw_invites(self, digests: Sequence[bytes], now: Seconds) -> list[Action]:
         """Close invites before they expire. The devices that have joined with them remain
@@ -393,7 +383,7 @@ class Membership:
         # A restore is detected by a record that the backup lacks, so the neighbours need one from
         # after this change.
         self._refresh_after_s = 0.0
-        return [Persist(tuple(records)), self.make_join_window()]
+        return [Persist(tuple(records)), self.invites.make_join_window()]
 
     def close_restored_invites(self, now: Seconds) -> list[Action]:
         """Close the invites that came from a backup, because they may have been withdrawn or used
@@ -438,7 +428,7 @@ class Membership:
         notice = MemberJoined(certificate.peer.hex(), join.name, is_guest=guest_invite is not None)
         return joined, [
             Persist(tuple(records)),
-            self.make_join_window(),
+            self.invites.make_join_window(),
             notice,
         ]
 

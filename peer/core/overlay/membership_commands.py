@@ -135,7 +135,7 @@ class MembershipCommands(Extension):
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
         # The founder may have missed a revocation before the recovery. A member cannot always tell
         # it from the other inviters.
-        if link.hello is None or INVITER not in link.hello.capabilities:
+        if not link.supports(INVITER):
             return []
         cards = list(self._membership.register.former_claims)
         if len(cards) > MAX_REPORTS_PER_LINK:
@@ -168,7 +168,7 @@ class MembershipCommands(Extension):
         if (
             self._membership.identity.may_make_inviters
             and card in self._membership.register.former_claims
-            and SETTLED_REVOCATIONS in link.hello.capabilities
+            and link.supports(SETTLED_REVOCATIONS)
         ):
             self._unanswered.setdefault(link.id, set()).add(card)
             self._reviewed_changes = None
@@ -276,7 +276,7 @@ class MembershipCommands(Extension):
         if issuer not in inviters and self._membership.get_certificate(issuer) is None:
             # This device has just joined, and has not connected to its inviter yet.
             inviters.append(issuer)
-        names = sorted(self.context.view.name(peer) for peer in inviters)
+        names = self.context.view.list_names(inviters)
         founder = self._find_founder()
         return {
             "is_founder": identity.may_make_inviters,

@@ -236,11 +236,7 @@ class View:
             elif peer in met:
                 neighbour.silent_since = now
         for peer in met:
-            if (
-                peer != self._me
-                and peer not in self.neighbours
-                and len(self.neighbours) < self._max_neighbours
-            ):
+            if peer != self._me and peer not in self.neighbours and not self.is_full:
                 self._add_absent(peer, cards.get(peer))
 
     def _add_absent(self, peer: PeerId, card: bytes | None) -> None:
@@ -533,6 +529,10 @@ class View:
         neighbour = self.neighbours.get(peer)
         return (neighbour.name if neighbour else None) or format_short_id(peer)
 
+    def list_names(self, peers: Iterable[PeerId]) -> list[str]:
+        """Return the sorted display names of some peers."""
+        return sorted(map(self.name, peers))
+
     def describe(
         self, tasks: Mapping[TaskId, str], revoked: Iterable[PeerId]
     ) -> list[NeighbourFields]:
@@ -605,18 +605,12 @@ class View:
             silent = [n for n in self.neighbours.values() if not n.links and is_unresponsive(n)]
             self._evict(silent, excess)
             self._may_be_silent = len(silent) > excess
-        if len(self.neighbours) >= self._max_neighbours and self._distance(newcomer) < (
-            radius := self._get_nearest_radius()
-        ):
-            self._evict(
-                [
-                    n
-                    for n in self.neighbours.values()
-                    if not n.links and self._distance(n.peer) > radius
-                ],
-                1,
-            )
-        return len(self.neighbours) < self._max_neighbours
+        if self.is_full:
+            radius = self._get_nearest_radius()
+            if self._distance(newcomer) < radius:
+                unlinked = [n for n in self.neighbours.values() if not n.links]
+                self._evict([n for n in unlinked if self._distance(n.peer) > radius], 1)
+        return not self.is_full
 
     def _distance(self, peer: PeerId) -> int:
         """Return the XOR distance between the first 64 bits of this peer's id and another's."""

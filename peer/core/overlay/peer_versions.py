@@ -90,8 +90,7 @@ class MemberVersions:
                 "is_current": self._older.get(peer.hex()) is None,
                 "capabilities": self._capabilities.get(peer.hex(), b"").decode().splitlines(),
                 "may_invite": any(
-                    link.hello and INVITER in link.hello.capabilities
-                    for link in self._links.get_established(peer)
+                    link.supports(INVITER) for link in self._links.get_established(peer)
                 ),
             }
             for peer in sorted(self._view.neighbours, key=self._view.name)

@@ -163,6 +163,16 @@ class LruTable(Generic[K, V]):
         return len(self._entries)
 
 
+class RateLimit(LruTable[PeerId, TokenBucket]):
+    """One token bucket per member, which starts full."""
+
+    def __init__(self, per_s: float, burst: float) -> None:
+        super().__init__(lambda now: TokenBucket.full(per_s, burst, now))
+
+    def spend(self, member: PeerId, amount: float, now: float) -> bool:
+        return self.get_or_create(member, now).spend(amount, now)
+
+
 @dataclass(slots=True)
 class OffenseScore:
     """Exponentially decaying offence score of an address or member. `ban_s` is the length of its
@@ -219,21 +229,11 @@ class Reputation:
         self.refused: Counter[str] = Counter()
         self._members: Bans[PeerId] = Bans()
         self._hosts: Bans[str] = Bans()
-        self._signed: LruTable[PeerId, TokenBucket] = LruTable(
-            lambda now: TokenBucket.full(SIGNED_PER_S, SIGNED_BURST, now)
-        )
-        self._messages: LruTable[PeerId, TokenBucket] = LruTable(
-            lambda now: TokenBucket.full(MESSAGES_PER_S, MESSAGES_BURST, now)
-        )
-        self._renewals: LruTable[PeerId, TokenBucket] = LruTable(
-            lambda now: TokenBucket.full(RENEWALS_PER_S, RENEWALS_BURST, now)
-        )
-        self._results: LruTable[PeerId, TokenBucket] = LruTable(
-            lambda now: TokenBucket.full(RESULTS_PER_S, RESULTS_BURST, now)
-        )
-        self._records: LruTable[PeerId, TokenBucket] = LruTable(
-            lambda now: TokenBucket.full(RECORDS_PER_S, RECORDS_BURST, now)
-        )
+        self._signed = RateLimit(SIGNED_PER_S, SIGNED_BURST)
+        self._messages = RateLimit(MESSAGES_PER_S, MESSAGES_BURST)
+        self._renewals = RateLimit(RENEWALS_PER_S, RENEWALS_BURST)
+        self._results = RateLimit(RESULTS_PER_S, RESULTS_BURST)
+        self._records = RateLimit(RECORDS_PER_S, RECORDS_BURST)
 
     def is_banned(self, member: PeerId | None, host: str, now: float) -> bool:
         """Return True, and count the rejection, if the member (or the host of an unauthenticated
@@ -271,10 +271,8 @@ class Reputation:
         charged = [message for message in messages if not isinstance(message, STREAM_MESSAGES)]
         signatures = [_count_signatures(message) for message in charged]
         signed, others = sum(signatures), pings + signatures.count(0)
-        may_sign = signed == 0 or self._signed.get_or_create(member, now).spend(signed, now)
-        return may_sign and (
-            others == 0 or self._messages.get_or_create(member, now).spend(others, now)
-        )
+        may_sign = signed == 0 or self._signed.spend(member, signed, now)
+        return may_sign and (others == 0 or self._messages.spend(member, others, now))
 
     def credit_exchange(self, member: PeerId, now: float) -> None:
         """Credit a member's rate limit for the messages of a successful averaging exchange, so that
@@ -286,7 +284,7 @@ class Reputation:
         """Charge one certificate renewal to the member's rate limit, and return True if it is
         allowed.
         """
-        if self._renewals.get_or_create(member, now).spend(1, now):
+        if self._renewals.spend(member, 1, now):
             return True
         self.refused["renewals too often"] += 1
         return False
@@ -295,7 +293,7 @@ class Reputation:
         """Count a member's request to download a task's result against its rate limit, and return
         True if the request is allowed.
         """
-        if self._results.get_or_create(member, now).spend(1, now):
+        if self._results.spend(member, 1, now):
             return True
         self.refused["results too often"] += 1
         return False
@@ -304,7 +302,7 @@ class Reputation:
         """Count a change to a peer's advertised name, addresses or tasks against its rate limit,
         and return True if it is allowed.
         """
-        if self._records.get_or_create(author, now).spend(1, now):
+        if self._records.spend(author, 1, now):
             return True
         self.refused["records of one peer"] += 1
         return False

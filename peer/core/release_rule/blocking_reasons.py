@@ -4,9 +4,6 @@ which command to run.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
-from protocol.membership.identity import PeerId
 from protocol.release_rule.statements import Stage, Status, get_owner
 
 from ...status.references import format_reference
@@ -64,7 +61,7 @@ class LedgerReporter:
         return {
             "blocked": blocked,
             "approval": approval,
-            "contributors": self._list_names(members),
+            "contributors": self._context.view.list_names(members),
             "is_included": is_included,
             "is_current": state is not None and state.is_current and state.record.number == number,
             "snapshot": self._describe_snapshot(dataset, state) if dataset is not None else None,
@@ -95,7 +92,9 @@ class LedgerReporter:
         elif pending.is_correction:
             sentences.append(describe_correction(pending.change))
         if pending.lost:
-            names = join_names(self._list_names({get_owner(lost) for _, lost in pending.lost}))
+            names = join_names(
+                self._context.view.list_names({get_owner(lost) for _, lost in pending.lost})
+            )
             sentences.append(
                 f"Members could derive the earlier statistics of {names}, absent for 30 days or more."
             )
@@ -126,8 +125,8 @@ class LedgerReporter:
             "rows": rows,
             "smallest_group": smallest_group,
             "per_site": PER_SITE_EXPOSURE if pending.waivers else None,
-            "devices": self._list_names(devices),
-            "next": self._format_command(scope, "approve"),
+            "devices": self._context.view.list_names(devices),
+            "next": f"chinwag approve {format_reference(self.get_name(scope), scope)}",
         }
 
     def find_wait(self, scope: bytes, now: float) -> Wait | None:
@@ -137,8 +136,7 @@ class LedgerReporter:
         state = self._ledger.scopes.get(scope)
         if state is None:
             return None
-        _, members = self._ledger.get_latest(scope)
-        awaits_removal = state.status == Status.LEFT and self._context.me in members
+        awaits_removal = state.status == Status.LEFT and self._ledger.is_included(scope)
         if state.status != Status.READY and not awaits_removal:
             return None
         wait = WaitFinder(self._ledger, state, now).find()
@@ -147,9 +145,3 @@ class LedgerReporter:
         if self._describe_approval(scope) is not None:
             wait = wait._replace(action=Remedy(RemedyKind.APPROVE))
         return wait._replace(tasks=sorted(set(map(self.get_name, state.decision.earlier))))
-
-    def _format_command(self, scope: bytes, *words: str) -> str:
-        return " ".join(["chinwag", *words, format_reference(self.get_name(scope), scope)])
-
-    def _list_names(self, peers: Iterable[PeerId]) -> list[str]:
-        return sorted(self._context.view.name(peer) for peer in peers)

@@ -8,7 +8,6 @@ change to the ledger is persisted before it is announced.
 
 from __future__ import annotations
 
-import hashlib
 import math
 from collections.abc import Collection, Iterable
 from typing import Final, Protocol
@@ -31,9 +30,8 @@ from protocol.release_rule.statements import (
 )
 from protocol.secagg.session_state import Holdouts
 
-from ...consent.audit_log import AuditEntry
 from ...status.waits import Wait
-from ..egress import Consent
+from ..egress import Consent, build_broadcast_entry
 from ..events import Action, ExtensionCommand, Persist, Seconds, TaskId, Train, Trained
 from ..jobs import JobFailed, LoadRows
 from ..notifications import ApprovalGiven, CommandRejected, IdentityRestored
@@ -333,9 +331,7 @@ class LedgerCoordinator(Extension):
         actions = self._refresh(now)
         name = self._reporter.get_name(scope)
         card = self.state.statements.encode_declared(subject)
-        entry = AuditEntry(
-            now, scope, name, f"{kind} approval", None, "", len(card), hashlib.sha256(card).digest()
-        )
+        entry = build_broadcast_entry(scope, name, f"{kind} approval", card, now)
         self.context.gate.log_disclosure(entry)
         return [*actions, ApprovalGiven(name, kind)]
 
@@ -466,23 +462,12 @@ class LedgerCoordinator(Extension):
         if state.basis != basis:
             state.basis = basis
             state.latest, _ = self.state.get_latest(terms.scope)
+            inputs = (terms, self.state.offers, self.state.graph, self.state.absences, now)
             decision = Decision()
             if state.status != Status.FROZEN:
-                decision = plan_aggregate(
-                    terms, self.state.offers, self.state.graph, self.state.absences, now
-                )
+                decision = plan_aggregate(*inputs)
             if excluded and decision.plan is not None:
-                decision = (
-                    plan_without(
-                        excluded,
-                        terms,
-                        self.state.offers,
-                        self.state.graph,
-                        self.state.absences,
-                        now,
-                    )
-                    or decision
-                )
+                decision = plan_without(excluded, *inputs) or decision
             state.set_decision(decision, now)
 
         state.waits_for_rows = state.can_wait_for_rows(self.state.graph)

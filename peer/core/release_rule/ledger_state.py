@@ -59,12 +59,14 @@ class LedgerState:
         if scope in self.scopes:
             group = self.scopes[scope].terms.group
         offers = self.offers.get(scope, {})
-        peers = [
-            peer
-            for peer in offers
-            if peer not in self.absences.revoked and is_in_group(group, peer)
-        ]
+        revoked = self.absences.revoked
+        peers = [peer for peer in offers if peer not in revoked and is_in_group(group, peer)]
         return find_latest(offers[peer] for peer in peers)
+
+    def is_included(self, scope: bytes) -> bool:
+        """Return True if a scope's latest aggregate holds this device's rows."""
+        _, members = self.get_latest(scope)
+        return self.context.me in members
 
     def is_waiver_requested(self, scope: bytes) -> bool:
         """Return True if any online member asks for a waiver, or to give up a device, instead of

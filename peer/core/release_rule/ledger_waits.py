@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
 from typing import Final
 
 from protocol.membership.identity import PeerId
@@ -30,6 +29,7 @@ class WaitFinder:
     def __init__(self, ledger: LedgerState, state: ScopeState, now: float) -> None:
         self._ledger = ledger
         self._context = ledger.context
+        self._name = ledger.context.view.list_names
         self._state = state
         self._terms = state.terms
         self._decision = state.decision
@@ -62,11 +62,8 @@ class WaitFinder:
             case Cause.OFFLINE:
                 return self._await_corrections() or self._await_return()
             case Cause.ABSENT:
-                return Wait(
-                    WaitCause.ABSENT,
-                    self._name(self._decision.peers),
-                    action=Remedy(RemedyKind.START_WITHOUT),
-                )
+                names = self._name(self._decision.peers)
+                return Wait(WaitCause.ABSENT, names, action=Remedy(RemedyKind.START_WITHOUT))
             case Cause.LOADING | Cause.WAIVING | None:
                 return self._find_slow_step()
 
@@ -107,20 +104,12 @@ class WaitFinder:
         failure = self._state.failure
         if holdouts is not None and holdouts.dissenting:
             names = self._name(holdouts.dissenting)
-            return Wait(
-                WaitCause.DISAGREEMENT,
-                names,
-                action=Remedy(RemedyKind.DIAGNOSE, names),
-                others=self._name(holdouts.silent),
-            )
+            action = Remedy(RemedyKind.DIAGNOSE, names)
+            silent = self._name(holdouts.silent)
+            return Wait(WaitCause.DISAGREEMENT, names, action=action, others=silent)
         if failure == REFUSED_BY_POLICY:
-            members = self._name(decision.plan.members)
-            return Wait(
-                WaitCause.FAILED,
-                others,
-                action=Remedy(RemedyKind.CHECK_GRANTS, members),
-                detail=failure,
-            )
+            action = Remedy(RemedyKind.CHECK_GRANTS, self._name(decision.plan.members))
+            return Wait(WaitCause.FAILED, others, action=action, detail=failure)
         if holdouts is not None:
             names = self._name(holdouts.members)
             return Wait(WaitCause.NO_ENTRY, names, action=Remedy(RemedyKind.CHECK_STATUS, names))
@@ -183,10 +172,7 @@ class WaitFinder:
         if offer is None or offer.attendance is None:
             return False
         links = self._context.links.get_established(peer)
-        return any(
-            link.hello is not None and ABSENT_DEVICES not in link.hello.capabilities
-            for link in links
-        )
+        return not all(link.supports(ABSENT_DEVICES) for link in links)
 
     def _await_corrections(self) -> Wait | None:
         """Return the wait for online devices that sit out until their owners approve, or None if
@@ -254,18 +240,10 @@ class WaitFinder:
         # A device that is connected but takes no part in the ledger runs a release without it.
         outdated = self._name(filter(self._context.view.is_linked, offline))
         if outdated:
-            return Wait(
-                WaitCause.OUTDATED,
-                names,
-                action=Remedy(RemedyKind.UPDATE, outdated),
-                offline=awaited,
-            )
-        wait = Wait(
-            WaitCause.OFFLINE,
-            names,
-            action=Remedy(RemedyKind.START_DAEMON, awaited),
-            offline=awaited,
-        )
+            action = Remedy(RemedyKind.UPDATE, outdated)
+            return Wait(WaitCause.OUTDATED, names, action=action, offline=awaited)
+        action = Remedy(RemedyKind.START_DAEMON, awaited)
+        wait = Wait(WaitCause.OFFLINE, names, action=action, offline=awaited)
         if self._decision.can_use_fresh_rows:
             return self._add_batch(wait)
         return wait._replace(is_kept=True)
@@ -314,6 +292,3 @@ class WaitFinder:
         if self._terms.sums_subsets:
             return wait._replace(n_rows=self._terms.min_rows)
         return wait._replace(n_rows=self._terms.min_rows, n_devices=self._terms.quorum)
-
-    def _name(self, peers: Iterable[PeerId]) -> list[str]:
-        return sorted(map(self._context.view.name, peers))

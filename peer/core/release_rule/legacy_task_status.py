@@ -4,7 +4,6 @@ this device's rows.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from protocol.membership.identity import PeerId
@@ -26,7 +25,7 @@ def find_legacy_shortage(context: NodeContext, participation: Participation) -> 
     required = participation.task.thresholds.min_peers
     if len(partners) + 1 >= required:
         return _await_offline(context, partners)
-    names = _name(context, [context.me, *partners])
+    names = context.view.list_names([context.me, *partners])
     action = Remedy(RemedyKind.ACCEPT, None)
     return Wait(
         WaitCause.QUORUM,
@@ -51,7 +50,7 @@ def find_legacy_wait(
     """
     part = participation.statistics
     assert isinstance(part, SecureStatistics)
-    me = _name(context, [context.me])
+    me = context.view.list_names([context.me])
     if part.is_left_out:
         return Wait(WaitCause.COHORT_FULL, n_devices=context.grouping.max_cohort_size)
     if part.is_aggregated and not part.is_counted:
@@ -64,7 +63,7 @@ def find_legacy_wait(
     n_lacking, silent = shortfall
     n_rows = participation.n_train_rows
     if silent:
-        names = _name(context, silent)
+        names = context.view.list_names(silent)
         return _await_offline(context, silent) or Wait(
             WaitCause.NEXT_SUM, names, others=names, n_rows=n_rows
         )
@@ -79,13 +78,9 @@ def find_legacy_wait(
 
 
 def _await_offline(context: NodeContext, awaited: list[PeerId]) -> Wait | None:
-    offline = _name(context, (peer for peer in awaited if not context.view.is_linked(peer)))
+    offline = context.view.list_names(peer for peer in awaited if not context.view.is_linked(peer))
     if not offline:
         return None
     return Wait(
         WaitCause.OFFLINE, offline, action=Remedy(RemedyKind.START_DAEMON, offline), offline=offline
     )
-
-
-def _name(context: NodeContext, peers: Iterable[PeerId]) -> list[str]:
-    return sorted(map(context.view.name, peers))

@@ -7,7 +7,7 @@ also works while the others are offline or run 0.2.0.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
@@ -101,7 +101,7 @@ class LegacyTasks:
             elsewhere=history.elsewhere,
             is_again=history.is_again and leading is None,
             is_second=leading is not None,
-            heard=max((epoch.number for epoch in part.group_totals.epochs.values()), default=0),
+            heard=part.group_totals.highest_number,
             group=part.group,
             waivers=tuple(
                 self._get_history(*sibling)
@@ -123,16 +123,11 @@ class LegacyTasks:
         else:
             last = part.contributions.follow(leading.contributions)
         state = self._ledger.state.scopes.get(participation.task_id)
-        if (
-            last is not None
-            or state is None
-            or all(
-                v.cohort
-                for dataset in self._ledger.state.datasets.all
-                for v in dataset.versions.values()
-            )
-        ):
+        if last is not None or state is None:
             return last
+        datasets = self._ledger.state.datasets.all
+        if all(v.cohort for dataset in datasets for v in dataset.versions.values()):
+            return None
         is_fresh = state.is_compared and (
             state.comparison.is_fresh or not self.shares_protected_rows(participation)
         )
@@ -167,16 +162,8 @@ class LegacyTasks:
             cohort.members, agreed.fresh, agreed.exposed
         )
         revealed = leading.contributions.mark_aggregated() if leading is not None else ()
-        actions: list[Action] = [
-            Persist(
-                (
-                    *revealed,
-                    StoreValue(
-                        NAMESPACE, task.hex(), msgspec.msgpack.encode(self._histories[task])
-                    ),
-                )
-            )
-        ]
+        record = StoreValue(NAMESPACE, task.hex(), msgspec.msgpack.encode(self._histories[task]))
+        actions: list[Action] = [Persist((*revealed, record))]
         if view := participation.view:
             version = Version(
                 task, 0, participation.task.quorum, cohort.members, b"", cohort.digest(task)
@@ -280,14 +267,9 @@ class LegacyTasks:
         known = sorted({*context.view.neighbours, *context.membership.certificates} - {self._me})
         partners = [neighbour.peer for neighbour in context.view.partners(task, with_lost=True)]
         searched = known if len(known) <= MAX_SEARCHED_MEMBERS else []
-        subsets = [
-            partners,
-            *(
-                subset
-                for size in range(2, len(searched) + 1)
-                for subset in combinations(searched, size)
-            ),
-        ]
+        subsets: list[Sequence[PeerId]] = [partners]
+        for size in range(2, len(searched) + 1):
+            subsets += combinations(searched, size)
         by_digest = {member_set_digest([self._me, *subset]): subset for subset in subsets}
         actions: list[Action] = []
         for entry in sorted(

@@ -98,17 +98,8 @@ class StatementGossip:
             accounts += [
                 (me, content) for content in self._own.values() if isinstance(content, Account)
             ]
-            self._graph = WaiverGraph(
-                accounts,
-                {
-                    me,
-                    *(
-                        link.peer
-                        for link in self._extension.links.values()
-                        if link.peer is not None
-                    ),
-                },
-            )
+            peers = [link.peer for link in self._extension.links.values() if link.peer is not None]
+            self._graph = WaiverGraph(accounts, {me, *peers})
         return self._graph
 
     def get_absences(self, now: Seconds) -> tuple[Absences, float]:
@@ -326,13 +317,10 @@ class StatementGossip:
         for link in links:
             if link.id not in self._context.links or link.hello is None:
                 continue
-            if ABSENT_DEVICES in link.hello.capabilities:
-                actions += [self._extension.send(link, message) for message in messages]
-            else:
-                actions += [
-                    self._extension.send(link, message)
-                    for message in _batch(filter(_predates_attendance, cards))
-                ]
+            readable = messages
+            if not link.supports(ABSENT_DEVICES):
+                readable = list(_batch(filter(_predates_attendance, cards)))
+            actions += [self._extension.send(link, message) for message in readable]
         return actions
 
 

@@ -112,12 +112,8 @@ class LedgerTasks:
             is_called=is_called,
             wake_by=task.wake_deadline if expected else 0.0,
         )
-        state = self._ledger.update(
-            terms,
-            status,
-            participation.view,
-            self._ledger.context.gate.get_consent(participation),
-        )
+        consent = self._ledger.context.gate.get_consent(participation)
+        state = self._ledger.update(terms, status, participation.view, consent)
         if (
             state.latest > max(self._announced.get(scope, 0), state.record.number)
             and state.running is None
@@ -156,8 +152,7 @@ class LedgerTasks:
         """
         if not participation.is_suspended or participation.task.epsilon is not None:
             return False
-        _, members = self._ledger.state.get_latest(participation.task_id)
-        return self._ledger.context.me in members
+        return self._ledger.state.is_included(participation.task_id)
 
     def build_state(
         self, participation: Participation, part: SecureStatistics, highest: int
@@ -186,12 +181,7 @@ class LedgerTasks:
                 False,
                 needs_permit=True,
             )
-        heard = max(
-            [
-                min(state.latest, highest - 1),
-                *(epoch.number for epoch in part.group_totals.epochs.values()),
-            ]
-        )
+        heard = max(min(state.latest, highest - 1), part.group_totals.highest_number)
         if (
             permit is None
             and previous.permit is None
@@ -249,15 +239,9 @@ class LedgerTasks:
         if isinstance(part, SecureStatistics) and part.is_aggregated and not part.is_counted:
             waits.append(Wait(WaitCause.OTHER_SUMS))
         if state.stall.excluded:
-            names = sorted(map(context.view.name, state.stall.excluded))
-            waits.append(
-                Wait(
-                    WaitCause.LEFT_OUT,
-                    names,
-                    state.stall.retry_at,
-                    action=Remedy(RemedyKind.DIAGNOSE, names),
-                )
-            )
+            names = context.view.list_names(state.stall.excluded)
+            action = Remedy(RemedyKind.DIAGNOSE, names)
+            waits.append(Wait(WaitCause.LEFT_OUT, names, state.stall.retry_at, action=action))
         return waits
 
     def delete_unused_copies(self, participation: Participation) -> list[Action]:
@@ -285,19 +269,18 @@ class LedgerTasks:
         """Return a privacy warning if a task without secure aggregation reads the same data file as
         this task, or else None.
         """
-        origin = participation.origin if participation.decision == "accepted" else None
+        origin = participation.origin
+        if participation.decision != "accepted" or origin is None:
+            return None
         accepted = (
             other
             for other in self._tasks.values()
             if other.decision == "accepted" and not other.task.has_private_sums
         )
-        names = sorted(
-            other.task.name for other in accepted if origin is not None and other.origin == origin
-        )
+        names = sorted(other.task.name for other in accepted if other.origin == origin)
         dataset = self._ledger.state.datasets.by_scope.get(participation.task_id)
         if (
-            origin is not None
-            and dataset is not None
+            dataset is not None
             and dataset.record.is_per_site
             and (names or dataset.has_immediate_scope)
         ):

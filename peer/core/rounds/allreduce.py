@@ -89,15 +89,10 @@ class AllReduceSchedule:
         """Search the next `MAX_LOOKAHEAD` all-reduce runs for the id `schedule_id`, and return that
         run's sequence number or None.
         """
-        following = range(self.number + 1, self.number + 1 + MAX_LOOKAHEAD)
-        return next(
-            (
-                number
-                for number in following
-                if derive_schedule_id(self.epoch, self.members, number) == schedule_id
-            ),
-            None,
-        )
+        for number in range(self.number + 1, self.number + 1 + MAX_LOOKAHEAD):
+            if derive_schedule_id(self.epoch, self.members, number) == schedule_id:
+                return number
+        return None
 
     @property
     def turn(self) -> ScheduledExchange | None:

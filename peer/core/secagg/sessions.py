@@ -178,14 +178,8 @@ class SecAggCoordinator:
         """The peers that this device needs for secure aggregation but is not connected to."""
         if self._wanted[0] != (basis := (self._links.changes, self._sums.joined_cohorts)):
             members = {member for cohort in basis[1] for member in cohort.members}
-            self._wanted = (
-                basis,
-                {
-                    member
-                    for member in members
-                    if member != self._me and self.link_to(member) is None
-                },
-            )
+            others = members - {self._me}
+            self._wanted = basis, {peer for peer in others if self.link_to(peer) is None}
         unlinked = self._ledger_tasks.partners.difference(self._links.peers)
         return self._wanted[1] | self.grouping.unlinked | unlinked
 
@@ -229,15 +223,9 @@ class SecAggCoordinator:
             and not KINDS[task.model].is_one_sum
         ):
             part.is_aggregating = False  # The next step would use different data from the first.
-            return self._apply_effects(
-                self._sums.abort(participation.task_id, "its rows changed", now), now
-            )
-        return [
-            *self._apply_effects(
-                self._sums.update_participant(participation.task_id, state, now), now
-            ),
-            *self._submit_scores(participation, part, now),
-        ]
+            return self.abort(participation.task_id, "its rows changed", now)
+        effects = self._sums.update_participant(participation.task_id, state, now)
+        return self._apply_effects(effects, now) + self._submit_scores(participation, part, now)
 
     def get_run(self, task: TaskId) -> TaskRun | None:
         """Return the task's training run, or None if it has no running secure aggregation
@@ -265,9 +253,7 @@ class SecAggCoordinator:
             self._noisy_tasks.failures[task] = output.reason
         if isinstance(output, Failed):
             self._failed_at[task] = now if task in self._failed_at else -math.inf
-            return participation.on_job_done(event, now) + self._apply_effects(
-                self._sums.abort(task, output.reason, now), now
-            )
+            return participation.on_job_done(event, now) + self.abort(task, output.reason, now)
         part = participation.statistics
         assert isinstance(part, SecureStatistics)
         history_records = (
@@ -293,13 +279,8 @@ class SecAggCoordinator:
         # The offer that announces the new aggregate must describe the new total, which is stored in
         # the same transaction.
         self._report(participation, part, now)
-        return merge_persists(
-            [
-                Persist(tuple(records)),
-                *self.ledger.advance(now),
-                *self._publish(participation, run, name, [], now),
-            ]
-        )
+        actions = [Persist(tuple(records)), *self.ledger.advance(now)]
+        return merge_persists(actions + self._publish(participation, run, name, [], now))
 
     def _store_unfinished(self, event: Trained, now: Seconds) -> list[Action]:
         """Adopt the model that the trainer has built from an interrupted run, unless a finished one
@@ -341,7 +322,7 @@ class SecAggCoordinator:
             or participation.task.uses_ledger
             or self.legacy.shares_protected_rows(participation)
         ):
-            if self._me in self.ledger.state.get_latest(task)[1]:
+            if self.ledger.state.is_included(task):
                 return self.approve_in_advance(task, now)
             return []
         return self._apply_effects(self._sums.leave(task), now)
@@ -436,16 +417,11 @@ class SecAggCoordinator:
             return []
         task = participation.task_id
         status = self._report(participation, part, now)
-        may_continue = (
-            status == Status.READY
-            or self._ledger_tasks.get_tracker(participation).subtraction is not None
-        )
-        if may_continue:
-            actions = []
-        else:
-            actions = self._apply_effects(self._sums.abort(task, "this device withdrew", now), now)
+        tracker = self._ledger_tasks.get_tracker(participation)
+        may_continue = status == Status.READY or tracker.subtraction is not None
+        actions = [] if may_continue else self.abort(task, "this device withdrew", now)
         actions += self.ledger.advance(now)
-        if records := self._ledger_tasks.get_tracker(participation).update_wait(now):
+        if records := tracker.update_wait(now):
             actions.append(Persist(tuple(records)))
         if status == Status.READY:
             actions += self._request_unfinished(participation, part, now)
@@ -635,10 +611,7 @@ class SecAggCoordinator:
             return [*actions, *self._apply_effects(effects, now)]
         if actions is None or part.contributions.own is None:
             reason = self.ledger.get_refusal(agreed.task) or "its rows changed"
-            return [
-                *(actions or ()),
-                *self._apply_effects(self._sums.abort(agreed.task, reason, now), now),
-            ]
+            return [*(actions or ()), *self.abort(participation.task_id, reason, now)]
         is_new = agreed.is_new if permit is None else permit.role == Role.NEW
         notice = SumEntered(participation.task.name, cohort.number, len(cohort.members), is_new)
         run = self._runs[participation.task_id] = TaskRun(
@@ -646,25 +619,16 @@ class SecAggCoordinator:
         )
         self._interrupted_at.pop(participation.task_id, None)
         contribution = Persist(part.begin_contribution(cohort, agreed.basis))
-        actions = merge_persists(
-            [
-                *actions,
-                contribution,
-                Persist(tuple(run.enter(self.ledger.state.offers))),
-                notice,
-            ]
-        )
+        attendance = Persist(tuple(run.enter(self.ledger.state.offers)))
+        actions = merge_persists([*actions, contribution, attendance, notice])
         if permit is not None:
             # One offer announces both the commit and the attendance that the run has just recorded.
             self._report(participation, part, now)
             actions += self.ledger.advance(now)
         if not run.can_carry():
-            return [
-                *actions,
-                *self._apply_effects(
-                    self._sums.abort(agreed.task, "its copy of the total is missing", now), now
-                ),
-            ]
+            return actions + self.abort(
+                participation.task_id, "its copy of the total is missing", now
+            )
         if run.is_grouped:
             return actions  # The run's starter gives the order to start.
         return [*actions, run.start(part.contributions.own)]
@@ -727,7 +691,7 @@ class SecAggCoordinator:
         try:
             values = scores.encode_scores(run.roster.devices, own)
         except (BadTensor, StepFailed) as error:
-            return self._apply_effects(self._sums.abort(task, str(error), now), now)
+            return self.abort(task, str(error), now)
         run.is_scoring = True
         return self._apply_effects(
             self._sums.contribute(task, scores.name, 0, hash_arrays(scores.given), values, now), now

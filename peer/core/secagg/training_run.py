@@ -72,6 +72,7 @@ class TaskRun:
         self._participation = participation
         self._part = participation.statistics
         self._permit = permit
+        self._carry = permit.carry if permit is not None else None
         self._spent = spent
         self._session = cohort.digest(participation.task_id)
         self._steps: Counter[str] = Counter()
@@ -184,8 +185,9 @@ class TaskRun:
         plan = self._build_plan()
         arrays: Mapping[str, NDArray[Any]] = {}
         if self.is_carried:
-            carry = self._permit.carry if self._permit is not None else None
-            plan = plan._replace(carry=CarryPlan(len(self.list_contributors()), carry is None))
+            plan = plan._replace(
+                carry=CarryPlan(len(self.list_contributors()), self._carry is None)
+            )
             arrays = self._get_carried_arrays()
         elif self.is_resumable:
             plan = plan._replace(resume=self._part.transcript.get_resume_point())
@@ -249,13 +251,12 @@ class TaskRun:
         """Return the previous total if this device is its holder, and the snapshot that this device
         replaces in it.
         """
-        carry = self._permit.carry if self._permit is not None else None
-        if carry is None:
+        if self._carry is None:
             return {}
         arrays = {}
-        if carry.holder == self._me:
+        if self._carry.holder == self._me:
             arrays[TOTAL] = self._part.attendance.get_total()
-        for snapshot in carry.total:
+        for snapshot in self._carry.total:
             if snapshot.peer == self._me:
                 arrays[SNAPSHOT] = self._part.attendance.get_snapshot(snapshot.session)
         return arrays
@@ -264,8 +265,7 @@ class TaskRun:
         """Return False if the permit needs a total or snapshot that this device no longer has,
         which would corrupt the new total.
         """
-        carry = self._permit.carry if self._permit is not None else None
-        return carry is None or self._part.attendance.can_update(carry, self._me)
+        return self._carry is None or self._part.attendance.can_update(self._carry, self._me)
 
     # Steps
 

@@ -74,12 +74,11 @@ class Analyst:
     @property
     def enrolled(self) -> list[bytes]:
         """The devices whose owners have accepted the study."""
-        decisions, is_barred = self._log.record.decisions, self._context.membership.is_barred
-        return sorted(
-            peer
-            for peer, decision in decisions.items()
-            if decision in TAKING_PART and not is_barred(PeerId(peer))
-        )
+        return sorted(filter(self._is_enrolled, self._log.record.decisions))
+
+    def _is_enrolled(self, peer: bytes) -> bool:
+        has_accepted = self._log.record.decisions.get(peer) in TAKING_PART
+        return has_accepted and not self._context.membership.is_barred(PeerId(peer))
 
     def make_state(self) -> StudyState:
         log = self._log
@@ -270,13 +269,8 @@ class Analyst:
             )
             is_complete = members == expected or self._log.questions[number].is_partial
             if is_agreed and is_complete and len(members) >= card.quorum:
-                return Attempt(
-                    number,
-                    self._context.random.randbytes(16),
-                    members,
-                    permit,
-                    held_back=held_back or None,
-                )
+                nonce = self._context.random.randbytes(16)
+                return Attempt(number, nonce, members, permit, held_back=held_back or None)
         return Wait("release")
 
     def _plan_large_version(
@@ -298,20 +292,14 @@ class Analyst:
         )
 
     def _get_readiness(self, peer: bytes, number: int) -> str:
-        if self._log.record.decisions.get(
-            peer
-        ) not in TAKING_PART or self._context.membership.is_barred(PeerId(peer)):
+        if not self._is_enrolled(peer):
             return "left"
         if peer not in self.reports:
             return "offline"
-        return next(
-            (
-                readiness.state
-                for readiness in self.reports[peer].queue
-                if readiness.number == number
-            ),
-            "loading",
-        )
+        for readiness in self.reports[peer].queue:
+            if readiness.number == number:
+                return readiness.state
+        return "loading"
 
     def _may_skip(self, peer: bytes, state: str, is_partial: bool, is_discovery: bool) -> bool:
         if state == "loading":

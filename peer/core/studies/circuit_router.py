@@ -8,7 +8,7 @@ fails is opened again over another route.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final, Protocol
@@ -220,13 +220,13 @@ class CircuitRouter:
         circuit = Circuit(circuit_id, site, link, self._generate_key(), now + timeout_s)
         self._circuits[circuit.id] = circuit
         self._to_sites[site] = circuit
-        credential = issue_credential(
-            self._context.membership.identity,
-            circuit.private_key,
-            build_open_purpose(circuit.id, site),
-        )
+        credential = self._certify_key(circuit, build_open_purpose(circuit.id, site))
         destination = None if link.peer == site else site
-        self._enqueue(link, Cell(circuit.id, "open", credential.encode(), destination))
+        self._enqueue(link, Cell(circuit.id, "open", credential, destination))
+
+    def _certify_key(self, circuit: Circuit, purpose: bytes) -> bytes:
+        identity = self._context.membership.identity
+        return issue_credential(identity, circuit.private_key, purpose).encode()
 
     def _accept(self, link: Link, cell: Cell, now: Seconds) -> None:
         """Become the site's end of a circuit. Raises WireError if the analyst's credential is
@@ -237,23 +237,14 @@ class CircuitRouter:
         )
         analyst = verified.certificate.peer
         private_key = self._generate_key()
-        circuit = Circuit(
-            cell.circuit,
-            analyst,
-            link,
-            private_key,
-            cipher=CircuitCipher(private_key, verified.key),
-        )
+        cipher = CircuitCipher(private_key, verified.key)
+        circuit = Circuit(cell.circuit, analyst, link, private_key, cipher=cipher)
         if analyst in self._to_analysts:
             self._close(self._to_analysts[analyst], now)
         self._circuits[circuit.id] = circuit
         self._to_analysts[analyst] = circuit
-        credential = issue_credential(
-            self._context.membership.identity,
-            private_key,
-            build_accept_purpose(analyst, verified.key),
-        )
-        self._enqueue(link, Cell(circuit.id, "accept", credential.encode()))
+        credential = self._certify_key(circuit, build_accept_purpose(analyst, verified.key))
+        self._enqueue(link, Cell(circuit.id, "accept", credential))
         self._listener.on_circuit_changed(circuit, now)
 
     def _establish(self, circuit: Circuit, cell: Cell, now: Seconds) -> None:
@@ -292,7 +283,7 @@ class CircuitRouter:
     # Events of connections
 
     def on_link_up(self, link: Link, now: Seconds) -> None:
-        if link.hello is None or LARGE_STUDIES not in link.hello.capabilities:
+        if not link.supports(LARGE_STUDIES):
             return
         self._links[link.id] = link
         self._queues[link.id] = CellQueue(now)
@@ -336,7 +327,8 @@ class CircuitRouter:
             # bound.
             return
         if cell.destination is not None and cell.destination != self._context.me:
-            self._relay.open(link, cell, next(self._find_links(cell.destination), None))
+            onward = (k for k in reversed(self._links.values()) if k.peer == cell.destination)
+            self._relay.open(link, cell, next(onward, None))
             return
         if self._handshakes[link.id].spend(1, now):
             with suppress(WireError):
@@ -356,6 +348,3 @@ class CircuitRouter:
             self._close(circuit, now)
             return []
         return self._listener.on_circuit_message(circuit, message, now)
-
-    def _find_links(self, peer: bytes) -> Iterator[Link]:
-        return (link for link in reversed(self._links.values()) if link.peer == peer)

@@ -122,11 +122,8 @@ def ask(
                 f"{MAX_QUEUED} questions are waiting already; remove some with chinwag study cancel"
             )
         try:
-            signed = sign_card(
-                QUESTION,
-                replace(question, number=number).encode(),
-                member.context.membership.identity.key,
-            )
+            body = replace(question, number=number).encode()
+            signed = sign_card(QUESTION, body, member.context.membership.identity.key)
         except WireError:
             raise CommandRefused("the question is too large; ask about fewer columns") from None
         if question.query.kind == "discover" and member.discovery is not None:

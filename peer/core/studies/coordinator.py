@@ -296,12 +296,8 @@ class Studies(Extension):
             if member.has_data:
                 peers.add(member.log.analyst)
             if study in self.analysts and not member.log.record.is_closed:
-                peers.update(
-                    map(
-                        PeerId,
-                        member.log.cohort or list(self.context.view.neighbours)[:MAX_INVITED],
-                    )
-                )
+                invited = member.log.cohort or list(self.context.view.neighbours)[:MAX_INVITED]
+                peers.update(map(PeerId, invited))
         return [
             peer
             for peer in peers
@@ -416,13 +412,8 @@ class Studies(Extension):
             return []
         if channel is not None and not _may_carry(channel, card):
             return []
-        if (
-            sum(
-                member.log.analyst == author and not member.log.record.is_closed
-                for member in self.members.values()
-            )
-            >= MAX_OPEN_STUDIES
-        ):
+        open_logs = [each.log for each in self.members.values() if not each.log.record.is_closed]
+        if sum(each.analyst == author for each in open_logs) >= MAX_OPEN_STUDIES:
             return []
         self._register(log := StudyLog(StudyRecord(signed), {}))
         offered = StudyOffered(card.name, self.context.view.name(author))
@@ -479,11 +470,9 @@ class Studies(Extension):
         log, actions = member.log, list[Action]()
         while True:
             actions += replan_outdated(member, now) if log.unfinished else []
-            actions += (
-                member.advance(now)
-                + analyst.on_report(self.context.me, member.make_report())
-                + analyst.advance(now)
-            )
+            actions += member.advance(now)
+            actions += analyst.on_report(self.context.me, member.make_report())
+            actions += analyst.advance(now)
             if (state := analyst.make_state()) == member.state or log.record.is_closed:
                 break
             actions += member.follow(state, now)
@@ -524,9 +513,7 @@ class Studies(Extension):
         log = member.log
         if not member.has_data or not log.record.spellings:
             return []
-        if isinstance(link, Link) and (
-            link.hello is None or PER_SITE not in link.hello.capabilities
-        ):
+        if isinstance(link, Link) and not link.supports(PER_SITE):
             return []
         if not self._is_new(link.peer, log.id, StudySpellings, log.record.spellings):
             return []
@@ -536,12 +523,11 @@ class Studies(Extension):
         message = StudySpellings(log.id, columns)
         while len(message.encode()) > MAX_TASK_CARD_BYTES:
             message = StudySpellings(log.id, message.columns[:-1])
-        if (
-            self.context.gate.release_payload(
-                member.consent, "categories", link.peer, message.encode(), now
-            )
-            is not None
-        ):
+        gate = self.context.gate
+        denial = gate.release_payload(
+            member.consent, "categories", link.peer, message.encode(), now
+        )
+        if denial is not None:
             del self._sent[link.peer][log.id, StudySpellings]
             return []
         return self._post(link, message)
@@ -583,18 +569,15 @@ class Studies(Extension):
             and (link.peer not in log.cohort or entry.version != log.record.version)
         ):
             content, error = b"", "This device was not in the cohort of this question."
-        if (
-            self.context.gate.release_payload(
-                member.consent, "answer", link.peer, content or str(error).encode(), now
-            )
-            is not None
-        ):
+        payload = content or str(error).encode()
+        denial = self.context.gate.release_payload(
+            member.consent, "answer", link.peer, payload, now
+        )
+        if denial is not None:
             del self._sent[link.peer][log.id, StudyAnswer]
             return []
-        error = (
-            error
-            and unicodedata.normalize("NFC", escape_unprintable(error, is_one_line=True))[:1024]
-        )
+        if error:
+            error = unicodedata.normalize("NFC", escape_unprintable(error, is_one_line=True))[:1024]
         actions = self._post(
             link, StudyAnswer(log.id, number, entry.members, xid, len(content), error)
         )

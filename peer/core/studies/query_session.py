@@ -98,13 +98,9 @@ class QuerySession:
                         refusal or "the release rule no longer permits this cohort", now
                     )
                 view, actions = committed
-                actions.append(
-                    Persist(
-                        self._context.gate.budgets.mark_exact(
-                            self._enrolment.origin, self._enrolment.label
-                        )
-                    )
-                )
+                budgets = self._context.gate.budgets
+                records = budgets.mark_exact(self._enrolment.origin, self._enrolment.label)
+                actions.append(Persist(records))
             log.record.versions = {
                 key: cohort
                 for key, cohort in log.record.versions.items()
@@ -182,18 +178,13 @@ class QuerySession:
 
         The querying device is the last party. Only parties 0 and 1 get a key, which they share.
         """
-        order = [
-            *(member for member in self.attempt.members if member != self._log.analyst),
-            self._log.analyst,
-        ]
+        order = [member for member in self.attempt.members if member != self._log.analyst]
+        order.append(self._log.analyst)
         role = order.index(self._context.me)
-        if role < 2:
-            key = self._sums.get_keys(self.id).derive_key(
-                PeerId(order[1 - role]), b"threshold" + self.id
-            )
-        else:
-            key = b""
-        return role, key
+        if role >= 2:
+            return role, b""
+        keys = self._sums.get_keys(self.id)
+        return role, keys.derive_key(PeerId(order[1 - role]), b"threshold" + self.id)
 
     def _contribute(self, step: Step, now: Seconds) -> list[Action]:
         card, enrolment = self._log.card, self._enrolment
@@ -210,12 +201,8 @@ class QuerySession:
             enrolment.origin, self._log.id, f"study {card.name}", step.rho, enrolment.label
         )
         mechanism = GaussianMechanism(step.rho, len(self.attempt.members), card.colluders)
-        return [
-            Persist((charge,)),
-            *self._sums.contribute(
-                self.id, mechanism.add_noise(step.values, self._context.random.randbytes), now
-            ),
-        ]
+        noisy = mechanism.add_noise(step.values, self._context.random.randbytes)
+        return [Persist((charge,)), *self._sums.contribute(self.id, noisy, now)]
 
     def _record_total(self, total: FixedPointVector) -> list[Action]:
         """Checkpoint the result of a noisy secure sum, so that an interrupted query can resume

@@ -36,12 +36,11 @@ def find_revision(link: Channel, report: StudyReport) -> int:
     """Return the newest revision of questions that the sender of a report answers."""
     if isinstance(link, Circuit):
         return report.revision or 2
-    capabilities = link.hello.capabilities if link.hello is not None else ()
-    if STUDIES_2 not in capabilities:
+    if not link.supports(STUDIES_2):
         return 1
-    if STUDIES_3 not in capabilities:
+    if not link.supports(STUDIES_3):
         return 2
-    if STUDIES_4 not in capabilities:
+    if not link.supports(STUDIES_4):
         return 3
     return 4
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import field
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from protocol.light_dataclasses import dataclass
 
@@ -49,15 +49,10 @@ class TaskActivity(_Described):
     in `GET /status`.
     """
 
+    kind: ClassVar[ActivityKind] = "task"
+    collection: ClassVar[str] = "tasks"
+
     status: Json = field(default_factory=dict)
-
-    @property
-    def kind(self) -> ActivityKind:
-        return "task"
-
-    @property
-    def collection(self) -> str:
-        return "tasks"
 
     @property
     def model(self) -> str:
@@ -98,13 +93,7 @@ class TaskActivity(_Described):
             self.is_closed or self.description.get("declined") or self.description.get("obstacle")
         )
         if self.decision == "offered" and not is_settled:
-            requests.append(
-                OpenRequest(
-                    "consent",
-                    f"chinwag task accept {self.reference}",
-                    f"chinwag task decline {self.reference}",
-                )
-            )
+            requests.append(_request_task_consent(self.reference))
         return requests
 
     def find_blocker(self) -> Blocker | None:
@@ -119,22 +108,15 @@ class TaskActivity(_Described):
 class CustomActivity(TaskActivity):
     """A task whose model the owner's own script trains."""
 
-    @property
-    def kind(self) -> ActivityKind:
-        return "custom"
+    kind: ClassVar[ActivityKind] = "custom"
 
 
 @dataclass(frozen=True, slots=True)
 class VerticalActivity(_Described):
     """A vertical task. `description` is its entry under "vertical" in `GET /status`."""
 
-    @property
-    def kind(self) -> ActivityKind:
-        return "vertical"
-
-    @property
-    def collection(self) -> str:
-        return "vertical"
+    kind: ClassVar[ActivityKind] = "vertical"
+    collection: ClassVar[str] = "vertical"
 
     @property
     def model(self) -> str:
@@ -169,13 +151,7 @@ class VerticalActivity(_Described):
 
     def list_requests(self) -> list[OpenRequest]:
         if self.decision == "offered":
-            return [
-                OpenRequest(
-                    "consent",
-                    f"chinwag task accept {self.reference}",
-                    f"chinwag task decline {self.reference}",
-                )
-            ]
+            return [_request_task_consent(self.reference)]
         if self.decision == "accepted" and "request" in self.description["report"]:
             answer = f"chinwag task answer {self.reference}"
             return [OpenRequest("scores", answer, f"{answer} --decline")]
@@ -191,17 +167,9 @@ class VerticalActivity(_Described):
 class StudyActivity(_Described):
     """A study. `description` is its entry in `GET /studies`."""
 
-    @property
-    def kind(self) -> ActivityKind:
-        return "study"
-
-    @property
-    def collection(self) -> str:
-        return "studies"
-
-    @property
-    def model(self) -> str:
-        return "study"
+    kind: ClassVar[ActivityKind] = "study"
+    collection: ClassVar[str] = "studies"
+    model: ClassVar[str] = "study"
 
     @property
     def is_over(self) -> bool:
@@ -236,13 +204,8 @@ class StudyActivity(_Described):
         requests = _list_approvals(self.description)
         if self.decision == "offered" and not self.description["is_analyst"]:
             # An analyst need not contribute data.
-            requests.append(
-                OpenRequest(
-                    "consent",
-                    f"chinwag study accept {self.reference}",
-                    f"chinwag study leave {self.reference}",
-                )
-            )
+            accept = f"chinwag study accept {self.reference}"
+            requests.append(OpenRequest("consent", accept, f"chinwag study leave {self.reference}"))
         review = f"chinwag study review {self.reference}"
         return requests + [
             OpenRequest("question", review, f"{review} --decline") for _ in self.description["held"]
@@ -296,6 +259,11 @@ def list_activities(status: Json, cards: Iterable[Json], studies: Iterable[Json]
     ]
     activities += [StudyActivity(study, is_device_paused=is_device_paused) for study in studies]
     return activities
+
+
+def _request_task_consent(reference: str) -> OpenRequest:
+    accept = f"chinwag task accept {reference}"
+    return OpenRequest("consent", accept, f"chinwag task decline {reference}")
 
 
 def _list_approvals(status: Json) -> list[OpenRequest]:

@@ -39,6 +39,7 @@ from ..overlay.peer_versions import MemberVersions
 from ..owner_commands import OwnerCommands
 from ..persisted_records import KeepGrant, KeepTask, Saved
 from ..protocol_extension import Extension, NodeContext
+from ..signed_document_sync import CardSync
 from .known_task import KnownTask
 from .notices import CLUSTER_BYTES, NoticeBoard, amend_task, assign_cluster, merge_proposals
 from .participation import Participation
@@ -58,10 +59,12 @@ class TaskLifecycle(Extension):
         saved: Saved,
         exchanges: ExchangeCoordinator,
         commands: OwnerCommands,
+        cards: CardSync,
     ) -> None:
         super().__init__(context, saved)
         self._exchanges = exchanges
         self._commands = commands
+        self._cards = cards
         self.versions = MemberVersions(context.links, context.view, saved)
         self._board = NoticeBoard(saved)
         self._table = context.table
@@ -155,7 +158,7 @@ class TaskLifecycle(Extension):
         adopted: list[Action] = []
         for card, signer, notice in notices:
             if notice.is_taken_over and not self.context.membership.is_barred(signer):
-                adopted += self._commands.adopt_task(TaskId(notice.task), now)
+                adopted += self._cards.adopt_task(TaskId(notice.task), now)
             known = self._table.get(TaskId(notice.task))
             if known is None or known.original_id != notice.task:
                 continue
@@ -168,23 +171,14 @@ class TaskLifecycle(Extension):
                 tasks.add(known.task_id)
         if not records:
             return adopted
+        actions = [*adopted, Persist(tuple(records))]
         is_withheld = source is None and self.context.gate.paused_since is not None
-        if is_withheld:
-            forwarded = []
-        else:
-            forwarded = self._send_notices(
-                [link for link in self.links.values() if link is not source], cards
-            )
-        changes = [TaskChanged(task.hex()) for task in sorted(tasks)]
-        return merge_persists(
-            [
-                *adopted,
-                Persist(tuple(records)),
-                *forwarded,
-                *self._apply_notices(tasks, now),
-                *changes,
-            ]
-        )
+        if not is_withheld:
+            others = [link for link in self.links.values() if link is not source]
+            actions += self._send_notices(others, cards)
+        actions += self._apply_notices(tasks, now)
+        actions += [TaskChanged(task.hex()) for task in sorted(tasks)]
+        return merge_persists(actions)
 
     def _accepts_notice(self, author: bytes, signer: PeerId, notice: TaskNotice) -> bool:
         """Return True if a member's announcement about a task of `author` counts (SPEC 12.1.3,
@@ -261,7 +255,7 @@ class TaskLifecycle(Extension):
                 return _refuse(
                     f"{task.name} can be taken over only after its author {author_name} has been revoked"
                 )
-            return self._add_notices([self._sign(known, now, is_taken_over=True)], None, now)
+            return self._announce(known, now, is_taken_over=True)
         maintainer = self.find_maintainer(known.task_id)
         if maintainer not in (self.context.me, task.author):
             remedy = f"chinwag task take-over {task_id.hex()[:8]}"
@@ -271,10 +265,8 @@ class TaskLifecycle(Extension):
         if maintainer != self.context.me:
             return _refuse(f"only {author_name}, the author of {task.name}, can {verb} it")
         if verb == "start":
-            notice = self._sign(known, now, is_started=True)
-        else:
-            notice = self._sign(known, now, is_closed=True, successor=arguments.get("successor"))
-        return self._add_notices([notice], None, now)
+            return self._announce(known, now, is_started=True)
+        return self._announce(known, now, is_closed=True, successor=arguments.get("successor"))
 
     def _get_notice(self, task: bytes, signer: bytes) -> TaskNotice:
         return self._board.get(task).get(PeerId(signer)) or TaskNotice(task, 0)
@@ -290,11 +282,12 @@ class TaskLifecycle(Extension):
         """
         last = self._get_notice(known.original_id, self.context.me)
         notice = replace(last, sequence=max(last.sequence + 1, int(now)), **changes)
-        return (
-            sign_card(NOTICE, notice.encode(), self.context.membership.identity.key),
-            self.context.me,
-            notice,
-        )
+        card = sign_card(NOTICE, notice.encode(), self.context.membership.identity.key)
+        return card, self.context.me, notice
+
+    def _announce(self, known: KnownTask, now: Seconds, **changes: Any) -> list[Action]:
+        """Sign, apply and send this device's notice about a task, with some fields changed."""
+        return self._add_notices([self._sign(known, now, **changes)], None, now)
 
     def _excuse(self, participation: Participation, is_excused: bool, now: Seconds) -> list[Action]:
         """Tell the other members to start a task without waiting for this device, or retract that
@@ -312,9 +305,7 @@ class TaskLifecycle(Extension):
             is_excused and now >= task.start_deadline
         ):
             return []
-        return self._add_notices(
-            [self._sign(participation, now, is_excused=is_excused or None)], None, now
-        )
+        return self._announce(participation, now, is_excused=is_excused or None)
 
     def _check_cluster(self, participation: Participation, cluster: str | None) -> str | None:
         """Return the reason why this device cannot move to a cluster of a task, or None if it
@@ -341,7 +332,7 @@ class TaskLifecycle(Extension):
 
         The owner must then accept that copy.
         """
-        return self._add_notices([self._sign(participation, now, cluster=cluster)], None, now)
+        return self._announce(participation, now, cluster=cluster)
 
     def _sign_task(self, task: Task) -> bytes:
         return sign_card(TASK, task.encode(), self.context.membership.identity.key)
@@ -372,11 +363,8 @@ class TaskLifecycle(Extension):
             if len(card) > MAX_NOTICE_BYTES - CLUSTER_BYTES - 128:
                 # Later notices repeat the proposal and may add every other field.
                 raise OutOfBounds("the names are too long for one notice")
-            amend_task(
-                original.task_id,
-                original.task,
-                [*self._board.get(original.task_id).values(), notice],
-            )
+            notices = [*self._board.get(original.task_id).values(), notice]
+            amend_task(original.task_id, original.task, notices)
         except WireError as error:
             return _refuse(
                 f"{original.task.name} has no room for this device's categories ({error}); accept it with --no-propose"
@@ -422,28 +410,21 @@ class TaskLifecycle(Extension):
         """
         is_accepted = participation.decision == "accepted"
         is_unreadable = is_accepted and participation.file_problem is not None
-        if is_unreadable == (
-            self.context.me in participation.unreadable
-        ) or participation.has_ended(now):
+        is_announced = self.context.me in participation.unreadable
+        if is_unreadable == is_announced or participation.has_ended(now):
             return []
         if self.context.gate.paused_since is not None or participation.denial is not None:
             return []
         if is_accepted and not is_unreadable and participation.opened is None:
             return []  # The file has not been read since the restart.
-        return self._add_notices(
-            [self._sign(participation, now, is_unreadable=is_unreadable or None)], None, now
-        )
+        return self._announce(participation, now, is_unreadable=is_unreadable or None)
 
     def _should_revise_for_older_member(self, participation: Participation, now: Seconds) -> bool:
         """Return True if this device's own task excludes, only by default, a member that it has met
         since it created the task.
         """
         task = participation.task
-        if (
-            task.author != self.context.me
-            or participation.has_ended(now)
-            or participation.is_closed
-        ):
+        if task.author != self.context.me or participation.has_ended(now):
             return False
         if self.context.gate.paused_since is not None or self._table.is_full:
             return False
@@ -455,10 +436,8 @@ class TaskLifecycle(Extension):
             return False
         # The successor trains from the beginning, so it would lose the rows of every participant
         # that is offline.
-        return all(
-            partner.links
-            for partner in self.context.view.partners(participation.task_id, with_lost=True)
-        )
+        partners = self.context.view.partners(participation.task_id, with_lost=True)
+        return all(partner.links for partner in partners)
 
     def _revise_for_older_member(self, participation: Participation, now: Seconds) -> list[Action]:
         """Replace a task with a successor that earlier releases can take part in, keeping the
@@ -467,12 +446,12 @@ class TaskLifecycle(Extension):
         participants = self.list_participants(participation.task_id, now)
         card = self._sign_task(drop_default_needs(participation.task, participants, int(now)))
         successor = TaskId(card_id(card))
-        actions = self._commands.add_task(card, now)
+        actions = self._cards.add_task(card, None, now)
         if successor not in self._tasks:
             return actions
         self._consented_successors.add(successor)
-        notice = self._sign(participation, now, is_closed=True, successor=successor)
-        return merge_persists([*actions, *self._add_notices([notice], None, now)])
+        actions += self._announce(participation, now, is_closed=True, successor=successor)
+        return merge_persists(actions)
 
     # Effects of notices
 

@@ -163,7 +163,7 @@ class Participation:
         """Return the action that loads the local dataset in the worker process, or [] if it is
         loading or the task may not share data.
         """
-        if self.decision != "accepted" or self._is_opening or self.denial is not None:
+        if not self.may_share or self._is_opening:
             return []
         self._is_opening = True
         return [Train(self.task_id, LoadRows())]
@@ -234,11 +234,9 @@ class Participation:
         return self.is_closed or (self.task.ends is not None and now >= self.task.ends)
 
     @property
-    def is_unlearned(self) -> bool | None:
-        """True once the others' model no longer includes this device's rows after it has left, or
-        None if that does not apply.
-        """
-        return self.unlearning.is_unlearned
+    def may_share(self) -> bool:
+        """True if the owner has accepted the task, and its terms do not forbid all sharing now."""
+        return self.decision == "accepted" and self.denial is None
 
     @property
     def is_away(self) -> bool:
@@ -290,7 +288,7 @@ class Participation:
         """
         if self.decision == "accepted" and self.is_away:
             return self.statistics.is_taking_part and not self.task.has_private_sums
-        if self.decision != "accepted" or self.denial is not None:
+        if not self.may_share:
             return False
         awaits_file = self.file_problem is not None and not self.task.has_private_sums
         is_resuming = (
@@ -394,7 +392,7 @@ class Participation:
         The result is discarded if the task was left or paused meanwhile, since its state may have
         been erased.
         """
-        is_wanted = self.decision == "accepted" and self.denial is None
+        is_wanted = self.may_share
         match event.job:
             case LoadRows():
                 self._is_opening = False
@@ -493,12 +491,7 @@ class Participation:
 
     @stops_on_fault
     def _start_due_work(self, partners: int, now: float) -> list[Action]:
-        if (
-            self.decision != "accepted"
-            or self.denial is not None
-            or self.opened is None
-            or self.problem
-        ):
+        if not self.may_share or self.opened is None or self.problem:
             return []
         records: list[Any] = []
         if self.removal_wait is not None:
@@ -573,19 +566,15 @@ class Participation:
         """Return the highest-priority component of the task's state (such as statistics or weights)
         that is due for averaging, or None.
         """
-        return next(
-            (
-                part
-                for part in self._by_precedence
-                if part.wants_exchange and part.rounds.due <= now
-            ),
-            None,
-        )
+        for part in self._by_precedence:
+            if part.wants_exchange and part.rounds.due <= now:
+                return part
+        return None
 
     def next_deadline(self, partners: int) -> float | None:
         if self.decision == "left" and self.unlearning.is_polling:
             return self.fetches.due or None
-        if self.decision != "accepted" or self.denial is not None:
+        if not self.may_share:
             return None
         waits = [part.rounds.due for part in self.parts.values() if part.wants_exchange]
         if self.statistics.is_taking_part and self.statistics.begins_epochs and partners:
@@ -601,7 +590,7 @@ class Participation:
         """Return True if this peer should ask a neighbour for the task's current result now."""
         if self.decision == "left":
             return self.unlearning.is_polling and now >= self.fetches.due
-        if self.decision != "accepted" or self.denial is not None or self.opened is None:
+        if not self.may_share or self.opened is None:
             return False
         has_own_result = self.has_rows and (self.statistics.is_shared or self.is_in_training_run)
         return self.fetches.is_wanted(now, has_own_result=has_own_result)

@@ -26,7 +26,7 @@ def find_state(participation: Participation, partners: int, now: float) -> TaskS
     """
     thresholds = participation.task.thresholds
     if participation.decision == "left":
-        if participation.is_unlearned:
+        if participation.unlearning.is_unlearned:
             return TaskState("left", Wait(WaitCause.FORGOTTEN))
         if participation.unlearning.is_heard is False and not participation.is_alone:
             return TaskState("left", Wait(WaitCause.UNHEARD))
@@ -111,7 +111,7 @@ def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:
         "now": scoring.now,
         "history": scoring.curve(),
         "in_doubt": in_doubt,
-        "is_forgotten": participation.is_unlearned,
+        "is_forgotten": participation.unlearning.is_unlearned,
         "alarm": scoring.alarm,
         "evaluation": None,
         **_describe_result(participation),

@@ -144,8 +144,11 @@ class TaskTable:
         for on_task in self._subscribers:
             on_task(self.supported[record.task])
 
+    def list_runnable(self) -> list[Participation | CustomRun]:
+        return [*self.supported.values(), *self.custom.values()]
+
     def list_all(self) -> list[KnownTask]:
-        return [*self.supported.values(), *self.custom.values(), *self.unsupported.values()]
+        return [*self.list_runnable(), *self.unsupported.values()]
 
     def list_newest(self) -> list[KnownTask]:
         """Return all known tasks except those whose definition has been replaced by a newer

@@ -127,13 +127,8 @@ class VerticalCoordinator(Extension):
         position = next(
             (index for index, party in enumerate(card.parties) if party.peer == self.context.me), 0
         )
-        has_room = (
-            sum(
-                task.peers[0] == sender and task.decision == "offered"
-                for task in self.tasks.values()
-            )
-            < MAX_TASKS_PER_LEAD
-        )
+        unanswered = [task for task in self.tasks.values() if task.decision == "offered"]
+        has_room = sum(task.peers[0] == sender for task in unanswered) < MAX_TASKS_PER_LEAD
         if (
             offer is None
             or not position
@@ -222,11 +217,8 @@ class VerticalCoordinator(Extension):
             task.id, shown, grant, now, key, lambda peer: name_of(PeerId(peer))
         )
         task.grant_name = signed.name
-        return self._save(
-            task,
-            KeepGrant(task.id, signed),
-            *self.context.gate.budgets.mark_exact(task.table.dataset, task.table.label),
-        )
+        exact = self.context.gate.budgets.mark_exact(task.table.dataset, task.table.label)
+        return self._save(task, KeepGrant(task.id, signed), *exact)
 
     def _approve(self, now: Seconds, task: VerticalTask, digest: str) -> list[Action]:
         """Approve the request for scores that has this digest. An empty digest declines the waiting
@@ -342,15 +334,10 @@ class VerticalCoordinator(Extension):
 
     @property
     def wanted(self) -> Collection[PeerId]:
-        peers = [
-            *self._local_offers,
-            *(
-                peer
-                for task in self.tasks.values()
-                if task.decision != "left"
-                for peer in task.counterparties
-            ),
-        ]
+        peers = list(self._local_offers)
+        for task in self.tasks.values():
+            if task.decision != "left":
+                peers += task.counterparties
         return [peer for peer in peers if self.link_to(peer) is None]
 
     def _announce(self, link: Link, now: Seconds) -> list[Action]:
@@ -439,11 +426,7 @@ class VerticalCoordinator(Extension):
         return states
 
     def _get_progress(self, task: VerticalTask) -> tuple[str, float] | None:
-        return next(
-            (
-                run.progress
-                for run in self._runs.active.values()
-                if run.task is task and run.kind is StartTraining
-            ),
-            None,
-        )
+        for run in self._runs.active.values():
+            if run.task is task and run.kind is StartTraining:
+                return run.progress
+        return None

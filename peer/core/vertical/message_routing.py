@@ -239,14 +239,10 @@ class RunTable:
         return run
 
     def _find(self, link: Link, xid: bytes) -> Run | None:
-        return next(
-            (
-                run
-                for run in self.active.values()
-                if run.link is link and run.request and run.request.xid == xid
-            ),
-            None,
-        )
+        for run in self.active.values():
+            if run.link is link and run.request and run.request.xid == xid:
+                return run
+        return None
 
     def _submit(self, run: Run, command: RunStart | ResumeRun, now: Seconds) -> list[Action]:
         """Return the worker job for the next step of a vertical learning computation."""
@@ -269,10 +265,8 @@ class RunTable:
         assert run.request is not None
         if run.task.is_lead:
             return self._resume(run, "ok", now, bytes(run.incoming))
-        if (
-            self._context.gate.find_denial(get_consent(run.task), run.task.peers[0], now)
-            is not None
-        ):
+        denial = self._context.gate.find_denial(get_consent(run.task), run.task.peers[0], now)
+        if denial is not None:
             return self._finish(run, "no-consent", b"", now)
         return self._submit(run, StartAnswer(run.request.encode(), bytes(run.incoming)), now)
 
@@ -298,20 +292,12 @@ class RunTable:
         del self.active[run.id]
         if run.link is None or run.request is None:
             return []
-        actions = self._release(
-            run.task,
-            run.link,
-            run.request.step,
-            VerticalReply(run.request.xid, status, len(payload)),
-            payload,
-            now,
-        )
-        return actions or [
-            self._extension.send(
-                run.link,
-                VerticalReply(run.request.xid, "no-consent" if status == "ok" else status, 0),
-            )
-        ]
+        reply = VerticalReply(run.request.xid, status, len(payload))
+        actions = self._release(run.task, run.link, run.request.step, reply, payload, now)
+        if actions:
+            return actions
+        refusal = VerticalReply(run.request.xid, "no-consent" if status == "ok" else status, 0)
+        return [self._extension.send(run.link, refusal)]
 
     def _release(
         self,

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
 
-from protocol.membership.identity import PeerId
 from protocol.release_rule.statements import Status
 
 from ....status.waits import Remedy, RemedyKind, Wait, WaitCause
@@ -28,31 +26,22 @@ def refine_absence_wait(
     state = ledger.scopes.get(participation.task_id)
     if state is None:
         return wait
-    absent = _name(ledger, tracker.list_absent_contributors())
+    absent = ledger.context.view.list_names(tracker.list_absent_contributors())
     if (
         absent
         and state.decision.restored
         and state.status == Status.READY
         and (wait is None or wait.cause == WaitCause.ABSENT)
     ):
-        restored = _name(ledger, state.decision.restored)
+        restored = ledger.context.view.list_names(state.decision.restored)
         deadlines = [tracker.find_restore_deadline(peer) for peer in state.decision.restored]
         deadline = min((each for each in deadlines if each is not None), default=math.inf)
         if math.isinf(deadline):
-            return Wait(
-                WaitCause.RESTORED,
-                absent,
-                action=Remedy(RemedyKind.START_DAEMON, absent),
-                others=restored,
-            )
+            action = Remedy(RemedyKind.START_DAEMON, absent)
+            return Wait(WaitCause.RESTORED, absent, action=action, others=restored)
         if now < deadline:
-            return Wait(
-                WaitCause.RESTORED,
-                absent,
-                deadline,
-                action=Remedy(RemedyKind.START_WITHOUT),
-                others=restored,
-            )
+            action = Remedy(RemedyKind.START_WITHOUT)
+            return Wait(WaitCause.RESTORED, absent, deadline, action=action, others=restored)
     if wait is None:
         return None
 
@@ -98,8 +87,4 @@ def _list_paused(ledger: LedgerState, participation: Participation) -> list[str]
     _, members = ledger.get_latest(participation.task_id)
     offers = ledger.offers[participation.task_id]
     paused = [peer for peer in members if peer in offers and offers[peer].status == Status.PAUSED]
-    return _name(ledger, [peer for peer in paused if not offers[peer].is_away])
-
-
-def _name(ledger: LedgerState, peers: Iterable[PeerId]) -> list[str]:
-    return sorted(map(ledger.context.view.name, peers))
+    return ledger.context.view.list_names([peer for peer in paused if not offers[peer].is_away])

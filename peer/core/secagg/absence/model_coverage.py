@@ -33,7 +33,8 @@ class CoverageReporter:
     ) -> None:
         assert isinstance(participation.statistics, SecureStatistics)
         self._ledger = ledger
-        self._participation = participation
+        self._task = participation.task
+        self._scope = participation.task_id
         self._part = participation.statistics
         self._tracker = tracker
         self._now = now
@@ -51,11 +52,9 @@ class CoverageReporter:
             # own last session.
             changes["epoch"] = max(status["epoch"], self._part.result.epoch.number)
         if "unfinished_after" in self._facts:
-            changes["contributors"] = self._list_names(times)
+            changes["contributors"] = self._ledger.context.view.list_names(times)
         if self._is_carried():
-            changes["is_current"] = self._ledger.state.scopes[
-                self._participation.task_id
-            ].is_current
+            changes["is_current"] = self._ledger.state.scopes[self._scope].is_current
         return changes
 
     def _is_carried(self) -> bool:
@@ -64,7 +63,7 @@ class CoverageReporter:
         """
         me = self._ledger.context.me
         own = self._part.attendance.current.find_snapshot(me)
-        number, _ = self._ledger.state.get_latest(self._participation.task_id)
+        number, _ = self._ledger.state.get_latest(self._scope)
         latest = [
             offer.attendance
             for offer in self._offers.values()
@@ -84,7 +83,7 @@ class CoverageReporter:
                 PeerId(bytes.fromhex(peer)): self._facts["at"]
                 for peer in self._facts["contributors"]
             }
-        number, members = self._ledger.state.get_latest(self._participation.task_id)
+        number, members = self._ledger.state.get_latest(self._scope)
         times: dict[PeerId, int | None] = dict.fromkeys(members)
         for offer in self._offers.values():
             if offer.attendance is not None and (offer.number, offer.members) == (number, members):
@@ -101,7 +100,7 @@ class CoverageReporter:
         missing = self._find_missing(times)
         return {
             "devices": sorted(devices, key=lambda device: device["name"]),
-            "missing": self._list_names(missing),
+            "missing": self._ledger.context.view.list_names(missing),
             "is_unfinished": "unfinished_after" in self._facts,
             "summary": self._summarize({peer: times[peer] for peer in offline}, missing),
         }
@@ -134,7 +133,7 @@ class CoverageReporter:
             clauses.append(clause)
         if missing:
             clauses.append(self._describe_missing(missing))
-        if offline and self._tracker.can_subtract and self._is_included():
+        if offline and self._tracker.can_subtract and self._ledger.state.is_included(self._scope):
             clauses.append(
                 "keep this device on until an update has subtracted its rows, or that update will lose the offline devices too"
             )
@@ -142,19 +141,11 @@ class CoverageReporter:
 
     def _describe_missing(self, missing: set[PeerId]) -> str:
         clause = f"the model lacks the rows of {self._name_some(missing)}"
-        task = self._participation.task
-        if not task.carries_totals or len(self._select_offline(missing)) < len(missing):
+        if not self._task.carries_totals or len(self._select_offline(missing)) < len(missing):
             return clause
-        if task.hides_device_totals:
+        if self._task.hides_device_totals:
             return f"{clause} (offline); a device is added when it is online during an update"
         return f"{clause} (offline); a device is added when it is back"
 
-    def _is_included(self) -> bool:
-        _, members = self._ledger.state.get_latest(self._participation.task_id)
-        return self._ledger.context.me in members
-
-    def _list_names(self, peers: Iterable[PeerId]) -> list[str]:
-        return sorted(self._ledger.context.view.name(peer) for peer in peers)
-
     def _name_some(self, peers: Iterable[PeerId]) -> str:
-        return join_names(self._list_names(peers))
+        return join_names(self._ledger.context.view.list_names(peers))

@@ -22,7 +22,7 @@ from ...overlay.dissemination import FANOUT
 from ...tasks.participation import Participation
 from ..statistics import SecureStatistics
 
-Fetch = Callable[[Participation, str, Link, Seconds], list[Action]]
+Fetch = Callable[[Participation, str, Link, Seconds, str], list[Action]]
 """Callback that requests a group's aggregate from a neighbour, unless a request is already
 pending.
 """
@@ -66,15 +66,11 @@ class GroupSync:
         """Tell a newly connected neighbour which secure aggregation groups' sums it can download
         from this device.
         """
-        return self._announce(
-            [
-                (task, group)
-                for task, part in self._list_secure_parts()
-                if part.has_groups
-                for group in part.group_totals.epochs
-            ],
-            link,
-        )
+        groups = []
+        for task, part in self._list_secure_parts():
+            if part.has_groups:
+                groups += [(task, group) for group in part.group_totals.epochs]
+        return self._announce(groups, link)
 
     def link_lost(self, link: LinkId) -> None:
         self._offers.pop(link, None)
@@ -121,10 +117,8 @@ class GroupSync:
         if now >= self._others_at:
             announced, self._announced, self._others_at = self._announced, {}, math.inf
             for link in links:
-                actions += self._announce(
-                    [key for key, recipients in announced.items() if link.id not in recipients],
-                    link,
-                )
+                untold = [key for key, recipients in announced.items() if link.id not in recipients]
+                actions += self._announce(untold, link)
         if now >= self._news_at:
             news, self._news, self._news_at = sorted(self._news), set(), math.inf
             if len(links) > FANOUT:
@@ -183,33 +177,22 @@ class GroupSync:
         link = self._links.get(
             self._random.choice([link for link, epoch in known.items() if epoch == newest])
         )
-        return self._fetch(participation, group, link, now) if link is not None else []
+        return self._fetch(participation, part.name, link, now, group) if link is not None else []
 
     def _announce(self, groups: list[tuple[TaskId, str]], link: Link) -> list[Action]:
         """Tell a neighbour that the sums of the given aggregation groups are available, skipping
         those that it already has.
         """
-        if (
-            link.hello is None
-            or GROUPS not in link.hello.capabilities
-            or self._links.is_guest(link)
-        ):
+        if not link.supports(GROUPS) or self._links.is_guest(link):
             return []
         parts, known = dict(self._list_secure_parts()), self._offers.get(link.id, {})
-        totals = [
-            (task, group, parts[task].group_totals.epochs.get(group)) for task, group in groups
-        ]
-        news = [
-            (task, group, e)
-            for task, group, e in totals
-            if e is not None and ((task, group) not in known or known[task, group] < e)
-        ]
-        return [
-            self._links.send_message(
-                link, Total(task=task, group=group, number=e.number, starter=e.starter)
-            )
-            for task, group, e in news
-        ]
+        actions: list[Action] = []
+        for task, group in groups:
+            epoch = parts[task].group_totals.epochs.get(group)
+            if epoch is not None and ((task, group) not in known or known[task, group] < epoch):
+                total = Total(task=task, group=group, number=epoch.number, starter=epoch.starter)
+                actions.append(self._links.send_message(link, total))
+        return actions
 
     def _list_secure_parts(self) -> list[tuple[TaskId, SecureStatistics]]:
         return [

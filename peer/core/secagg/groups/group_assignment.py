@@ -104,10 +104,7 @@ class GroupAssigner:
         """Return True if a peer's software can split secure aggregation into groups. A disconnected
         peer is assumed to be able to.
         """
-        return all(
-            link.hello is None or GROUPS in link.hello.capabilities
-            for link in self._links.get_established(peer)
-        )
+        return all(link.supports(GROUPS) for link in self._links.get_established(peer))
 
     @property
     def unlinked(self) -> set[PeerId]:

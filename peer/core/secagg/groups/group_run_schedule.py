@@ -379,10 +379,7 @@ class RunSchedule:
 
     def _call(self, now: Seconds) -> list[Action]:
         task = self.participation.task
-        numbers = [
-            self._part.number,
-            *(epoch.number for epoch in self._part.group_totals.epochs.values()),
-        ]
+        numbers = [self._part.number, self._part.group_totals.highest_number]
         numbers += [known.number for known in (self.call, self.outcome) if known is not None]
         run = Epoch(max(numbers) + 1, self._context.me)
         assert self.pending_since is not None

@@ -4,10 +4,8 @@ run waits for.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from protocol.membership.identity import PeerId
 from protocol.secagg.group_run_messages import CALLING, FORMING, RUNNING, shorten_id
 
 from ....status.waits import Remedy, RemedyKind, Wait, WaitCause
@@ -32,8 +30,8 @@ def describe_group_runs(context: NodeContext, schedule: RunSchedule) -> TaskStat
     ]
     if participation.would_contribute:
         participants.append(context.me)
-    missing = _list_names(
-        context, (peer for peer in participants if shorten_id(peer) not in schedule.contributors)
+    missing = context.view.list_names(
+        peer for peer in participants if shorten_id(peer) not in schedule.contributors
     )
     known = {shorten_id(peer): peer for peer in (context.me, *context.view.neighbours)}
     online = {context.me, *schedule.readiness.list_participants()}
@@ -83,7 +81,7 @@ def refine_group_wait(
         return wait
     if schedule.phase == RUNNING:
         return Wait(WaitCause.GROUPS_TRAINING)
-    awaited = _list_names(context, schedule.readiness.list_awaited(now))
+    awaited = context.view.list_names(schedule.readiness.list_awaited(now))
     if awaited:
         return Wait(
             WaitCause.START,
@@ -109,9 +107,5 @@ def refine_group_wait(
         if shorten_id(peer) in schedule.contributors - online
     ]
     return Wait(
-        WaitCause.ABSENT, _list_names(context, offline), action=Remedy(RemedyKind.START_WITHOUT)
+        WaitCause.ABSENT, context.view.list_names(offline), action=Remedy(RemedyKind.START_WITHOUT)
     )
-
-
-def _list_names(context: NodeContext, peers: Iterable[PeerId]) -> list[str]:
-    return sorted(context.view.name(peer) for peer in peers)

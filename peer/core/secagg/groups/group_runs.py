@@ -145,12 +145,8 @@ class GroupRuns(Extension):
     def next_deadline(self) -> float | None:
         if self._is_dirty:
             return self._now
-        return min(
-            [
-                self._flood_at,
-                *(schedule.next_deadline(self._now) for schedule in self._schedules.values()),
-            ]
-        )
+        deadlines = [schedule.next_deadline(self._now) for schedule in self._schedules.values()]
+        return min([self._flood_at, *deadlines])
 
     @property
     def wanted(self) -> Collection[PeerId]:

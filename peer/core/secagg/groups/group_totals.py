@@ -32,6 +32,11 @@ class GroupTotals:
         """Groups whose aggregates form the current result."""
         self._refresh()
 
+    @property
+    def highest_number(self) -> int:
+        """The highest session number of any group's aggregate, or 0 if there is none."""
+        return max((epoch.number for epoch in self.epochs.values()), default=0)
+
     def get_total(self, group: str) -> tuple[Epoch, Arrays] | None:
         return self._known.get(group)
 
