@@ -336,6 +336,3 @@ by name.
 
 MODELS: Final = tuple(TABLE_KINDS)
 CLASSIFIERS: Final = tuple(name for name, kind in KINDS.items() if kind.does == "classifies")
-STATISTICS_MODELS: Final = tuple(
-    name for name, kind in TABLE_KINDS.items() if not (kind.is_trained or kind.is_boosted)
-)

@@ -108,11 +108,8 @@ class Fetches:
         if any((w.subject, w.group) == (subject, group) for w in self._pending.values()):
             return []
         self._pending[xid] = _PendingFetch(link, partner, subject, manifest, group, now + ANSWER_S)
-        return [
-            SendMessage(
-                link, Fetch(xid=xid, task=subject.task, part=subject.part, group=group), subject
-            )
-        ]
+        fetch = Fetch(xid=xid, task=subject.task, part=subject.part, group=group)
+        return [SendMessage(link, fetch, subject)]
 
     def receive(
         self, link: int, partner: PeerId, message: Message, now: float
@@ -153,15 +150,8 @@ class Fetches:
         except BadTensor:
             self._pending.pop(xid, None)
             return []
-        return [
-            Fetched(
-                pending.subject,
-                pending.partner,
-                Epoch(result.epoch, PeerId(result.starter)),
-                arrays,
-                pending.group,
-            )
-        ]
+        epoch = Epoch(result.epoch, PeerId(result.starter))
+        return [Fetched(pending.subject, pending.partner, epoch, arrays, pending.group)]
 
     def tick(self, now: float) -> list[Fetched]:
         self._pending = {x: w for x, w in self._pending.items() if w.deadline > now}

@@ -166,13 +166,11 @@ class Manifest:
         """The msgpack encoding of the arrays' names, shapes and merge rules, used for hashing. The
         default rule, "mean", is omitted.
         """
-        rules = [[spec.rule] if spec.rule != "mean" else [] for spec in self.tensors]
-        packed: bytes = msgpack.packb(
-            [
-                [spec.name, list(spec.shape), *rule]
-                for spec, rule in zip(self.tensors, rules, strict=True)
-            ]
-        )
+        entries = []
+        for spec in self.tensors:
+            rule = [spec.rule] if spec.rule != "mean" else []
+            entries.append([spec.name, list(spec.shape), *rule])
+        packed: bytes = msgpack.packb(entries)
         return packed
 
     def digest(self, task: bytes, part: str) -> bytes:
@@ -208,7 +206,7 @@ def encode(manifest: Manifest, arrays: Arrays, encoding: str, seed: int | None) 
     values = np.concatenate([arrays[spec.name].ravel() for spec in manifest.tensors]).astype(
         np.float64, copy=False
     )
-    if not float(np.max(np.abs(values))) <= _MAX_MAGNITUDE[encoding]:
+    if not _max_magnitude(values) <= _MAX_MAGNITUDE[encoding]:
         spec, largest = next(
             (s, magnitude)
             for s, a, z in manifest.pieces

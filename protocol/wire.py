@@ -86,13 +86,11 @@ class NotCanonical(WireError):
 
 
 class FieldType(Protocol):
-    """The type of a wire field. `check` returns the validated value or raises WireError, and
-    `plain` converts it for msgpack.
+    """The type of a wire field. `check` returns the validated value or raises WireError. Lists and
+    structures also have `plain`, which converts a value for msgpack.
     """
 
     def check(self, value: Any, where: str) -> Any: ...
-
-    def plain(self, value: Any) -> Any: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,9 +107,6 @@ class UInt:
             raise OutOfBounds(f"{where}: {value} is not within {self.low}..{self.high}")
         return value
 
-    def plain(self, value: int) -> int:
-        return value
-
 
 @dataclass(frozen=True, slots=True)
 class Bool:
@@ -120,9 +115,6 @@ class Bool:
     def check(self, value: Any, where: str) -> bool:
         if type(value) is not bool:
             raise WrongType(f"{where}: true or false is needed")
-        return value
-
-    def plain(self, value: bool) -> bool:
         return value
 
 
@@ -144,9 +136,6 @@ class Float:
             raise OutOfBounds(f"{where}: {value} is not within {self.low}..{self.high}")
         return value
 
-    def plain(self, value: float) -> float:
-        return value
-
 
 @dataclass(frozen=True, slots=True)
 class Bytes:
@@ -160,9 +149,6 @@ class Bytes:
             raise WrongType(f"{where}: a byte string is needed")
         if not self.low <= len(value) <= self.high:
             raise OutOfBounds(f"{where}: {len(value)} bytes, not {self.low}..{self.high}")
-        return value
-
-    def plain(self, value: bytes) -> bytes:
         return value
 
 
@@ -197,9 +183,6 @@ class Text:
             raise OutOfBounds(f"{where}: control characters are not allowed in text")
         return value
 
-    def plain(self, value: str) -> str:
-        return value
-
 
 @dataclass(frozen=True, slots=True)
 class Choice:
@@ -215,9 +198,6 @@ class Choice:
         if value not in self.words:
             raise OutOfBounds(f"{where}: not one of {', '.join(self.words)}")
         return self.words[self.words.index(value)]
-
-    def plain(self, value: str) -> str:
-        return value
 
 
 @dataclass(frozen=True, slots=True)
@@ -315,9 +295,9 @@ class _FieldTable:
     named: tuple[tuple[str, FieldType, bool, str], ...]
     """The (name, type, is_optional, qualified name for error messages) of each field."""
     names: frozenset[str]
-    plain: tuple[tuple[str, FieldType, bool], ...]
-    """The (name, type, is_nested) of each field. Only lists and structures need conversion before
-    packing.
+    plain: tuple[tuple[str, Many | Nested | None], ...]
+    """The name of each field, with its type if that is a list or a structure. Only those need
+    conversion before packing.
     """
 
 
@@ -338,7 +318,9 @@ def _get_field_table(structure: type[Structure]) -> _FieldTable:
             (name, kind, is_optional, f"{structure.__name__}.{name}")
             for name, kind, is_optional in mapping
         )
-        plain = tuple((name, kind, isinstance(kind, Many | Nested)) for name, kind, _ in mapping)
+        plain = tuple(
+            (name, kind if isinstance(kind, Many | Nested) else None) for name, kind, _ in mapping
+        )
         _FIELD_TABLES[structure] = _FieldTable(
             mapping, named, frozenset(name for name, _, _ in mapping), plain
         )
@@ -481,7 +463,7 @@ def _build(structure: type[S], mapping: dict[str, Any], where: str) -> S:
 
 def _to_plain(value: Structure) -> dict[str, Any]:
     return {
-        name: kind.plain(v) if is_nested else v
-        for name, kind, is_nested in _get_field_table(type(value)).plain
+        name: v if kind is None else kind.plain(v)
+        for name, kind in _get_field_table(type(value)).plain
         if (v := getattr(value, name)) is not None
     }

@@ -151,10 +151,14 @@ class EgressGate:
             before = self._terms.get(task, NO_TERMS)
             grant = before if before.is_whole else NO_TERMS
         self._terms[task] = grant
-        self._records[task] = SignedGrant.signed(
-            task, participation.describe(), grant, now, self._key, self._name_of
-        )
+        self._records[task] = self.sign_grant(task, participation.describe(), grant, now)
         return KeepGrant(task, self._records[task])
+
+    def sign_grant(
+        self, task: TaskId, shown: dict[str, Any], grant: Grant, now: Seconds
+    ) -> SignedGrant:
+        """Sign the owner's terms together with the description that the owner was shown."""
+        return SignedGrant.signed(task, shown, grant, now, self._key, self._name_of)
 
     def sign_unsigned_grants(
         self, participations: Iterable[GrantedTask], now: Seconds
@@ -264,7 +268,7 @@ class EgressGate:
         ):
             return False
         self._mark_exact(participation)
-        entry = self._build_entry(consent, "statistics", to, payload, now)
+        entry = self.build_entry(consent, "statistics", to, payload, now)
         self._log(consent, replace(entry, epoch=number, is_own=True))
         return True
 
@@ -298,7 +302,7 @@ class EgressGate:
         if refusal is not None:
             return refusal
         self._mark_exact(participation)
-        entry = self._build_entry(consent, part, to, masked_input, now)
+        entry = self.build_entry(consent, part, to, masked_input, now)
         self._log(consent, replace(entry, epoch=number, is_masked=True))
         return None
 
@@ -373,7 +377,7 @@ class EgressGate:
             consent, to, now, None if is_continuation else self._last.get(subject, self.started_at)
         )
         if denial is None:
-            entry = self._build_entry(consent, part, to, payload, now, payload_digest)
+            entry = self.build_entry(consent, part, to, payload, now, payload_digest)
             self._log(consent, replace(entry, is_masked=is_masked))
         return denial
 
@@ -451,7 +455,7 @@ class EgressGate:
 
     # Audit log
 
-    def _build_entry(
+    def build_entry(
         self,
         consent: Consent,
         part: str,
@@ -460,6 +464,7 @@ class EgressGate:
         now: Seconds,
         payload_digest: bytes | None = None,
     ) -> AuditEntry:
+        """Return the audit entry of a payload for the peer `to`, without logging it."""
         return AuditEntry(
             now,
             consent.id,

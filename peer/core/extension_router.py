@@ -92,9 +92,8 @@ class ExtensionRouter:
         """
         for extension in self._all:
             if size <= extension.expected_bytes.get((link.id, xid), 0):
-                extension.expect_chunks(
-                    link, xid, extension.expected_bytes.pop((link.id, xid)) - size
-                )
+                expected = extension.expected_bytes.pop((link.id, xid))
+                extension.expect_chunks(link, xid, expected - size)
                 return extension
         return None
 

@@ -122,10 +122,8 @@ class PrivacyBudgets:
             kept = self.resolve(second)
             if merged == kept:
                 continue
-            for key in [
-                merged,
-                *(key for key, target in self._aliases.items() if target == merged),
-            ]:
+            earlier = [key for key, target in self._aliases.items() if target == merged]
+            for key in [merged, *earlier]:
                 self._aliases[key] = kept
                 records[ALIAS_NAMESPACE, key] = StoreValue(ALIAS_NAMESPACE, key, kept.encode())
             if merged not in self._budgets:

@@ -14,7 +14,7 @@ from protocol.frames import encode_frame
 from protocol.light_dataclasses import dataclass
 from protocol.membership.identity import PeerId
 from protocol.messages import CHUNK_TYPE, Message
-from protocol.tensors import MAX_CHUNK_BYTES
+from protocol.tensors import chunks
 
 from .events import Action, LinkId, Seconds, Send
 from .jobs import Job, JobResult
@@ -162,11 +162,7 @@ class Extension:
         """Return the actions that send a payload in chunks. An earlier message must have announced
         its id and size.
         """
-        starts = range(0, len(payload), MAX_CHUNK_BYTES)
-        return [
-            Send(link.id, encode_frame(CHUNK_TYPE, xid + payload[start : start + MAX_CHUNK_BYTES]))
-            for start in starts
-        ]
+        return [Send(link.id, encode_frame(CHUNK_TYPE, chunk)) for chunk in chunks(xid, payload)]
 
     def expect_chunks(self, link: Link, xid: bytes, size: int) -> None:
         """Register an incoming payload of `size` bytes with the id `xid`, so that its chunks are

@@ -22,9 +22,8 @@ from protocol.frames import encode_frame, message_frame
 from protocol.membership.identity import PeerId
 from protocol.messages import CHUNK_TYPE, Accept, Fetch, Message, Propose
 from protocol.result_download import RESULT_ENCODING
-from protocol.tensors import Arrays, NotFiniteValue, chunks, digest
+from protocol.tensors import Arrays, NotFiniteValue, chunks
 
-from ..consent.audit_log import AuditEntry
 from .device_count_sync import DeviceCountSync
 from .events import Action, LinkId, Seconds, Send, TaskId
 from .model_state import Part, Snapshot
@@ -172,19 +171,11 @@ class StateDisclosure:
         is_result = answer is not None and answer.payload is payload
         part = participation.parts[subject.part]
         epoch = answer.epoch if is_result and answer is not None else part.epoch
-        fields = (
-            subject.task,
-            participation.task.name,
-            subject.part,
-            to,
-            self._view.name(to),
-            len(payload),
-            digest(payload),
-        )
+        consent = self._gate.get_consent(participation)
+        entry = self._gate.build_entry(consent, subject.part, to, payload, now)
+        number = epoch.number if epoch is not None else 0
         is_own = part.is_unmixed and not is_result
-        self._gate.log_disclosure(
-            AuditEntry(now, *fields, epoch.number if epoch is not None else 0, is_result, is_own)
-        )
+        self._gate.log_disclosure(replace(entry, epoch=number, is_result=is_result, is_own=is_own))
         if not is_result:
             self.payload_sizes[subject] = len(payload)
 

@@ -124,9 +124,8 @@ class StatusReporter:
         if task.has_private_sums and state == "listening" and participation.has_rows:
             waits.append(find_legacy_shortage(secagg.ledger.context, participation))
         waits.append(find_removal_wait(participation, self._view, now))
-        partners = self._view.partners(participation.task_id, with_lost=True)
         wait = choose_wait([own_wait, *waits])
-        wait = diagnosis.explain(wait, {partner.peer for partner in partners})
+        wait = diagnosis.explain(wait, set(self._view.list_participants(participation.task_id)))
 
         is_contributing = participation.decision == "accepted" and participation.has_rows
         is_stopped = (
@@ -232,10 +231,8 @@ def describe_stored_coverage(
         is_online = peer == me or view.is_linked(peer)
         devices.append({"name": view.name(peer), "as_of": signed, "is_online": is_online})
     devices.sort(key=lambda device: device["name"])
-    partners = view.partners(participation.task_id, with_lost=True)
-    missing = view.list_names(
-        partner.peer for partner in partners if partner.peer not in contributors
-    )
+    partners = view.list_participants(participation.task_id)
+    missing = view.list_names(peer for peer in partners if peer not in contributors)
 
     clauses = []
     offline = [device for device in devices if not device["is_online"]]

@@ -352,10 +352,7 @@ class TrainingRunSync(Extension):
         contributed to them.
         """
         run = tracker.weights.run
-        peers = [
-            partner.peer
-            for partner in self.context.view.partners(tracker.participation.task_id, with_lost=True)
-        ]
+        peers = self.context.view.list_participants(tracker.participation.task_id)
         result = tracker.participation.statistics.result
         if result is not None:
             peers += [PeerId(bytes.fromhex(peer)) for peer in result.facts.get("devices", ())]

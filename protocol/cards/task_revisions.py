@@ -78,15 +78,9 @@ def extend_task(
         known = column.texts or ()
         added = _select_new(known, categories.get(column.origin, ())) if column.is_other else []
         for text in added:
-            columns.append(
-                Column(
-                    _name_feature(column.origin, text, names),
-                    False,
-                    source=column.source,
-                    texts=(text,),
-                )
-            )
-            names.add(columns[-1].name)
+            name = _name_feature(column.origin, text, names)
+            columns.append(Column(name, False, source=column.source, texts=(text,)))
+            names.add(name)
         columns.append(replace(column, texts=(*known, *added)) if added else column)
     extra_targets = []
     for target in task.extra_targets or ():

@@ -326,10 +326,8 @@ class Task(TaskRecord):
             )
         if self.model in ("rff-ridge", "rff-ridge-classifier") and size > MAX_FEATURES:
             raise OutOfBounds(f"{size:,} features; {MAX_FEATURES:,} is the maximum")
-        if (
-            self.model == "k-means"
-            and (count := self.setting("size", DEFAULT_CLUSTERS) * d) > MAX_CENTRES
-        ):
+        count = self.setting("size", DEFAULT_CLUSTERS) * d
+        if self.model == "k-means" and count > MAX_CENTRES:
             raise OutOfBounds(
                 f"{count:,} values in all cluster centres; {MAX_CENTRES:,} is the maximum"
             )
@@ -356,11 +354,8 @@ class Task(TaskRecord):
                 raise OutOfBounds(
                     f"{bins:,} histogram bins in all columns; {MAX_BINS:,} is the maximum"
                 )
-        if (
-            self.model == "categories"
-            and (count := self.setting("size", DEFAULT_CATEGORIES) * len(self.columns))
-            > MAX_CATEGORIES
-        ):
+        count = self.setting("size", DEFAULT_CATEGORIES) * len(self.columns)
+        if self.model == "categories" and count > MAX_CATEGORIES:
             raise OutOfBounds(
                 f"{count:,} categories in all columns; {MAX_CATEGORIES:,} is the maximum"
             )

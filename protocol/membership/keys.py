@@ -80,7 +80,8 @@ def public_key(raw: bytes) -> Ed25519PublicKey:
 
 def raw_public_key(key: Ed25519PublicKey | Ed25519PrivateKey) -> bytes:
     """Return the raw 32-byte wire encoding of a public key."""
-    return _public(key).public_bytes(Encoding.Raw, PublicFormat.Raw)
+    public = key.public_key() if isinstance(key, Ed25519PrivateKey) else key
+    return public.public_bytes(Encoding.Raw, PublicFormat.Raw)
 
 
 def peer_id(key: Ed25519PublicKey | Ed25519PrivateKey) -> PeerId:
@@ -99,7 +100,3 @@ def format_short_id(peer: bytes) -> str:
     """
     text = base64.b32encode(peer[:5]).decode()
     return f"{text[:4]}-{text[4:]}"
-
-
-def _public(key: Ed25519PublicKey | Ed25519PrivateKey) -> Ed25519PublicKey:
-    return key.public_key() if isinstance(key, Ed25519PrivateKey) else key

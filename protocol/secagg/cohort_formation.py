@@ -113,17 +113,9 @@ class CohortFormation:
                 task, [m for m in joined.roster.members if m not in entries], entries[self._me]
             )
         state.since, state.tries = now, min(state.tries + 1, 16)
-        return self._join_cohort(
-            task,
-            state,
-            Cohort(
-                state.highest_number + 1,
-                self._me,
-                state.participant.members,
-                state.participant.group,
-            ),
-            now,
-        )
+        participant = state.participant
+        cohort = Cohort(state.highest_number + 1, self._me, participant.members, participant.group)
+        return self._join_cohort(task, state, cohort, now)
 
     def _join_cohort(
         self, task: bytes, state: TaskState, cohort: Cohort, now: float

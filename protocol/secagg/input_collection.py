@@ -343,9 +343,5 @@ class MaskedInputCollector:
 
     @property
     def deadline(self) -> float:
-        return min(
-            [
-                self.last_progress_at + self.timeout_s,
-                *(since + MEMBER_TIMEOUT_S for since in self._unreachable_since.values()),
-            ]
-        )
+        lost_at = [since + MEMBER_TIMEOUT_S for since in self._unreachable_since.values()]
+        return min([self.last_progress_at + self.timeout_s, *lost_at])

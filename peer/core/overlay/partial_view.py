@@ -485,6 +485,10 @@ class View:
             self._partners[task, with_lost] = partners
         return self._partners[task, with_lost]
 
+    def list_participants(self, task: bytes) -> list[PeerId]:
+        """Return the ids of the other participants in a task, including lost ones."""
+        return [partner.peer for partner in self.partners(task, with_lost=True)]
+
     def sample(self, peer: PeerId, can_decode: Callable[[bytes], bool]) -> list[bytes]:
         """Return a random sample of live neighbours' signed advertisements, from which `peer` can
         discover other members.

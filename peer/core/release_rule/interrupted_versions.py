@@ -77,10 +77,8 @@ class InterruptedVersions:
             for member in graph.get_members(version)
             if member in graph.accounts and get_owner(member) not in carried
         ]
-        return (
-            sum(version not in graph.accounts[member].versions for member in members)
-            >= version.quorum - 1
-        )
+        n_outside = sum(version not in graph.accounts[member].versions for member in members)
+        return n_outside >= version.quorum - 1
 
     def _get_delay(self, version: Version) -> float:
         state = self._ledger.scopes.get(version.scope)

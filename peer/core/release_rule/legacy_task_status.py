@@ -19,9 +19,7 @@ if TYPE_CHECKING:
 
 def find_legacy_shortage(context: NodeContext, participation: Participation) -> Wait | None:
     """Return why too few devices are present in a task in the 0.2.0 format."""
-    partners = [
-        neighbour.peer for neighbour in context.view.partners(participation.task_id, with_lost=True)
-    ]
+    partners = context.view.list_participants(participation.task_id)
     required = participation.task.thresholds.min_peers
     if len(partners) + 1 >= required:
         return _await_offline(context, partners)

@@ -265,7 +265,7 @@ class LegacyTasks:
         context = self._ledger.context
         rows = hash_arrays({"marks": opened.arrays["marks"]})
         known = sorted({*context.view.neighbours, *context.membership.certificates} - {self._me})
-        partners = [neighbour.peer for neighbour in context.view.partners(task, with_lost=True)]
+        partners = context.view.list_participants(task)
         searched = known if len(known) <= MAX_SEARCHED_MEMBERS else []
         subsets: list[Sequence[PeerId]] = [partners]
         for size in range(2, len(searched) + 1):

@@ -6,13 +6,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
-from protocol.membership.identity import PeerId
 from protocol.signed_envelopes import sign_card
 from protocol.studies.messages import MAX_QUEUED
 from protocol.studies.study_definition import MAX_DEVICES, QUESTION, Question
 from protocol.wire import WireError
 
-from ...consent.signed_grant import SignedGrant
 from ..events import Action, Persist, Seconds, merge_persists
 from ..notifications import StudyAsked
 from ..persisted_records import KeepGrant
@@ -58,14 +56,7 @@ def accept(
         "ends": None,
     }
     shown["columns"] = [{"name": column.name} for column in card.columns]
-    grant = SignedGrant.signed(
-        log.id,
-        shown,
-        enrolment.grant,
-        now,
-        context.membership.identity.key,
-        lambda peer: context.view.name(PeerId(peer)),
-    )
+    grant = context.gate.sign_grant(log.id, shown, enrolment.grant, now)
     is_optional = (
         is_optional and not card.epsilon and not card.is_per_site
     ) or log.record.decision == "optional"

@@ -180,9 +180,8 @@ class Member:
         if not self.has_data and self.log.record.enrolment is not None:
             self.log.record.enrolment = None
             actions.append(Train(self.log.id, DeleteStudyRows()))
-            if (
-                dataset := self.ledger.state.datasets.by_scope.get(self.log.id)
-            ) is not None and len(dataset.record.scopes) == 1:
+            dataset = self.ledger.state.datasets.by_scope.get(self.log.id)
+            if dataset is not None and len(dataset.record.scopes) == 1:
                 actions += self.ledger.delete_copies(self.log.id)
         return actions + self.log.persist()
 
@@ -382,10 +381,10 @@ class Member:
         for `attempt` is no longer valid.
         """
         permit = self.permit = self._find_permit(attempt)
-        if (
-            permit is None
-            or (actions := self.ledger.commit(self.log.id, permit.digest, attempt.members)) is None
-        ):
+        if permit is None:
+            return None
+        actions = self.ledger.commit(self.log.id, permit.digest, attempt.members)
+        if actions is None:
             return None
         # The ledger then offers a repeat of this version to every retry.
         self.ledger.abort(self.log.id)

@@ -94,11 +94,8 @@ class TaskLifecycle(Extension):
             set(participation.task.expected or ()) - participation.excused if is_waiting else set()
         )
         clusters = (task, *participation.other_clusters)
-        partners = {
-            neighbour.peer
-            for cluster in clusters
-            for neighbour in self.context.view.partners(cluster, with_lost=True)
-        }
+        view = self.context.view
+        partners = {peer for cluster in clusters for peer in view.list_participants(cluster)}
         return tuple(sorted({self.context.me, *expected, *partners})[:MAX_EXPECTED])
 
     def find_maintainer(self, task: TaskId) -> PeerId | None:
@@ -522,9 +519,8 @@ class TaskLifecycle(Extension):
         """Move this device from one cluster's copy of a task to another's, keeping the owner's
         sharing restrictions.
         """
-        actions = (
-            self._commands.leave(old.task_id, False, now) if old.decision == "accepted" else []
-        )
+        is_accepted = old.decision == "accepted"
+        actions = self._commands.leave(old.task_id, False, now) if is_accepted else []
         records = (
             *self._lineage.supersede(old.task_id, new.task_id),
             *self._copy_restrictions(old, new, now),

@@ -25,7 +25,6 @@ from protocol.wire import decode
 
 from ...consent.audit_log import CARD
 from ...consent.grants import Grant
-from ...consent.signed_grant import SignedGrant
 from ...consent.vertical_disclosures import derive_vertical_record
 from ...text.user_messages import describe_message
 from ..egress import Consent
@@ -198,11 +197,11 @@ class VerticalCoordinator(Extension):
         task.is_training_due = task.is_lead
         task.revisions[task.position] = task.revisions.get(task.position, 0) + 1
         task.report.pop("request", None)
-        name_of = self.context.view.name
+        lead = self.context.view.name(task.peers[0])
         chosen = ", ".join(
             f"{name}={value}" for name, value in msgspec.structs.asdict(terms).items()
         )
-        disclosed = derive_vertical_record(task.card, task.position, name_of(task.peers[0]))
+        disclosed = derive_vertical_record(task.card, task.position, lead)
         text = " ".join([*disclosed.list_details(), f"Terms: {chosen}."])
         columns = [{"name": name} for name in task.table.columns]
         shown = {
@@ -212,10 +211,8 @@ class VerticalCoordinator(Extension):
             "leaves": text,
             "ends": None,
         }
-        grant, key = Grant(only=tuple(task.counterparties)), self.context.membership.identity.key
-        signed = SignedGrant.signed(
-            task.id, shown, grant, now, key, lambda peer: name_of(PeerId(peer))
-        )
+        grant = Grant(only=tuple(task.counterparties))
+        signed = self.context.gate.sign_grant(task.id, shown, grant, now)
         task.grant_name = signed.name
         exact = self.context.gate.budgets.mark_exact(task.table.dataset, task.table.label)
         return self._save(task, KeepGrant(task.id, signed), *exact)

@@ -99,11 +99,7 @@ class AbsenceTracker:
             self._link_changes = links.changes
             self._older_peers = {}
         if capability not in self._older_peers:
-            older = [
-                link
-                for link in links
-                if link.hello is not None and capability not in link.hello.capabilities
-            ]
+            older = [link for link in links.get_established() if not link.supports(capability)]
             self._older_peers[capability] = {link.peer for link in older if link.peer is not None}
         offers = self._ledger.state.offers.get(self._scope, {})
         return not any(
@@ -211,9 +207,8 @@ class AbsenceTracker:
             or self._part.has_groups
         ):
             return False
-        return bool(
-            self._part.attendance.current.kept
-        ) and self._ledger.context.gate.is_unrestricted(self._scope)
+        has_snapshots = bool(self._part.attendance.current.kept)
+        return has_snapshots and self._ledger.context.gate.is_unrestricted(self._scope)
 
     def start_subtraction(self, sums: SecureAggregation, carry: Carry, now: float) -> list[Effect]:
         """Begin to subtract this device's snapshot in the session that has just been agreed."""

@@ -200,9 +200,7 @@ class GroupAssigner:
             if task.wait_for_absent is not None:
                 # Sleeping devices count too. Otherwise groups would merge every night, and each
                 # merge starts their totals from zero.
-                responsive = [
-                    n.peer for n in self._view.partners(participation.task_id, with_lost=True)
-                ]
+                responsive = self._view.list_participants(participation.task_id)
             min_size = min_group_size(task.colluders, self.max_cohort_size)
             part.group = assign_group(
                 self._me, responsive, self._get_max_group_size(task, len(responsive) + 1), min_size

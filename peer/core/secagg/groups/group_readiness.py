@@ -105,9 +105,7 @@ class GroupReadiness:
         task = self._participation.task
         if self._part.is_shared or self._participation.is_started or now >= task.start_deadline:
             return []
-        answered = {
-            partner.peer for partner in self._context.view.partners(self._task, with_lost=True)
-        }
+        answered = set(self._context.view.list_participants(self._task))
         answered |= {self._context.me, *self._participation.excused}
         awaited = [PeerId(peer) for peer in task.expected or () if peer not in answered]
         if now >= task.wake_deadline:
@@ -134,6 +132,4 @@ class GroupReadiness:
         offers = self._ledger.state.offers.get(self._task, {})
         _, members = self._ledger.state.get_latest(self._task)
         left = {peer for peer, offer in offers.items() if offer.status == Status.LEFT}
-        return not left.isdisjoint(members) or not self._ledger.state.absences.revoked.isdisjoint(
-            members
-        )
+        return not left.union(self._ledger.state.absences.revoked).isdisjoint(members)

@@ -25,9 +25,7 @@ def describe_group_runs(context: NodeContext, schedule: RunSchedule) -> TaskStat
     if not schedule.is_outcome_current:
         return {}
     participation = schedule.participation
-    participants = [
-        partner.peer for partner in context.view.partners(participation.task_id, with_lost=True)
-    ]
+    participants = context.view.list_participants(participation.task_id)
     if participation.would_contribute:
         participants.append(context.me)
     missing = context.view.list_names(
