@@ -50,7 +50,6 @@ class ExchangeCoordinator:
     ) -> None:
         self._me = context.me
         self._tasks = context.table.supported
-        self._links = context.links
         self._view = context.view
         self._random = context.random
         self._training_runs = training_runs
