@@ -236,11 +236,7 @@ class View:
             elif peer in met:
                 neighbour.silent_since = now
         for peer in met:
-            if (
-                peer != self._me
-                and peer not in self.neighbours
-                and len(self.neighbours) < self._max_neighbours
-            ):
+            if peer != self._me and peer not in self.neighbours and not self.is_full:
                 self._add_absent(peer, cards.get(peer))
 
     def _add_absent(self, peer: PeerId, card: bytes | None) -> None:
@@ -489,6 +485,10 @@ class View:
             self._partners[task, with_lost] = partners
         return self._partners[task, with_lost]
 
+    def list_participants(self, task: bytes) -> list[PeerId]:
+        """Return the ids of the other participants in a task, including lost ones."""
+        return [partner.peer for partner in self.partners(task, with_lost=True)]
+
     def sample(self, peer: PeerId, can_decode: Callable[[bytes], bool]) -> list[bytes]:
         """Return a random sample of live neighbours' signed advertisements, from which `peer` can
         discover other members.
@@ -532,6 +532,10 @@ class View:
             return self.display_names[peer]
         neighbour = self.neighbours.get(peer)
         return (neighbour.name if neighbour else None) or format_short_id(peer)
+
+    def list_names(self, peers: Iterable[PeerId]) -> list[str]:
+        """Return the sorted display names of some peers."""
+        return sorted(map(self.name, peers))
 
     def describe(
         self, tasks: Mapping[TaskId, str], revoked: Iterable[PeerId]
@@ -605,18 +609,12 @@ class View:
             silent = [n for n in self.neighbours.values() if not n.links and is_unresponsive(n)]
             self._evict(silent, excess)
             self._may_be_silent = len(silent) > excess
-        if len(self.neighbours) >= self._max_neighbours and self._distance(newcomer) < (
-            radius := self._get_nearest_radius()
-        ):
-            self._evict(
-                [
-                    n
-                    for n in self.neighbours.values()
-                    if not n.links and self._distance(n.peer) > radius
-                ],
-                1,
-            )
-        return len(self.neighbours) < self._max_neighbours
+        if self.is_full:
+            radius = self._get_nearest_radius()
+            if self._distance(newcomer) < radius:
+                unlinked = [n for n in self.neighbours.values() if not n.links]
+                self._evict([n for n in unlinked if self._distance(n.peer) > radius], 1)
+        return not self.is_full
 
     def _distance(self, peer: PeerId) -> int:
         """Return the XOR distance between the first 64 bits of this peer's id and another's."""

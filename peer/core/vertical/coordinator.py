@@ -25,7 +25,6 @@ from protocol.wire import decode
 
 from ...consent.audit_log import CARD
 from ...consent.grants import Grant
-from ...consent.signed_grant import SignedGrant
 from ...consent.vertical_disclosures import derive_vertical_record
 from ...text.user_messages import describe_message
 from ..egress import Consent
@@ -127,13 +126,8 @@ class VerticalCoordinator(Extension):
         position = next(
             (index for index, party in enumerate(card.parties) if party.peer == self.context.me), 0
         )
-        has_room = (
-            sum(
-                task.peers[0] == sender and task.decision == "offered"
-                for task in self.tasks.values()
-            )
-            < MAX_TASKS_PER_LEAD
-        )
+        unanswered = [task for task in self.tasks.values() if task.decision == "offered"]
+        has_room = sum(task.peers[0] == sender for task in unanswered) < MAX_TASKS_PER_LEAD
         if (
             offer is None
             or not position
@@ -203,11 +197,11 @@ class VerticalCoordinator(Extension):
         task.is_training_due = task.is_lead
         task.revisions[task.position] = task.revisions.get(task.position, 0) + 1
         task.report.pop("request", None)
-        name_of = self.context.view.name
+        lead = self.context.view.name(task.peers[0])
         chosen = ", ".join(
             f"{name}={value}" for name, value in msgspec.structs.asdict(terms).items()
         )
-        disclosed = derive_vertical_record(task.card, task.position, name_of(task.peers[0]))
+        disclosed = derive_vertical_record(task.card, task.position, lead)
         text = " ".join([*disclosed.list_details(), f"Terms: {chosen}."])
         columns = [{"name": name} for name in task.table.columns]
         shown = {
@@ -217,16 +211,11 @@ class VerticalCoordinator(Extension):
             "leaves": text,
             "ends": None,
         }
-        grant, key = Grant(only=tuple(task.counterparties)), self.context.membership.identity.key
-        signed = SignedGrant.signed(
-            task.id, shown, grant, now, key, lambda peer: name_of(PeerId(peer))
-        )
+        grant = Grant(only=tuple(task.counterparties))
+        signed = self.context.gate.sign_grant(task.id, shown, grant, now)
         task.grant_name = signed.name
-        return self._save(
-            task,
-            KeepGrant(task.id, signed),
-            *self.context.gate.budgets.mark_exact(task.table.dataset, task.table.label),
-        )
+        exact = self.context.gate.budgets.mark_exact(task.table.dataset, task.table.label)
+        return self._save(task, KeepGrant(task.id, signed), *exact)
 
     def _approve(self, now: Seconds, task: VerticalTask, digest: str) -> list[Action]:
         """Approve the request for scores that has this digest. An empty digest declines the waiting
@@ -342,15 +331,10 @@ class VerticalCoordinator(Extension):
 
     @property
     def wanted(self) -> Collection[PeerId]:
-        peers = [
-            *self._local_offers,
-            *(
-                peer
-                for task in self.tasks.values()
-                if task.decision != "left"
-                for peer in task.counterparties
-            ),
-        ]
+        peers = list(self._local_offers)
+        for task in self.tasks.values():
+            if task.decision != "left":
+                peers += task.counterparties
         return [peer for peer in peers if self.link_to(peer) is None]
 
     def _announce(self, link: Link, now: Seconds) -> list[Action]:
@@ -439,11 +423,7 @@ class VerticalCoordinator(Extension):
         return states
 
     def _get_progress(self, task: VerticalTask) -> tuple[str, float] | None:
-        return next(
-            (
-                run.progress
-                for run in self._runs.active.values()
-                if run.task is task and run.kind is StartTraining
-            ),
-            None,
-        )
+        for run in self._runs.active.values():
+            if run.task is task and run.kind is StartTraining:
+                return run.progress
+        return None

@@ -104,10 +104,7 @@ class GroupAssigner:
         """Return True if a peer's software can split secure aggregation into groups. A disconnected
         peer is assumed to be able to.
         """
-        return all(
-            link.hello is None or GROUPS in link.hello.capabilities
-            for link in self._links.get_established(peer)
-        )
+        return all(link.supports(GROUPS) for link in self._links.get_established(peer))
 
     @property
     def unlinked(self) -> set[PeerId]:
@@ -203,9 +200,7 @@ class GroupAssigner:
             if task.wait_for_absent is not None:
                 # Sleeping devices count too. Otherwise groups would merge every night, and each
                 # merge starts their totals from zero.
-                responsive = [
-                    n.peer for n in self._view.partners(participation.task_id, with_lost=True)
-                ]
+                responsive = self._view.list_participants(participation.task_id)
             min_size = min_group_size(task.colluders, self.max_cohort_size)
             part.group = assign_group(
                 self._me, responsive, self._get_max_group_size(task, len(responsive) + 1), min_size
