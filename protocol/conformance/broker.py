@@ -65,10 +65,7 @@ class BrokerConnector:
 
         Raises NotRun if the broker is unreachable.
         """
-        room = room or self.namespace()
-        mailbox = Mailbox(
-            room, secrets.token_bytes(MAILBOX_BYTES), room.mailbox(self.target), self._client()
-        )
+        mailbox = self._create_mailbox(room or self.namespace())
         try:
             mailbox.subscribe()
             yield mailbox
@@ -79,16 +76,13 @@ class BrokerConnector:
         """Open a stream through the MQTT broker to the peer under test, and return it after the TLS
         handshake.
         """
-        room = self.namespace()
-        box = Mailbox(
-            room, secrets.token_bytes(MAILBOX_BYTES), room.mailbox(self.target), self._client()
-        )
+        box = self._create_mailbox(self.namespace())
         box.subscribe()
         stream = RelayedTlsStream(box, make_tls_context(identity))
         stream.handshake()
         return stream
 
-    def _client(self) -> mqtt.Client:
+    def _create_mailbox(self, room: TopicNamespace) -> Mailbox:
         url = urlsplit(self.url)
         client = mqtt.Client(CallbackAPIVersion.VERSION2)
         if url.username:
@@ -102,7 +96,7 @@ class BrokerConnector:
                 f"The broker {self.url} cannot be reached: {describe_error(error)}.",
                 "start the broker, then run the command again",
             ) from None
-        return client
+        return Mailbox(room, secrets.token_bytes(MAILBOX_BYTES), room.mailbox(self.target), client)
 
 
 @dataclass(slots=True)
@@ -199,15 +193,11 @@ class Mailbox:
         """
         name = secrets.token_bytes(NAME_BYTES)
         self.send_envelope(EnvelopeType.OPEN, name)
-        if (
-            self.receive_matching(
-                timeout_s,
-                lambda envelope: (envelope.kind, envelope.stream) == (EnvelopeType.TAKEN, name),
-            )
-            is not None
-        ):
-            return name
-        return None
+        answer = self.receive_matching(
+            timeout_s,
+            lambda envelope: (envelope.kind, envelope.stream) == (EnvelopeType.TAKEN, name),
+        )
+        return None if answer is None else name
 
 
 class RelayedTlsStream:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cache
@@ -158,11 +158,10 @@ def add_case(
     run: Script,
     *,
     profile: str = "core",
-    role: Role = Role.LISTENER,
     level: Level = Level.MUST,
 ) -> None:
     """Register a conformance case without decorator syntax, for table-driven cases."""
-    case(clause, name, profile=profile, role=role, level=level)(run)
+    case(clause, name, profile=profile, level=level)(run)
 
 
 def assign_ids(cases: Sequence[Case], known: Mapping[Key, int]) -> tuple[Case, ...]:
@@ -207,11 +206,6 @@ def load_clauses() -> dict[str, str]:
     """Return the text of each clause as a single line, keyed by clause number."""
     text = read_specification()
     return {number: " ".join(words.split()) for number, words in CLAUSE.findall(text)}
-
-
-def iter_must_clauses() -> Iterator[str]:
-    """Yield the numbers of the clauses that contain a MUST."""
-    return (number for number, words in load_clauses().items() if re.search(r"\bMUST\b", words))
 
 
 @cache

@@ -15,7 +15,7 @@ from typing import Any, Final, TypedDict
 
 import numpy as np
 from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from protocol.backward_compat import LATER_CARDS
@@ -205,15 +205,9 @@ class Kit:
         self, inviter: Identity, name: str | None = None, at: float | None = None
     ) -> Identity:
         """Return a member whose certificate was issued by `inviter` at time `at`."""
-        assert inviter.authority_key is not None
         assert inviter.authority is not None
         key = key_from_seed(self._seed(f"peer {name or self.fresh_name()}"))
-        leaf = issue_leaf(
-            inviter.authority_key,
-            inviter.authority,
-            key.public_key(),
-            self.now if at is None else at,
-        )
+        leaf = issue_leaf_by(inviter, key.public_key(), self.now if at is None else at)
         return Identity(key, self.founder.root, inviter.authority, leaf)
 
     def hello(self, **changes: Any) -> Hello:
@@ -228,9 +222,7 @@ class Kit:
         }
         return Hello(**{**fields, **changes})
 
-    def record(
-        self, peer: Identity, *, takes_part: bool, sequence: int = 1, **changes: Any
-    ) -> bytes:
+    def record(self, peer: Identity, *, takes_part: bool = False, **changes: Any) -> bytes:
         """Return the signed record with which a simulated peer advertises its name, addresses and
         tasks.
 
@@ -238,14 +230,17 @@ class Kit:
         propose averaging with it.
         """
         tasks = (self.task_id,) if takes_part else ()
+        return sign_record(self.make_record(**{"tasks": tasks, **changes}), peer.key)
+
+    def make_record(self, **changes: Any) -> PeerRecord:
         fields = {
-            "sequence": sequence,
+            "sequence": 1,
             "name": "kit",
             "addresses": (),
-            "tasks": tasks,
+            "tasks": (),
             "expires": int(self.now) + 86_400,
         }
-        return sign_record(PeerRecord(**{**fields, **changes}), peer.key)
+        return PeerRecord(**{**fields, **changes})
 
     def xid(self) -> bytes:
         """Return a 16-byte exchange id that is unique within this run."""
@@ -309,6 +304,12 @@ class Kit:
 
     def _seed(self, what: str) -> bytes:
         return hashlib.sha256(b"conformance " + self.seed + what.encode()).digest()
+
+
+def issue_leaf_by(inviter: Identity, key: Ed25519PublicKey, at: float) -> bytes:
+    assert inviter.authority_key is not None
+    assert inviter.authority is not None
+    return issue_leaf(inviter.authority_key, inviter.authority, key, at)
 
 
 def _certificate(der: bytes) -> bytes:

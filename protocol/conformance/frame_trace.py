@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import fields, is_dataclass
-from typing import Final
+from typing import Final, Literal
 
 from protocol.frames import FrameError, FrameReader
 from protocol.messages import CHUNK_TYPE, EXTENSION_MESSAGES, MESSAGES, OPTIONAL, decode_message
@@ -43,13 +43,7 @@ class TracedConnection:
         self._number = number
         self._readers = {"kit": FrameReader(), "target": FrameReader()}
 
-    def record_sent(self, data: bytes) -> None:
-        self._record("kit", data)
-
-    def record_received(self, data: bytes) -> None:
-        self._record("target", data)
-
-    def _record(self, sender: str, data: bytes) -> None:
+    def record(self, sender: Literal["kit", "target"], data: bytes) -> None:
         try:
             texts = [
                 _describe_frame(frame.type, frame.payload)

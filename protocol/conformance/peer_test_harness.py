@@ -11,13 +11,14 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
+from types import UnionType
 from typing import Any, Final, Protocol, TypeVar
 
 from protocol.backward_compat import LATER_CARDS
 from protocol.cards.task_notices import Notices
 from protocol.device_counts import DeviceHashes
 from protocol.forwarding.messages import Neighbours
-from protocol.frames import FrameError, FrameReader, message_frame
+from protocol.frames import FrameError, FrameReader, encode_frame, message_frame
 from protocol.membership.identity import Identity
 from protocol.messages import (
     CHUNK_TYPE,
@@ -46,6 +47,7 @@ from protocol.record_offers import RecordOffer
 from protocol.release_rule.statements import Statements
 from protocol.secagg.group_run_messages import RunCall, RunOutcome
 from protocol.stored_statistics import StatisticsIndex
+from protocol.tensors import chunks
 from protocol.training_runs import TrainingState
 from protocol.wire import WireError
 
@@ -144,6 +146,12 @@ class Trial:
         """Open a connection without exchanging any messages."""
         return self.attach(self.connector.open(identity))
 
+    def await_hello(self, identity: Identity | None) -> Wire:
+        """Open a connection and receive the tested peer's HELLO, without answering it."""
+        wire = self.dial(identity)
+        wire.expect(Hello)
+        return wire
+
     def attach(self, link: ByteStream) -> Wire:
         """Return a framed connection over an open stream. It is closed when the case ends."""
         wire = Wire(link, self.clock, self.timeout_s)
@@ -212,7 +220,7 @@ class Wire:
         the next attempt to receive.
         """
         if self.trace is not None:
-            self.trace.record_sent(data)
+            self.trace.record("kit", data)
         try:
             self.link.send(data)
         except OSError:
@@ -220,6 +228,11 @@ class Wire:
 
     def send_messages(self, *messages: Message) -> None:
         self.send(b"".join(message_frame(m) for m in messages))
+
+    def send_payload(self, xid: bytes, payload: bytes) -> None:
+        """Send a payload in chunks for the transfer `xid`."""
+        for piece in chunks(xid, payload):
+            self.send(encode_frame(CHUNK_TYPE, piece))
 
     def send_bytewise(self, data: bytes, pause_s: float = 0.01) -> None:
         """Send data one byte at a time, pausing so that each byte is delivered separately."""
@@ -258,7 +271,7 @@ class Wire:
 
     def _decode(self, data: bytes) -> None:
         if self.trace is not None:
-            self.trace.record_received(data)
+            self.trace.record("target", data)
         try:
             for frame in self.reader.receive(data):
                 if frame.type == CHUNK_TYPE:
@@ -297,11 +310,13 @@ class Wire:
                 case _:
                     raise Failed(f"the target sent {type(message).__name__} instead of {what}")
 
+    def expect_any(self, kinds: type | UnionType, what: str, timeout_s: float | None = None) -> Any:
+        """Return the next message of one of the given types."""
+        return self.expect_matching(lambda message: isinstance(message, kinds), what, timeout_s)
+
     def expect(self, kind: type[M], timeout_s: float | None = None, **fields: Any) -> M:
         """Expect a message with the given type and field values, and return it."""
-        found: M = self.expect_matching(
-            lambda message: isinstance(message, kind), kind.__name__, timeout_s
-        )
+        found: M = self.expect_any(kind, kind.__name__, timeout_s)
         for name, value in fields.items():
             if getattr(found, name) != value:
                 raise Failed(f"{kind.__name__}.{name} is {getattr(found, name)!r}, not {value!r}")
@@ -311,10 +326,7 @@ class Wire:
         """Receive and reassemble a chunked payload of `size` bytes for the exchange `xid`."""
         buffer = b""
         while len(buffer) < size:
-            chunk: Chunk = self.expect_matching(
-                lambda message: isinstance(message, Chunk),
-                f"a chunk after {len(buffer)} of {size} bytes",
-            )
+            chunk: Chunk = self.expect_any(Chunk, f"a chunk after {len(buffer)} of {size} bytes")
             if chunk.xid != xid:
                 raise Failed("a chunk of another xid came in between")
             if not chunk.data:
@@ -357,6 +369,13 @@ class Wire:
         """Check that the connection is alive by sending PING and expecting PONG."""
         self.send_messages(Ping())
         self.expect(Pong)
+
+    def check_malformed_are_skipped(self, *kinds: type[Message]) -> None:
+        """Send malformed messages of each optional type, and check that the connection survives."""
+        for kind in kinds:
+            frames = [encode_frame(kind.TYPE, payload) for payload in (b"", b"\xc1", b"\x80")]
+            self.send(b"".join(frames))
+        self.expect_alive()
 
     def expect_silence(self, seconds: float, kinds: Sequence[type[Message]] = ()) -> None:
         """Check that the tested peer sends no message of the given types for `seconds`, or none at

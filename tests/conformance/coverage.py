@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from protocol.conformance.arithmetic_clauses import explain_missing_cases, is_arithmetic
-from protocol.conformance.case import Case, iter_must_clauses, load_clauses
+from protocol.conformance.case import Case, load_clauses
 from protocol.conformance.cases import cases
 from protocol.conformance.untestable_clauses import UNTESTABLE
+from tests.conformance.arithmetic_clauses import explain_missing_cases, is_arithmetic
 
 DOCUMENT = Path(__file__).parents[2] / "protocol/conformance/COVERAGE.md"
 
@@ -22,6 +22,11 @@ The table gives the number of [conformance cases](../../docs/development/conform
 *Arithmetic* marks a computation on which peers must agree, with or without a MUST. A dash marks a SHOULD that has no case.
 
 """
+
+
+def iter_must_clauses() -> Iterator[str]:
+    """Yield the numbers of the clauses that contain a MUST."""
+    return (number for number, words in load_clauses().items() if re.search(r"\bMUST\b", words))
 
 
 def find_uncovered_clauses(cases: Iterable[Case]) -> list[str]:

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from protocol.conformance.case import Case, Level, Role, assign_ids, iter_must_clauses, load_clauses
+from protocol.conformance.case import Case, Level, Role, assign_ids, load_clauses
 from protocol.conformance.cases import cases
 from protocol.conformance.untestable_clauses import UNTESTABLE
-from tests.conformance.coverage import find_uncovered_clauses, format_coverage
+from tests.conformance.coverage import find_uncovered_clauses, format_coverage, iter_must_clauses
 
 from .mutants.table import MUTANTS
 from .register import IDS, collect_ids, format_ids

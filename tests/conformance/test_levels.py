@@ -10,7 +10,6 @@ from dataclasses import replace
 import pytest
 
 from chinwag import main
-from protocol.conformance.arithmetic_clauses import ARITHMETIC, CHECKED_WITH
 from protocol.conformance.case import Role, load_clauses
 from protocol.conformance.cases import cases
 from protocol.conformance.frame_trace import FrameTrace
@@ -22,6 +21,7 @@ from protocol.conformance.transports import OwnerCommand
 from protocol.conformance.verdicts import Behaviour, Ending, Hung, SetupFailed
 from protocol.frames import message_frame
 from protocol.messages import Done, Ping
+from tests.conformance.arithmetic_clauses import ARITHMETIC, CHECKED_WITH
 
 PASSED = [
     CaseOutcome(case, Behaviour.OK, Ending.NONE, "", 0.0) for case in cases() if find_level(case)

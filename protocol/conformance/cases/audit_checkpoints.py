@@ -50,7 +50,7 @@ def round_trip_checkpoints(
     again, returned, pongs = connect_witness(t, me, is_witness=is_witness), list[bytes](), 0
     again.send_messages(Ping())
     while pongs < 2:  # Messages triggered by HELLO may arrive after the first PONG.
-        message = again.expect_matching(lambda one: isinstance(one, Witness | Pong), "PONG")
+        message = again.expect_any(Witness | Pong, "PONG")
         if isinstance(message, Pong):
             pongs += 1
             again.send_messages(Ping())

@@ -14,21 +14,18 @@ from typing import Any, Final
 import numpy as np
 
 from protocol.exchange import Epoch
-from protocol.frames import encode_frame
 from protocol.membership.identity import Identity
 from protocol.messages import (
-    CHUNK_TYPE,
     Aborted,
     Accept,
     Commit,
     Done,
-    Hello,
     Propose,
     Records,
     Refuse,
     Resolve,
 )
-from protocol.tensors import Arrays, chunks, decode, encode
+from protocol.tensors import Arrays, decode, encode
 
 from ..case import case
 from ..fixtures import STATISTICS, Kit
@@ -83,8 +80,7 @@ class AnsweredProposal:
         self.wire.send_messages(Accept(**{**fields, **changes}))
 
     def send(self, payload: bytes | None = None) -> None:
-        for piece in chunks(self.proposal.xid, self.payload if payload is None else payload):
-            self.wire.send(encode_frame(CHUNK_TYPE, piece))
+        self.wire.send_payload(self.proposal.xid, self.payload if payload is None else payload)
 
     def receive_state(self) -> Arrays:
         """Receive the tested peer's statistics in this averaging exchange, verify their hash and
@@ -109,6 +105,12 @@ class AnsweredProposal:
             raise Failed("COMMIT does not have the digest of both payloads")
         return theirs
 
+    def await_resolve(self) -> Resolve:
+        """Connect again, and return the tested peer's question about the exchange in doubt."""
+        self.wire = connect_partner(self.trial)
+        asked: Resolve = self.wire.expect_any(Resolve, "RESOLVE", PATIENCE_S)
+        return asked
+
 
 def wait_for_proposal(wire: Wire) -> Propose:
     """Wait for the tested peer's next proposal to exchange statistics."""
@@ -122,24 +124,17 @@ def connect_partner(t: Trial) -> Wire:
     Return the connection.
     """
     t.kit.counter += 1
-    wire = t.dial(partner(t))
-    wire.expect(Hello)
-    wire.send_messages(
-        t.kit.hello(),
-        Records(
-            cards=(
-                t.kit.record(partner(t), takes_part=True, sequence=int(t.kit.now) + t.kit.counter),
-            )
-        ),
-    )
+    wire = t.await_hello(partner(t))
+    record = t.kit.record(partner(t), takes_part=True, sequence=int(t.kit.now) + t.kit.counter)
+    wire.send_messages(t.kit.hello(), Records(cards=(record,)))
     return wire
 
 
-def start_responding(t: Trial, wire: Wire | None = None) -> AnsweredProposal:
+def start_responding(t: Trial) -> AnsweredProposal:
     """Restart gossip averaging on the tested peer, wait for its next averaging proposal, and return
     a helper for answering it.
     """
-    wire = wire or connect_partner(t)
+    wire = connect_partner(t)
     first, me = wait_for_proposal(wire), partner(t)
     epoch = Epoch(max(t.kit.epoch(), first.epoch + 1), me.peer)
     wire.send_messages(
@@ -265,14 +260,10 @@ def resolve_done(t: Trial) -> None:
     exchange = start_responding(t)
     theirs = exchange.run_until_commit()
     exchange.wire.link.close()
-    wire = connect_partner(t)
-    asked = wire.expect_matching(
-        lambda message: isinstance(message, Resolve), "RESOLVE", PATIENCE_S
-    )
+    asked = exchange.await_resolve()
     if (asked.xid, asked.task) != (exchange.proposal.xid, t.kit.task_id):
         raise Failed("RESOLVE is about another exchange")
-    wire.send_messages(Done(xid=asked.xid))
-    exchange.wire = wire
+    exchange.wire.send_messages(Done(xid=asked.xid))
     check_arrays_close(
         peek_next_state(exchange),
         mix_states(exchange.ours, theirs),
@@ -285,12 +276,8 @@ def resolve_aborted(t: Trial) -> None:
     exchange = start_responding(t)
     theirs = exchange.run_until_commit()
     exchange.wire.link.close()
-    wire = connect_partner(t)
-    asked = wire.expect_matching(
-        lambda message: isinstance(message, Resolve), "RESOLVE", PATIENCE_S
-    )
-    wire.send_messages(Aborted(xid=asked.xid))
-    exchange.wire = wire
+    asked = exchange.await_resolve()
+    exchange.wire.send_messages(Aborted(xid=asked.xid))
     check_arrays_close(peek_next_state(exchange), theirs, "after ABORTED in answer to RESOLVE")
 
 
@@ -301,12 +288,9 @@ def no_second_in_doubt(t: Trial) -> None:
     exchange = start_responding(t)
     exchange.run_until_commit()
     exchange.wire.link.close()
-    wire = connect_partner(t)
-    asked = wire.expect_matching(
-        lambda message: isinstance(message, Resolve), "RESOLVE", PATIENCE_S
-    )
-    wire.expect_silence(2.0, [Propose])
-    wire.send_messages(Aborted(xid=asked.xid))
+    asked = exchange.await_resolve()
+    exchange.wire.expect_silence(2.0, [Propose])
+    exchange.wire.send_messages(Aborted(xid=asked.xid))
 
 
 @case("5.4.2", "no COMMIT is sent before the payload is complete", profile=EXCHANGE)

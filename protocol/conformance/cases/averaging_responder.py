@@ -21,7 +21,6 @@ from protocol.messages import (
     CloseCode,
     Commit,
     Done,
-    Hello,
     Refuse,
     Resolve,
 )
@@ -39,10 +38,10 @@ def check_unchanged(exchange: ScriptedExchange, before: Arrays) -> None:
     check_arrays_close(exchange.peek_as_new_peer(), before, "the state must be unchanged")
 
 
-def complete_exchange(exchange: ScriptedExchange) -> None:
-    """Run a pairwise averaging exchange with the tested peer until it confirms the commit."""
-    _, digest = exchange.swap()
-    exchange.commit(digest)
+def check_epoch_refused(t: Trial, proposed: Epoch, current: Epoch) -> None:
+    refusal = make_exchange(t, epoch=proposed).expect_refusal("epoch")
+    if (refusal.epoch, refusal.starter) != (current.number, current.starter):
+        raise Failed(f"the target reports that it is in epoch {refusal.epoch}")
 
 
 # Epochs.
@@ -62,7 +61,7 @@ def epoch_adopted(t: Trial) -> None:
 @case("5.1.3", "each epoch restarts from local statistics", profile=EXCHANGE)
 def epoch_resets_state(t: Trial) -> None:
     exchange = make_exchange(t)
-    complete_exchange(exchange)
+    exchange.complete()
     check_arrays_close(
         make_exchange(t).swap()[0], dict(t.kit.statistics()), "initial state of the next epoch"
     )
@@ -71,19 +70,16 @@ def epoch_resets_state(t: Trial) -> None:
 @case("5.1.4", "an impossibly high epoch number", profile=EXCHANGE)
 def impossible_epoch(t: Trial) -> None:
     now = make_exchange(t)
-    complete_exchange(now)
-    far = make_exchange(t, epoch=Epoch(2**53, t.kit.founder.peer))
-    refusal = far.expect_refusal("epoch")
-    if (refusal.epoch, refusal.starter) != (now.epoch.number, now.epoch.starter):
-        raise Failed(f"the target reports that it is in epoch {refusal.epoch}")
+    now.complete()
+    check_epoch_refused(t, Epoch(2**53, t.kit.founder.peer), now.epoch)
 
 
 @case("5.1.2", "epochs of the same number compare by their starters", profile=EXCHANGE)
 def starters_compare(t: Trial) -> None:
     exchange = make_exchange(t)
-    complete_exchange(exchange)
+    exchange.complete()
     higher = make_exchange(t, epoch=Epoch(exchange.epoch.number, PeerId(b"\xff" * 32)))
-    complete_exchange(higher)
+    higher.complete()
     lower = make_exchange(t, epoch=Epoch(exchange.epoch.number, PeerId(bytes(32))))
     lower.expect_refusal("epoch")
 
@@ -94,11 +90,8 @@ def starters_compare(t: Trial) -> None:
 @case("5.2.7", "PROPOSE in a past epoch is refused with the current epoch", profile=EXCHANGE)
 def past_epoch(t: Trial) -> None:
     now = make_exchange(t)
-    complete_exchange(now)
-    late = make_exchange(t, epoch=Epoch(now.epoch.number - 1, now.me.peer))
-    refusal = late.expect_refusal("epoch")
-    if (refusal.epoch, refusal.starter) != (now.epoch.number, now.epoch.starter):
-        raise Failed(f"the target reports that it is in epoch {refusal.epoch}")
+    now.complete()
+    check_epoch_refused(t, Epoch(now.epoch.number - 1, now.me.peer), now.epoch)
 
 
 def _add_refused_case(what: str, reason: str, **changes: Any) -> None:
@@ -120,7 +113,7 @@ _add_refused_case("of a part that the task does not have", "schema", part="weigh
 @case("5.2.4", "PROPOSE with the xid of an exchange that was applied", profile=EXCHANGE)
 def xid_again(t: Trial) -> None:
     exchange = make_exchange(t)
-    complete_exchange(exchange)
+    exchange.complete()
     exchange.wire.send_messages(exchange.proposal())
     exchange.wire.expect(Refuse, xid=exchange.xid)
 
@@ -148,9 +141,7 @@ def one_per_connection(t: Trial) -> None:
 def weight_of_two(t: Trial) -> None:
     exchange = make_exchange(t)
     exchange.wire.send_messages(exchange.proposal(weight=2))
-    answer = exchange.wire.expect_matching(
-        lambda message: isinstance(message, Accept | Refuse), "ACCEPT or REFUSE"
-    )
+    answer = exchange.wire.expect_any(Accept | Refuse, "ACCEPT or REFUSE")
     if isinstance(answer, Accept):
         exchange.wire.receive_payload(exchange.xid, answer.size)
         exchange.send_payload()
@@ -211,8 +202,7 @@ def _add_bad_payload_case(
         exchange = make_exchange(t)
         payload = corrupt(exchange)
         digest = hashlib.sha256(payload).digest() if is_honest else exchange.digest
-        accept = exchange.propose(digest=digest)
-        exchange.wire.receive_payload(exchange.xid, accept.size)
+        accept = exchange.begin(digest=digest)
         exchange.send_payload(payload)
         exchange.wire.expect(Aborted, xid=exchange.xid)
         exchange.expect_commit_aborted(hashlib.sha256(digest + accept.digest).digest())
@@ -249,8 +239,7 @@ _add_bad_payload_case(
 @case("5.3.9", "more bytes than were announced", profile=EXCHANGE)
 def too_many_bytes(t: Trial) -> None:
     exchange = make_exchange(t)
-    accept = exchange.propose()
-    exchange.wire.receive_payload(exchange.xid, accept.size)
+    exchange.begin()
     exchange.send_payload(exchange.payload + bytes(8))
     exchange.wire.expect(Aborted, xid=exchange.xid)
     check_unchanged(exchange, dict(t.kit.statistics()))
@@ -285,8 +274,7 @@ def stray_chunk(t: Trial) -> None:
 @case("4.21.2", "the payload byte by byte, with PINGs in between", profile=EXCHANGE)
 def byte_by_byte(t: Trial) -> None:
     exchange = make_exchange(t)
-    accept = exchange.propose()
-    exchange.wire.receive_payload(exchange.xid, accept.size)
+    accept = exchange.begin()
     for place in range(len(exchange.payload)):
         exchange.wire.send(
             encode_frame(CHUNK_TYPE, exchange.xid + exchange.payload[place : place + 1])
@@ -301,21 +289,17 @@ def byte_by_byte(t: Trial) -> None:
 @case("5.4.5", "a committed exchange moves the target's state to the average", profile=EXCHANGE)
 def commit_averages(t: Trial) -> None:
     exchange = make_exchange(t)
-    theirs, digest = exchange.swap()
-    exchange.commit(digest)
-    check_arrays_close(exchange.peek_as_new_peer(), mix_states(exchange.ours, theirs), "after DONE")
+    state = exchange.complete()
+    check_arrays_close(exchange.peek_as_new_peer(), state, "after DONE")
 
 
 @case("5.4.5", "two exchanges, one after the other, with two peers", profile=EXCHANGE)
 def two_in_a_row(t: Trial) -> None:
     exchange = make_exchange(t)
-    complete_exchange(exchange)
+    exchange.complete()
     second = make_exchange(t, epoch=exchange.epoch)
-    between, digest = second.swap()
-    second.commit(digest)
-    check_arrays_close(
-        second.peek_as_new_peer(), mix_states(second.ours, between), "after the second DONE"
-    )
+    state = second.complete()
+    check_arrays_close(second.peek_as_new_peer(), state, "after the second DONE")
 
 
 @case("5.4.4", "COMMIT with another digest", profile=EXCHANGE)
@@ -342,8 +326,7 @@ def commit_unknown_xid(t: Trial) -> None:
 @case("5.4.4", "COMMIT before the payload is complete", profile=EXCHANGE)
 def commit_too_soon(t: Trial) -> None:
     exchange = make_exchange(t)
-    accept = exchange.propose()
-    exchange.wire.receive_payload(exchange.xid, accept.size)
+    accept = exchange.begin()
     exchange.send_payload(exchange.payload[:40])
     exchange.expect_commit_aborted(hashlib.sha256(exchange.digest + accept.digest).digest())
     check_unchanged(exchange, dict(t.kit.statistics()))
@@ -372,9 +355,7 @@ def commit_of_past_epoch(t: Trial) -> None:
     _, digest = exchange.swap()
     other = make_exchange(t)
     other.wire.send_messages(other.proposal())
-    other.wire.expect_matching(
-        lambda message: isinstance(message, Accept | Refuse), "ACCEPT or REFUSE"
-    )
+    other.wire.expect_any(Accept | Refuse, "ACCEPT or REFUSE")
     exchange.expect_commit_aborted(digest)
 
 
@@ -443,18 +424,16 @@ def reconnect(t: Trial, exchange: ScriptedExchange) -> Wire:
 @case("5.5.2", "RESOLVE of an exchange that was applied, on the same connection", profile=EXCHANGE)
 def resolve_same_connection(t: Trial) -> None:
     exchange = make_exchange(t)
-    complete_exchange(exchange)
-    exchange.wire.send_messages(Resolve(xid=exchange.xid, task=t.kit.task_id))
-    exchange.wire.expect(Done, xid=exchange.xid)
+    exchange.complete()
+    exchange.expect_resolve_done()
 
 
 @case("5.5.2", "RESOLVE of an exchange that was applied, on another connection", profile=EXCHANGE)
 def resolve_new_connection(t: Trial) -> None:
     exchange = make_exchange(t)
-    complete_exchange(exchange)
-    wire = reconnect(t, exchange)
-    wire.send_messages(Resolve(xid=exchange.xid, task=t.kit.task_id))
-    wire.expect(Done, xid=exchange.xid)
+    exchange.complete()
+    exchange.wire = reconnect(t, exchange)
+    exchange.expect_resolve_done()
 
 
 @case(
@@ -464,18 +443,17 @@ def resolve_new_connection(t: Trial) -> None:
 )
 def remembers_each_initiator(t: Trial) -> None:
     first = make_exchange(t)
-    complete_exchange(first)
+    first.complete()
     for _ in range(3):
-        complete_exchange(make_exchange(t, epoch=first.epoch))
-    wire = reconnect(t, first)
-    wire.send_messages(Resolve(xid=first.xid, task=t.kit.task_id))
-    wire.expect(Done, xid=first.xid)
+        make_exchange(t, epoch=first.epoch).complete()
+    first.wire = reconnect(t, first)
+    first.expect_resolve_done()
 
 
 @case("5.5.2", "RESOLVE of another peer's exchange", profile=EXCHANGE)
 def resolve_by_other_peer(t: Trial) -> None:
     exchange = make_exchange(t)
-    complete_exchange(exchange)
+    exchange.complete()
     exchange.expect_resolve_aborted(t.handshake())
 
 
@@ -491,8 +469,7 @@ def resolve_unknown_xid(t: Trial) -> None:
 )
 def resolve_in_between(t: Trial) -> None:
     exchange = make_exchange(t)
-    accept = exchange.propose()
-    exchange.wire.receive_payload(exchange.xid, accept.size)
+    accept = exchange.begin()
     exchange.send_payload(exchange.payload[:40])
     exchange.expect_resolve_aborted()
     exchange.wire.send(encode_frame(CHUNK_TYPE, exchange.xid + exchange.payload[40:]))
@@ -508,8 +485,7 @@ def resolve_in_between(t: Trial) -> None:
 def late_commit(t: Trial) -> None:
     exchange = make_exchange(t)
     theirs, digest = exchange.swap()
-    wire = t.dial(exchange.me)
-    wire.expect(Hello)
+    wire = t.await_hello(exchange.me)
     wire.send_messages(t.kit.hello(), Resolve(xid=exchange.xid, task=t.kit.task_id))
     wire.expect(Aborted, xid=exchange.xid)
     exchange.wire.send_messages(Commit(xid=exchange.xid, digest=digest))

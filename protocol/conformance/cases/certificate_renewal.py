@@ -77,8 +77,7 @@ def expired_member(t: Trial) -> None:
     me = t.kit.issue_member(t.kit.founder, at=t.kit.now - 100 * DAY_S)
     for left in reversed(range(TRIES)):
         try:
-            wire = t.dial(me)
-            wire.expect(Hello)
+            wire = t.await_hello(me)
         except (Unclean, WrongCode):
             return  # Renewing an expired certificate is optional.
         try:
@@ -110,7 +109,7 @@ def _request_renewal(t: Trial, me: Identity) -> MemberCertificate:
     if "inviter" not in wire.expect(Hello).capabilities:
         raise Unimplemented("the target does not advertise `inviter`")
     wire.send_messages(t.kit.hello(), Renew())
-    answer: Renewed = wire.expect_matching(lambda message: isinstance(message, Renewed), "RENEWED")
+    answer: Renewed = wire.expect_any(Renewed, "RENEWED")
     try:
         return verify_chain(t.kit.founder.root, answer.inviter, answer.leaf, t.wall())
     except BadCertificate as error:

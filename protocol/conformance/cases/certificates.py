@@ -18,9 +18,8 @@ from protocol.messages import Close
 
 from ..case import add_case
 from ..peer_test_harness import Trial
-from ..transports import load_chain, make_tls_context
 from ..verdicts import Failed, Unclean
-from .tls import connect_tls
+from .tls import connect_tls, make_chain_context
 
 DAY_S = 86_400
 
@@ -84,9 +83,7 @@ def _add_rejected_case(clause: str, what: str, change: Callable[[LeafTemplate], 
         me = t.kit.new_member()
         template = make_leaf_template(t, me)
         change(template)
-        tls = make_tls_context(None)
-        leaf = template.sign(t.kit.founder)
-        load_chain(tls, me, [leaf, me.inviter])
+        tls = make_chain_context(me, [template.sign(t.kit.founder), me.inviter])
         try:
             message = connect_tls(t, tls).next()
         except Unclean:
@@ -100,8 +97,7 @@ def _add_rejected_case(clause: str, what: str, change: Callable[[LeafTemplate], 
 def check_valid_leaf(t: Trial) -> None:
     """Check that the unmodified certificate is accepted, as a control for the rejection cases."""
     me = t.kit.new_member()
-    tls = make_tls_context(None)
-    load_chain(tls, me, [make_leaf_template(t, me).sign(t.kit.founder), me.inviter])
+    tls = make_chain_context(me, [make_leaf_template(t, me).sign(t.kit.founder), me.inviter])
     connection = connect_tls(t, tls)
     if connection.next() is None:
         raise Failed("the target rejected a valid certificate")
@@ -118,10 +114,8 @@ def _replace_extension(place: int, value: Any, is_critical: bool) -> Callable[[L
     return lambda template: template.extensions.__setitem__(place, (value, is_critical))
 
 
-def _append_extension(
-    extension: x509.ExtensionType, is_critical: bool = False
-) -> Callable[[LeafTemplate], None]:
-    return lambda template: template.extensions.append((extension, is_critical))
+def _append_extension(extension: x509.ExtensionType) -> Callable[[LeafTemplate], None]:
+    return lambda template: template.extensions.append((extension, False))
 
 
 def _set_lifetime(days: float) -> Callable[[LeafTemplate], None]:

@@ -21,8 +21,7 @@ SLACK_S = 5.0
 
 def _add_before_hello_case(kind: type[Message]) -> None:
     def run(t: Trial) -> None:
-        wire = t.dial(t.kit.new_member())
-        wire.expect(Hello)
+        wire = t.await_hello(t.kit.new_member())
         wire.send_messages(sample_messages(t.kit)[kind])
         wire.expect_close(CloseCode.BAD_STATE)
 
@@ -49,16 +48,14 @@ for _kind in (Join, Joined):
 
 @case("3.4.1", "a chunk before HELLO")
 def chunk_before_hello(t: Trial) -> None:
-    wire = t.dial(t.kit.new_member())
-    wire.expect(Hello)
+    wire = t.await_hello(t.kit.new_member())
     wire.send(frame_header(CHUNK_TYPE, 17) + bytes(17))
     wire.expect_close(CloseCode.BAD_STATE)
 
 
 @case("3.5.1", "a member that never sends HELLO times out", is_slow=True)
 def hello_timeout(t: Trial) -> None:
-    wire = t.dial(t.kit.new_member())
-    wire.expect(Hello)
+    wire = t.await_hello(t.kit.new_member())
     began = t.clock()
     wire.expect_close(CloseCode.TIMEOUT, timeout_s=GREETING_S + SLACK_S)
     if t.clock() - began < GREETING_S - 1.0:
@@ -82,7 +79,7 @@ def unsolicited_pong(t: Trial) -> None:
 @case("3.5.3", "an idle member receives PING", level=Level.SHOULD, is_slow=True)
 def idle_ping(t: Trial) -> None:
     wire = t.handshake()
-    wire.expect_matching(lambda message: isinstance(message, Ping), "PING", IDLE_S + SLACK_S)
+    wire.expect_any(Ping, "PING", IDLE_S + SLACK_S)
 
 
 @case("3.5.4", "a member that is silent for 45 s times out", is_slow=True)

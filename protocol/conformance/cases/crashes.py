@@ -22,15 +22,11 @@ from .task_fixtures import OWNER, run_owner_action
 def responder_crashes(t: Trial) -> None:
     exchange = make_exchange(t)
     exchange.patience_s = READY_S
-    theirs, digest = exchange.swap()
-    exchange.commit(digest)
+    state = exchange.complete()
     run_owner_action(t, "restart")
     exchange.wire = t.handshake(exchange.me)
-    exchange.wire.send_messages(Resolve(xid=exchange.xid, task=t.kit.task_id))
-    exchange.wire.expect(Done, xid=exchange.xid)
-    check_arrays_close(
-        exchange.peek_state(), mix_states(exchange.ours, theirs), "after the restart"
-    )
+    exchange.expect_resolve_done()
+    check_arrays_close(exchange.peek_state(), state, "after the restart")
 
 
 @case(

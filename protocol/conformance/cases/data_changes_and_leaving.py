@@ -17,7 +17,7 @@ from ..case import case
 from ..fixtures import ROWS, Kit
 from ..peer_test_harness import Trial
 from ..verdicts import Failed
-from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, check_arrays_close, mix_states
+from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, check_arrays_close
 from .exchange_fixtures import ROWS as OURS
 from .inviter import make_invitee
 from .task_fixtures import OWNER, TaskFixture, accept_task, run_owner_action
@@ -37,22 +37,20 @@ def make_statistics_exchange(fixture: TaskFixture, **about: Any) -> ScriptedExch
     )
 
 
-def complete_exchange(exchange: ScriptedExchange) -> Arrays:
-    """Run a pairwise averaging exchange to completion, and return the averaged arrays that the
-    tested peer should now hold.
-    """
-    theirs, digest = exchange.swap()
-    exchange.commit(digest)
-    return mix_states(exchange.ours, theirs)
-
-
 def accept_and_exchange(t: Trial) -> tuple[TaskFixture, ScriptedExchange, Arrays]:
     """Make the tested peer join a new task and average statistics with it once. Return the task,
     the exchange and the expected averages.
     """
     fixture = accept_task(t, ROWS)
     exchange = make_statistics_exchange(fixture)
-    return fixture, exchange, complete_exchange(exchange)
+    return fixture, exchange, exchange.complete()
+
+
+def replace_rows(state: Arrays, rows: Sequence[Sequence[float]]) -> Arrays:
+    """Return the tested peer's expected state after its initial rows are replaced by `rows`."""
+    before = Kit.statistics(ROWS)
+    after = Kit.statistics(rows)
+    return {name: state[name] + after[name] - before[name] for name in state}
 
 
 def wait_for_state(exchange: ScriptedExchange, wanted: Arrays, what: str) -> None:
@@ -96,19 +94,9 @@ def check_not_contributing(fixture: TaskFixture, exchange: ScriptedExchange) -> 
 def rows_change(t: Trial) -> None:
     fixture, exchange, state = accept_and_exchange(t)
     fixture.accept(MORE_ROWS)
-    before, after = Kit.statistics(ROWS), Kit.statistics(MORE_ROWS)
-    wait_for_state(
-        exchange,
-        {name: state[name] + after[name] - before[name] for name in state},
-        "after adding rows",
-    )
+    wait_for_state(exchange, replace_rows(state, MORE_ROWS), "after adding rows")
     fixture.accept(ROWS[:2])
-    after = Kit.statistics(ROWS[:2])
-    wait_for_state(
-        exchange,
-        {name: state[name] + after[name] - before[name] for name in state},
-        "after removing rows",
-    )
+    wait_for_state(exchange, replace_rows(state, ROWS[:2]), "after removing rows")
 
 
 @case(
@@ -121,11 +109,8 @@ def rejoin_after_leave(t: Trial) -> None:
     fixture.leave()
     fixture.accept(ROWS)
     check_not_contributing(fixture, make_statistics_exchange(fixture, epoch=exchange.epoch))
-    check_arrays_close(
-        make_statistics_exchange(fixture).swap()[0],
-        dict(Kit.statistics()),
-        "initial state of the next epoch",
-    )
+    initial_state, _ = make_statistics_exchange(fixture).swap()
+    check_arrays_close(initial_state, Kit.statistics(), "initial state of the next epoch")
 
 
 @case("5.5.5", "RESOLVE of an exchange of a task that the owner has erased since", profile=OWNER)
@@ -157,11 +142,8 @@ def too_few_rows(t: Trial) -> None:
     fixture = accept_task(t, ROWS, thresholds=Thresholds(len(ROWS) + 1, 1))
     check_not_contributing(fixture, make_statistics_exchange(fixture))
     fixture.accept(MORE_ROWS)
-    check_arrays_close(
-        make_statistics_exchange(fixture).swap()[0],
-        dict(Kit.statistics(MORE_ROWS)),
-        "with enough rows",
-    )
+    initial_state, _ = make_statistics_exchange(fixture).swap()
+    check_arrays_close(initial_state, Kit.statistics(MORE_ROWS), "with enough rows")
 
 
 @case("7.2.2", "fewer peers than the task asks for", profile=OWNER)
@@ -174,7 +156,7 @@ def too_few_peers(t: Trial) -> None:
 def expired_task(t: Trial) -> None:
     fixture = accept_task(t, ROWS, ends=int(t.wall() + READY_S))
     exchange = make_statistics_exchange(fixture)
-    complete_exchange(exchange)
+    exchange.complete()
     exchange.wire.pause(fixture.task.ends - t.wall() + 1.0 if fixture.task.ends else 0.0)
     check_not_contributing(fixture, make_statistics_exchange(fixture))
 
@@ -295,8 +277,7 @@ def set_union(t: Trial) -> None:
     exchange = make_set_exchange(
         accept_categories_task(t, "millet", "rye"), "barley", "millet", "oats"
     )
-    _, digest = exchange.swap()
-    exchange.commit(digest)
+    exchange.complete()
     check_arrays_close(
         exchange.peek_as_new_peer(),
         {"categories": encode_categories("barley", "millet", "oats")},

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from protocol.cards.tasks import Target
 from protocol.device_counts import DEVICE_COUNTS, HASH_BYTES, MAX_HASHES, DeviceHashes
-from protocol.frames import encode_frame
 from protocol.messages import Aborted
 
 from ..case import case
 from ..peer_test_harness import Trial
 from ..verdicts import Failed
 from .exchange_fixtures import ScriptedExchange
-from .task_fixtures import OWNER, accept_task
-from .weight_averaging import CLASSES, NEARBY, ROWS, STATISTICS, compute_statistics
+from .task_fixtures import OWNER
+from .weight_averaging import (
+    NEARBY,
+    STATISTICS,
+    accept_logistic_task,
+    compute_statistics,
+)
 
 
 class ScriptedCounter:
@@ -23,9 +26,7 @@ class ScriptedCounter:
     def __init__(self, t: Trial) -> None:
         self._trial = t
         t.handshake(needs=(DEVICE_COUNTS,))
-        fixture = accept_task(
-            t, ROWS, model="logistic", target=Target("y", CLASSES), alpha=0.01, encoding="f32"
-        )
+        fixture = accept_logistic_task(t)
         about = fixture.part_spec(arrays=STATISTICS)
         self._template = fixture.make_exchange(about, compute_statistics(NEARBY))
 
@@ -58,10 +59,7 @@ def make_hashes(count: int) -> bytes:
 
 @case("7.10.1", "a malformed DeviceHashes is skipped", profile=OWNER)
 def malformed_hashes(t: Trial) -> None:
-    wire = t.handshake(needs=(DEVICE_COUNTS,))
-    for payload in (b"", b"\xc1", b"\x80"):
-        wire.send(encode_frame(DeviceHashes.TYPE, payload))
-    wire.expect_alive()
+    t.handshake(needs=(DEVICE_COUNTS,)).check_malformed_are_skipped(DeviceHashes)
 
 
 @case("7.10.2", "a sketch keeps the 257 smallest hashes", profile=OWNER)

@@ -7,16 +7,19 @@ A signed document, or *card*, is a task definition, a peer record or a membershi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
+from protocol.cards.task_notices import Notices
 from protocol.membership.identity import Identity
 from protocol.membership.revocations import RevocationBody as RevocationBody
 from protocol.messages import Close, CloseCode, Message, Ping, Pong, Records, Revocation, TaskCard
+from protocol.release_rule.statements import Statements
 from protocol.signed_envelopes import Signed, sign_card
 from protocol.wire import decode
 
 from ..case import add_case
-from ..peer_test_harness import Trial, Wire
+from ..peer_test_harness import Chunk, Trial, Wire
 from ..verdicts import Failed, Hung, Unclean, WrongCode
 from . import weak_keys
 
@@ -106,6 +109,40 @@ def expect_not_forwarded(wire: Wire, card: bytes, kind: str = "record") -> None:
             raise Failed("the target forwarded a card that it must ignore")
     if not is_alive:
         raise Failed("the target did not answer PING")
+
+
+def collect_cards(wire: Wire, kind: type[Notices | Statements]) -> set[bytes]:
+    """Return the signed task status updates (SPEC 12) or statements about aggregation history
+    (SPEC 10) that the tested peer has sent on this connection.
+
+    Two ping round trips are awaited, because cards triggered by the handshake may arrive after the
+    first.
+    """
+    cards: set[bytes] = set()
+    for _ in range(2):
+        wire.send_messages(Ping())
+        while isinstance(message := wire.expect_any(kind | Pong, "PONG"), kind):
+            cards.update(message.cards)
+    return cards
+
+
+def collect_greeting(t: Trial, **hello: Any) -> list[Message | Chunk]:
+    """Connect as a new member with these fields in its HELLO, and return the messages that the
+    tested peer sends within two ping round trips.
+    """
+    wire = t.await_hello(t.kit.new_member())
+    wire.send_messages(t.kit.hello(**hello), Ping())
+    messages = []
+    pongs = 0
+    while pongs < 2:
+        message = wire.next()
+        if message is None:
+            raise Failed("the target disconnected")
+        if isinstance(message, Pong):
+            pongs += 1
+            wire.send_messages(Ping())
+        messages.append(message)
+    return messages
 
 
 def check_card_forwarded(t: Trial, kind: str, card: bytes) -> None:
@@ -205,27 +242,30 @@ def add_malformed_card_cases(kind: str, clause: str, body: Body) -> None:
         "a signed body that is another structure",
         lambda t: sign_card(kind, Ping().encode(), t.kit.new_member().key),
     )
+
+    def sign_changed(change: Callable[[Signed], Signed], t: Trial) -> bytes:
+        return change(decode(Signed, signed(t))).encode()
+
+    def sign_corrupted(corrupt: Callable[[bytes], bytes], t: Trial) -> bytes:
+        me = author(t)
+        return sign_card(kind, corrupt(body(t, me)), me.root_key or me.key)
+
+    def sign_as_other_kind(other: str, t: Trial) -> bytes:
+        me = author(t)
+        return sign_card(other, body(t, me), me.root_key or me.key)
+
+    def forge(key: bytes, t: Trial) -> bytes:
+        return weak_keys.forge_card(kind, body(t, t.kit.new_member()), key)
+
     for what, change in _changes():
-        refuse("6.4.3", what, lambda t, change=change: change(decode(Signed, signed(t))).encode())  # type: ignore[misc]
+        refuse("6.4.3", what, partial(sign_changed, change))
     for what, corrupt in _encodings():
-        refuse(
-            "6.4.3",
-            what,
-            lambda t, corrupt=corrupt: _sign_corrupted(t, kind, author(t), body, corrupt),  # type: ignore[misc]
-        )
+        refuse("6.4.3", what, partial(sign_corrupted, corrupt))
     for other in CARD_MESSAGES:
         if other != kind:
-            refuse(
-                "6.4.2",
-                f"one that was signed as a {other}",
-                lambda t, other=other: _sign_as_other_kind(t, other, author(t), body),  # type: ignore[misc]
-            )
+            refuse("6.4.2", f"one that was signed as a {other}", partial(sign_as_other_kind, other))
     for what, key in weak_keys.KEYS.items():
-        refuse(
-            "6.1.1",
-            f"forged for a weak key: {what}",
-            lambda t, key=key: _forge_card(t, kind, body, key),  # type: ignore[misc]
-        )
+        refuse("6.1.1", f"forged for a weak key: {what}", partial(forge, key))
 
 
 def _changes() -> Iterator[tuple[str, Callable[[Signed], Signed]]]:
@@ -250,20 +290,3 @@ def _encodings() -> Iterator[tuple[str, Callable[[bytes], bytes]]]:
         "a non-canonical body with an overlong map header",
         lambda b: b"\xde" + (b[0] & 15).to_bytes(2, "big") + b[1:],
     )
-
-
-def _sign_corrupted(
-    t: Trial, kind: str, me: Identity, body: Body, corrupt: Callable[[bytes], bytes]
-) -> bytes:
-    key = me.root_key if kind == "revocation" else me.key
-    assert key is not None
-    return sign_card(kind, corrupt(body(t, me)), key)
-
-
-def _sign_as_other_kind(t: Trial, other: str, me: Identity, body: Body) -> bytes:
-    key = me.root_key or me.key
-    return sign_card(other, body(t, me), key)
-
-
-def _forge_card(t: Trial, kind: str, body: Body, key: bytes) -> bytes:
-    return weak_keys.forge_card(kind, body(t, t.kit.new_member()), key)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from protocol.messages import CloseCode, Fetch, Hello, Join, Joined, Message, Refuse
+from protocol.messages import CloseCode, Hello, Join, Joined, Message
 
 from ..case import add_case, case
 from ..fixtures import Kit
 from ..peer_test_harness import Trial
+from .exchange_fixtures import check_fetch_refused
 from .sample_messages import iter_malformed, sample_messages
 
 JOIN_MESSAGES = (Join, Joined)
@@ -17,8 +18,7 @@ def _add_malformed_case(kind: type[Message], number: int, clause: str, what: str
     def run(t: Trial) -> None:
         # Rebuild the payload with this run's keys. The index selects the same defect in every run.
         payload = list(iter_malformed(sample_messages(t.kit)[kind]))[number][2]
-        wire = t.dial(t.borrow_member())
-        wire.expect(Hello)
+        wire = t.await_hello(t.borrow_member())
         if kind is not Hello:
             wire.send_messages(t.kit.hello())
         wire.send(bytes([kind.TYPE]) + len(payload).to_bytes(3, "big") + payload)
@@ -37,6 +37,4 @@ for _kind, _message in sample_messages(Kit(1_800_000_000, b"names")).items():
 @case("2.2.2", "the target encodes bytes in REFUSE without extension types", profile="exchange")
 def canonical_refuse(t: Trial) -> None:
     # The kit decodes strictly, and REFUSE has both an optional field and a bytes field.
-    wire, xid = t.handshake(), t.kit.xid()
-    wire.send_messages(Fetch(xid=xid, task=b"t" * 32, part="statistics"))
-    wire.expect(Refuse, xid=xid)
+    check_fetch_refused(t, b"t" * 32, "statistics")

@@ -12,10 +12,19 @@ from typing import Any, Final
 import numpy as np
 
 from protocol.exchange import Epoch
-from protocol.frames import encode_frame
 from protocol.membership.identity import Identity
-from protocol.messages import CHUNK_TYPE, Aborted, Accept, Commit, Done, Propose, Refuse, Resolve
-from protocol.tensors import Arrays, chunks, decode, encode
+from protocol.messages import (
+    Aborted,
+    Accept,
+    Commit,
+    Done,
+    Fetch,
+    Propose,
+    Refuse,
+    Resolve,
+    Result,
+)
+from protocol.tensors import Arrays, decode, encode
 
 from ..fixtures import Kit, PartSpec
 from ..peer_test_harness import Trial, Wire
@@ -109,6 +118,12 @@ class ScriptedExchange:
             raise Failed(f"Refuse.reason is {refusal.reason!r}, not {reason!r}")
         return refusal
 
+    def begin(self, **changes: Any) -> Accept:
+        """Propose this exchange, receive the tested peer's payload and return its ACCEPT."""
+        accept = self.propose(**changes)
+        self.wire.receive_payload(self.xid, accept.size)
+        return accept
+
     def swap(self, **changes: Any) -> tuple[Arrays, bytes]:
         """Run an averaging exchange up to, but not including, the commit.
 
@@ -124,12 +139,19 @@ class ScriptedExchange:
         ).digest()
 
     def send_payload(self, payload: bytes | None = None) -> None:
-        for piece in chunks(self.xid, self.payload if payload is None else payload):
-            self.wire.send(encode_frame(CHUNK_TYPE, piece))
+        self.wire.send_payload(self.xid, self.payload if payload is None else payload)
 
     def commit(self, digest: bytes) -> Done:
         self.wire.send_messages(Commit(xid=self.xid, digest=digest))
         return self.wire.expect(Done, xid=self.xid)
+
+    def complete(self) -> Arrays:
+        """Run a pairwise averaging exchange until the tested peer confirms the commit, and return
+        the averaged arrays that it should now hold.
+        """
+        theirs, digest = self.swap()
+        self.commit(digest)
+        return mix_states(self.ours, theirs)
 
     def expect_commit_aborted(self, digest: bytes, wire: Wire | None = None) -> None:
         """Ask the tested peer to commit this averaging exchange, and check that it reports the
@@ -144,6 +166,11 @@ class ScriptedExchange:
         """
         (wire or self.wire).send_messages(Resolve(xid=self.xid, task=self.about.task))
         (wire or self.wire).expect(Aborted, xid=self.xid)
+
+    def expect_resolve_done(self) -> None:
+        """Send RESOLVE for this exchange, and check that the tested peer answers DONE."""
+        self.wire.send_messages(Resolve(xid=self.xid, task=self.about.task))
+        self.wire.expect(Done, xid=self.xid)
 
     def peek_state(self) -> Arrays:
         """Return the tested peer's current arrays without changing them, by starting an averaging
@@ -176,6 +203,35 @@ def make_exchange(
     return ScriptedExchange(
         t, wire or t.handshake(me), me, t.kit.default_part, epoch, t.kit.xid(), ours
     )
+
+
+def request_result(
+    t: Trial, wire: Wire, task: bytes, group: str | None = None
+) -> tuple[Result, bytes] | None:
+    """Fetch a task's statistics as (RESULT, payload), or return None if the tested peer refuses."""
+    xid = t.kit.xid()
+    wire.send_messages(Fetch(xid=xid, task=task, part="statistics", group=group))
+    answer: Result | Refuse = wire.expect_matching(
+        lambda message: isinstance(message, Result | Refuse) and message.xid == xid,
+        "RESULT or REFUSE",
+    )
+    return (answer, wire.receive_payload(xid, answer.size)) if isinstance(answer, Result) else None
+
+
+def check_fetch_refused(t: Trial, task: bytes, part: str) -> None:
+    wire, xid = t.handshake(), t.kit.xid()
+    wire.send_messages(Fetch(xid=xid, task=task, part=part))
+    wire.expect(Refuse, xid=xid)
+
+
+def send_result(
+    wire: Wire, request: Fetch, epoch: Epoch, payload: bytes, /, **changes: Any
+) -> None:
+    """Answer the tested peer's FETCH with a payload. `changes` overrides fields of RESULT."""
+    digest = hashlib.sha256(payload).digest()
+    result = Result(request.xid, epoch.number, epoch.starter, "f64", len(payload), digest)
+    wire.send_messages(replace(result, **changes))
+    wire.send_payload(request.xid, payload)
 
 
 def mix_states(ours: Arrays, theirs: Arrays, share: float = 0.5) -> Arrays:

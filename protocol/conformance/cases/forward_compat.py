@@ -10,31 +10,30 @@ from typing import Any, Final
 import msgpack
 
 from protocol.membership.revocations import RevocationBody
-from protocol.messages import CloseCode, Hello, Ping, Pong
+from protocol.messages import CloseCode
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.wire import Structure
 
-from ..case import Level, add_case, case
-from ..fixtures import ROWS, Kit
+from ..case import add_case, case
+from ..fixtures import ROWS
 from ..peer_test_harness import Trial
 from ..verdicts import Failed
 from .card_fields import TaskFields
-from .data_changes_and_leaving import check_not_contributing
+from .data_changes_and_leaving import check_not_contributing, make_statistics_exchange
 from .dissemination import (
     CARD_MESSAGES,
     RECORDS,
     check_card_forwarded,
     check_card_rejected,
+    collect_greeting,
     connect_observer,
     expect_not_forwarded,
     extract_cards,
     wrap_card,
 )
-from .exchange_fixtures import ROWS as OURS
-from .peer_records import make_record
 from .sample_messages import pack, to_fields
 from .task_fixtures import OWNER, TaskFixture
-from .tasks import make_task, make_unchecked_card
+from .tasks import add_forwarded_case, make_task
 
 UNKNOWN_FIELD: Final[Mapping[str, Any]] = {
     "colour": {"red": 0.5, "names": ["rot", "röd"], "is_warm": True, "code": 2**40, "key": b"\0"}
@@ -42,7 +41,9 @@ UNKNOWN_FIELD: Final[Mapping[str, Any]] = {
 """A field unknown to every version, containing one value of each type."""
 
 
-def make_card(t: Trial, kind: str, body: Callable[[dict[str, Any]], dict[str, Any]]) -> bytes:
+def make_transformed_card(
+    t: Trial, kind: str, body: Callable[[dict[str, Any]], dict[str, Any]]
+) -> bytes:
     """Return a signed task definition, peer record or revocation (`kind`) whose fields have been
     transformed by the function `body`.
     """
@@ -52,12 +53,17 @@ def make_card(t: Trial, kind: str, body: Callable[[dict[str, Any]], dict[str, An
         case "task":
             structure = make_task(t, author)
         case "record":
-            structure = make_record(t.kit)
+            structure = t.kit.make_record()
         case _:
             structure = RevocationBody(t.kit.new_member().peer, int(t.kit.now))
     key = author.root_key if kind == "revocation" else author.key
     assert key is not None
     return sign_card(kind, pack(body(to_fields(structure))), key)
+
+
+def make_card(t: Trial, kind: str, changes: Mapping[str, Any]) -> bytes:
+    """Return a signed card of this `kind` with added or replaced fields."""
+    return make_transformed_card(t, kind, lambda fields: {**fields, **changes})
 
 
 def with_unknown_field(fields: dict[str, Any]) -> dict[str, Any]:
@@ -71,16 +77,18 @@ def _add_unknown_field_cases(kind: str) -> None:
     add_case(
         "2.5.1",
         f"a {kind} with an unknown field is forwarded unchanged",
-        lambda t: check_card_forwarded(t, kind, make_card(t, kind, with_unknown_field)),
+        lambda t: check_card_forwarded(t, kind, make_card(t, kind, UNKNOWN_FIELD)),
         profile=RECORDS,
     )
 
     def not_in_a_greeting(t: Trial) -> None:
         # A target only advertises records of peers it has met, so the sender must be the record's
         # subject.
-        me, later = t.kit.new_member(), make_card(t, kind, with_unknown_field)
+        me, later = t.kit.new_member(), make_card(t, kind, UNKNOWN_FIELD)
         if kind == "record":
-            later = sign_card(kind, pack(with_unknown_field(to_fields(make_record(t.kit)))), me.key)
+            later = sign_card(
+                kind, pack(with_unknown_field(to_fields(t.kit.make_record()))), me.key
+            )
         wire = t.handshake(me)
         wire.send_messages(wrap_card(kind, later))
         wire.expect_alive()
@@ -90,7 +98,7 @@ def _add_unknown_field_cases(kind: str) -> None:
     add_case(
         "6.4.5",
         f"a {kind} with an unknown field is not forwarded to legacy peers",
-        lambda t: check_withheld_from_legacy(t, kind, make_card(t, kind, with_unknown_field)),
+        lambda t: check_withheld_from_legacy(t, kind, make_card(t, kind, UNKNOWN_FIELD)),
         profile=RECORDS,
     )
     add_case(
@@ -115,19 +123,8 @@ def collect_legacy_cards(t: Trial) -> set[bytes]:
     """Connect as a peer of the first release, and return the signed documents (such as task
     definitions) that the tested peer sends.
     """
-    wire = t.dial(t.kit.new_member())
-    wire.expect(Hello)
-    wire.send_messages(t.kit.hello(tasks=bytes(32), revocations=bytes(32), capabilities=()), Ping())
-    found, pongs = set[bytes](), 0
-    while pongs < 2:
-        message = wire.next()
-        if message is None:
-            raise Failed("the target disconnected")
-        if isinstance(message, Pong):
-            pongs += 1
-            wire.send_messages(Ping())
-        found.update(extract_cards(message))
-    return found
+    messages = collect_greeting(t, tasks=bytes(32), revocations=bytes(32), capabilities=())
+    return {card for message in messages for card in extract_cards(message)}
 
 
 for _kind in CARD_MESSAGES:
@@ -143,26 +140,20 @@ def nested_unknown_fields(t: Trial) -> None:
             "target": with_unknown_field(fields["target"]),
         }
 
-    check_card_forwarded(t, "task", make_card(t, "task", body))
+    check_card_forwarded(t, "task", make_transformed_card(t, "task", body))
 
 
 @case("2.5.4", "a task with unsorted unknown fields is forwarded byte for byte", profile=RECORDS)
 def byte_for_byte(t: Trial) -> None:
-    check_card_forwarded(
-        t,
-        "task",
-        make_card(
-            t,
-            "task",
-            lambda fields: {
-                **fields,
-                "zebra": 1,
-                "ant": {"z": 1, "a": 2},
-                "model": fields["model"],
-                "mole": [],
-            },
-        ),
-    )
+    unknown = {"zebra": 1, "ant": {"z": 1, "a": 2}, "mole": []}
+    check_card_forwarded(t, "task", make_card(t, "task", unknown))
+
+
+def _add_rejected_case(clause: str, what: str, kind: str, changes: Mapping[str, Any]) -> None:
+    def run(t: Trial) -> None:
+        check_card_rejected(t, kind, make_card(t, kind, changes))
+
+    add_case(clause, f"a {kind} with {what}", run, profile=RECORDS)
 
 
 WRONG: Final[Mapping[str, Any]] = {
@@ -180,25 +171,14 @@ WRONG: Final[Mapping[str, Any]] = {
 }
 
 
-def _add_invalid_value_case(what: str, value: Any) -> None:
-    add_case(
-        "2.5.2",
-        f"a task with an unknown field that {what}",
-        lambda t: check_card_rejected(
-            t, "task", make_card(t, "task", lambda fields: {**fields, "colour": value})
-        ),
-        profile=RECORDS,
-    )
-
-
 for _what, _value in WRONG.items():
-    _add_invalid_value_case(_what, _value)
+    _add_rejected_case("2.5.2", f"an unknown field that {_what}", "task", {"colour": _value})
 
 
 @case("2.5.2", "a record with an overlong integer in an unknown field", profile=RECORDS)
 def overlong_integer(t: Trial) -> None:
     me = t.kit.new_member()
-    body = make_record(t.kit).encode()
+    body = t.kit.make_record().encode()
     check_card_rejected(
         t,
         "record",
@@ -208,7 +188,9 @@ def overlong_integer(t: Trial) -> None:
 
 @case("2.5.1", "a record with an unknown field before a known one", profile=RECORDS)
 def unknown_field_first(t: Trial) -> None:
-    check_card_rejected(t, "record", make_card(t, "record", lambda fields: {"colour": 1, **fields}))
+    check_card_rejected(
+        t, "record", make_transformed_card(t, "record", lambda fields: {"colour": 1, **fields})
+    )
 
 
 KNOWN: Final[Mapping[str, Mapping[str, Any]]] = {
@@ -226,17 +208,8 @@ KNOWN: Final[Mapping[str, Mapping[str, Any]]] = {
 }
 
 
-def _add_invalid_field_case(what: str, changes: Mapping[str, Any]) -> None:
-    add_case(
-        "2.5.4",
-        f"a task with {what}",
-        lambda t: check_card_rejected(t, "task", make_card(t, "task", lambda f: {**f, **changes})),
-        profile=RECORDS,
-    )
-
-
 for _what, _changes in KNOWN.items():
-    _add_invalid_field_case(_what, _changes)
+    _add_rejected_case("2.5.4", _what, "task", _changes)
 
 
 # Unknown enumeration values.
@@ -254,15 +227,8 @@ UNKNOWN_VALUES: Final[Mapping[str, TaskFields]] = {
 }
 
 
-def _add_unknown_value_case(what: str, changes: TaskFields) -> None:
-    def run(t: Trial) -> None:
-        check_card_forwarded(t, "task", make_unchecked_card(t, changes))
-
-    add_case("7.1.8", f"a task with {what} is forwarded", run, profile=RECORDS, level=Level.SHOULD)
-
-
 for _what, _fields in UNKNOWN_VALUES.items():
-    _add_unknown_value_case(_what, _fields)
+    add_forwarded_case("7.1.8", _what, _fields)
 
 
 @case(
@@ -280,9 +246,7 @@ def unsupported_requirement(t: Trial) -> None:
     wire.expect_alive()
     fixture = TaskFixture(t, definition, card_id(later))
     fixture.try_accept(ROWS)
-    check_not_contributing(
-        fixture, fixture.make_exchange(fixture.part_spec(), dict(Kit.statistics(OURS, starter=1.0)))
-    )
+    check_not_contributing(fixture, make_statistics_exchange(fixture))
 
 
 # Records and revocations.
@@ -290,28 +254,14 @@ def unsupported_requirement(t: Trial) -> None:
 
 @case("6.5.8", "a record with a known and an unknown address scheme", profile=RECORDS)
 def unknown_address_scheme(t: Trial) -> None:
-    check_card_forwarded(
-        t,
-        "record",
-        make_card(
-            t,
-            "record",
-            lambda fields: {**fields, "addresses": ["relay+tls://some.where/else", "127.0.0.1:9"]},
-        ),
-    )
-
-
-def _add_invalid_scheme_case(address: str) -> None:
-    def run(t: Trial) -> None:
-        check_card_rejected(
-            t, "record", make_card(t, "record", lambda fields: {**fields, "addresses": [address]})
-        )
-
-    add_case("6.5.4", f"a record with the malformed address {address}", run, profile=RECORDS)
+    addresses = ["relay+tls://some.where/else", "127.0.0.1:9"]
+    check_card_forwarded(t, "record", make_card(t, "record", {"addresses": addresses}))
 
 
 for _address in ("Relay://x", "://x", "relay://", "relay:/x"):
-    _add_invalid_scheme_case(_address)
+    _add_rejected_case(
+        "6.5.4", f"the malformed address {_address}", "record", {"addresses": [_address]}
+    )
 
 
 @case("6.6.10", "a revocation with an unknown field takes effect", profile=RECORDS)
@@ -320,13 +270,7 @@ def extended_revocation(t: Trial) -> None:
     wire = t.handshake(me)
     wire.expect_alive()
     teller = t.handshake()
-    teller.send_messages(
-        wrap_card(
-            "revocation",
-            make_card(
-                t, "revocation", lambda fields: {**fields, "subject": me.peer, "but_not": [me.peer]}
-            ),
-        )
-    )
+    card = make_card(t, "revocation", {"subject": me.peer, "but_not": [me.peer]})
+    teller.send_messages(wrap_card("revocation", card))
     teller.expect_alive()
     wire.expect_close(CloseCode.REVOKED)

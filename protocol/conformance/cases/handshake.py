@@ -26,8 +26,7 @@ def listener_first(t: Trial) -> None:
 
 @case("3.3.4", "the dialer's HELLO has no version in common")
 def no_common_version(t: Trial) -> None:
-    wire = t.dial(t.kit.new_member())
-    wire.expect(Hello)
+    wire = t.await_hello(t.kit.new_member())
     wire.send_messages(t.kit.hello(versions=(2, 3)))
     wire.expect_close(CloseCode.VERSION)
 
@@ -59,16 +58,14 @@ def hello_twice(t: Trial) -> None:
 
 @case("3.6.1", "16,385 bytes of skippable frames before HELLO")
 def too_much_before_hello(t: Trial) -> None:
-    wire = t.dial(t.kit.new_member())
-    wire.expect(Hello)
+    wire = t.await_hello(t.kit.new_member())
     wire.send(frame_header(0x80, 16_381))
     wire.expect_close(CloseCode.LIMIT)
 
 
 @case("3.6.1", "exactly 16,384 bytes up to and including HELLO")
 def handshake_byte_limit(t: Trial) -> None:
-    wire = t.dial(t.kit.new_member())
-    wire.expect(Hello)
+    wire = t.await_hello(t.kit.new_member())
     hello = message_frame(t.kit.hello())
     wire.send(frame_header(0x80, 16_380 - len(hello)) + bytes(16_380 - len(hello)) + hello)
     wire.expect_alive()

@@ -28,7 +28,7 @@ from protocol.membership.identity import (
 from protocol.membership.joining import BadLink, Invite, read_link
 from protocol.messages import CHUNK_TYPE, Close, CloseCode, Hello, Join, Joined, Message
 
-from ..case import Level, add_case, case
+from ..case import case
 from ..fixtures import Kit
 from ..peer_test_harness import Trial, Wire
 from ..transports import make_tls_context
@@ -59,9 +59,7 @@ class Invitee:
 
     def connect(self) -> Wire:
         """Connect without a certificate and wait for the tested peer's HELLO."""
-        wire = self.trial.dial(None)
-        wire.expect(Hello)
-        return wire
+        return self.trial.await_hello(None)
 
     def proof(
         self,
@@ -98,12 +96,12 @@ class Invitee:
         wire.send_messages(self.make_join(**changes))
         wire.expect_close(CloseCode.INVITE_REFUSED)
 
-    def add_invitee(self, *, may_invite: bool = False) -> Invitee:
+    def add_invitee(self) -> Invitee:
         """Obtain another invite from the tested peer and return a simulated client that holds it.
 
         The invite is used up when the test ends.
         """
-        self.others.append(make_invitee(self.trial, may_invite=may_invite))
+        self.others.append(make_invitee(self.trial))
         return self.others[-1]
 
     def consume_invites(self) -> None:
@@ -112,12 +110,9 @@ class Invitee:
         """
         for invitee in (self, *self.others):
             try:
-                wire = invitee.trial.dial(None)
-                wire.expect(Hello)
+                wire = invitee.connect()
                 wire.send_messages(invitee.make_join())
-                wire.expect_matching(
-                    lambda message: isinstance(message, Joined | Close), "JOINED or CLOSE"
-                )
+                wire.expect_any(Joined | Close, "JOINED or CLOSE")
             except (Unclean, Failed, Hung):
                 continue
 
@@ -137,40 +132,23 @@ def make_invitee(t: Trial, *, may_invite: bool = False) -> Invitee:
     return Invitee(t, invite, seeds[0], seeds[1])
 
 
-def with_invite(
-    script: Callable[[Invitee], None], *, may_invite: bool = False
-) -> Callable[[Trial], None]:
-    """Wrap a conformance test so that it receives a client with a new invite from the tested peer,
-    which is used up afterwards.
-    """
-
-    def run(t: Trial) -> None:
-        with t.invite_lock:
-            invitee = make_invitee(t, may_invite=may_invite)
-            try:
-                script(invitee)
-            finally:
-                invitee.consume_invites()
-
-    return run
-
-
 def invite_case(
-    clause: str,
-    name: str,
-    *,
-    profile: str = JOIN,
-    may_invite: bool = False,
-    level: Level = Level.MUST,
+    clause: str, name: str, *, may_invite: bool = False, is_slow: bool = False
 ) -> Callable[[Callable[[Invitee], None]], Callable[[Invitee], None]]:
     """Return a decorator that registers a conformance case whose function receives a client holding
-    a new invite from the tested peer.
+    a new invite from the tested peer, which is used up afterwards.
     """
 
     def register(script: Callable[[Invitee], None]) -> Callable[[Invitee], None]:
-        add_case(
-            clause, name, with_invite(script, may_invite=may_invite), profile=profile, level=level
-        )
+        @case(clause, name, profile=JOIN, is_slow=is_slow)
+        def run(t: Trial) -> None:
+            with t.invite_lock:
+                invitee = make_invitee(t, may_invite=may_invite)
+                try:
+                    script(invitee)
+                finally:
+                    invitee.consume_invites()
+
         return script
 
     return register
@@ -269,17 +247,9 @@ def byte_by_byte(client: Invitee) -> None:
     wire.expect_close(CloseCode.NORMAL)
 
 
-@case(
-    "3.5.1", "an unauthenticated client that never sends JOIN times out", profile=JOIN, is_slow=True
-)
-def join_timeout(t: Trial) -> None:
-    with t.invite_lock:
-        invitee = make_invitee(t)
-        try:
-            wire = invitee.connect()
-            wire.expect_close(CloseCode.TIMEOUT, timeout_s=JOIN_TIMEOUT_S + 5.0)
-        finally:
-            invitee.consume_invites()
+@invite_case("3.5.1", "an unauthenticated client that never sends JOIN times out", is_slow=True)
+def join_timeout(client: Invitee) -> None:
+    client.connect().expect_close(CloseCode.TIMEOUT, timeout_s=JOIN_TIMEOUT_S + 5.0)
 
 
 # JOIN validation.

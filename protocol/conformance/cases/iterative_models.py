@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-import hashlib
 from typing import Final
 
 import numpy as np
 
 from protocol.cards.tasks import Settings, Target
 from protocol.exchange import Epoch
-from protocol.frames import encode_frame
 from protocol.membership.identity import Identity
-from protocol.messages import CHUNK_TYPE, Accept, Fetch, Message, Records, Refuse, Result
-from protocol.tensors import Array, Arrays, chunks, decode, encode
+from protocol.messages import Accept, Fetch, Message, Records, Refuse, Result
+from protocol.tensors import Array, Arrays, decode, encode
 
 from ..case import case
-from ..fixtures import Kit
 from ..peer_test_harness import Trial, Wire
 from ..verdicts import Failed
-from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, check_arrays_close
-from .exchange_fixtures import ROWS as OURS
+from .data_changes_and_leaving import make_statistics_exchange
+from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, check_arrays_close, send_result
 from .result_download import converge, wait_for_message
 from .task_fixtures import OWNER, TaskFixture, accept_task, make_manifest
 
@@ -81,26 +78,6 @@ def propose_unknown_epoch(exchange: ScriptedExchange) -> Fetch | None:
         request = message
 
 
-def send_centres(wire: Wire, request: Fetch, epoch: Epoch) -> None:
-    """Answer the tested peer's FETCH request with the k-means iteration number and the centroids to
-    start from.
-    """
-    payload = encode(INITIAL_MANIFEST, {"step": STEP, "centres": CENTRES}, "f64", None)
-    digest = hashlib.sha256(payload).digest()
-    wire.send_messages(
-        Result(
-            xid=request.xid,
-            epoch=epoch.number,
-            starter=epoch.starter,
-            encoding="f64",
-            size=len(payload),
-            digest=digest,
-        )
-    )
-    for piece in chunks(request.xid, payload):
-        wire.send(encode_frame(CHUNK_TYPE, piece))
-
-
 def fetch_centres(wire: Wire, t: Trial, fixture: TaskFixture) -> tuple[Epoch, Arrays] | None:
     """Download the centroids from which the tested peer started its current k-means iteration.
 
@@ -134,7 +111,9 @@ def advance_epoch(t: Trial, fixture: TaskFixture) -> ScriptedExchange:
     for _ in range(3):
         propose_unknown_epoch(exchange)
         exchange.wire.pause(POLL_S)
-    send_centres(exchange.wire, request, exchange.epoch)
+    # The answer to FETCH holds the k-means iteration number and the centroids to start from.
+    payload = encode(INITIAL_MANIFEST, {"step": STEP, "centres": CENTRES}, "f64", None)
+    send_result(exchange.wire, request, exchange.epoch, payload)
     exchange.xid = t.kit.xid()
     return exchange
 
@@ -182,7 +161,7 @@ def refit_after_departure(t: Trial) -> None:
 
     def send_record(peer: Identity, sequence: int, *tasks: bytes) -> None:
         wires[peer.peer].send_messages(
-            Records(cards=(t.kit.record(peer, takes_part=False, sequence=sequence, tasks=tasks),))
+            Records(cards=(t.kit.record(peer, sequence=sequence, tasks=tasks),))
         )
 
     send_record(staying, 1, fixture.id)
@@ -216,9 +195,7 @@ def regression_scores(t: Trial) -> None:
     fixture = accept_task(
         t, [(float(k), float(k * k % 7), k / 2 + 1) for k in range(20)], 0.25, is_evaluated=True
     )
-    settled, _ = converge(
-        t, fixture.make_exchange(fixture.part_spec(), dict(Kit.statistics(OURS, starter=1.0)))
-    )
+    settled, _ = converge(t, make_statistics_exchange(fixture))
     ours = {
         "rows": 2.0,
         "starter": 1.0,

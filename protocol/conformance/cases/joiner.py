@@ -7,20 +7,22 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from cryptography.exceptions import InvalidSignature
 
 from protocol.frames import encode_frame
-from protocol.membership.identity import Identity, issue_leaf, public_key
+from protocol.membership.identity import Identity, public_key
 from protocol.membership.joining import Invite, invite_link
 from protocol.messages import Close, CloseCode, Join, Joined, Ping
 
 from ..case import Level, Role, case
-from ..fixtures import Kit
+from ..fixtures import Kit, issue_leaf_by
 from ..peer_test_harness import Trial, Wire
 from ..transports import JoinAttempt, JoinerLauncher, get_peer_certificate
-from ..verdicts import Failed, Hung, Unclean, Unimplemented
+from ..verdicts import Failed, Unclean, Unimplemented
+from .dialing import expect_no_data
 from .framing import frame_header
 
 JOIN: Final = "join"
@@ -58,14 +60,16 @@ class InvitingKit:
         overrides.
         """
         founder = self.trial.kit.founder
-        assert founder.authority_key is not None
-        assert founder.authority is not None
-        leaf = issue_leaf(
-            founder.authority_key, founder.authority, public_key(join.key), self.trial.wall()
-        )
+        leaf = _leaf(founder, join, self.trial.wall())
         return Joined(
             **{"root": founder.root, "inviter": founder.authority, "leaf": leaf, **changes}
         )
+
+    def expect_joined(self, wire: Wire) -> None:
+        with suppress(Unclean):  # Sending CLOSE is only a SHOULD (SPEC 3.8.1).
+            wire.expect_close(CloseCode.NORMAL)
+        if not self.bid.has_joined():
+            raise Failed("the target reports that it has not become a member")
 
     def expect_not_joined(self) -> None:
         if self.bid.has_joined():
@@ -95,10 +99,7 @@ def start_joiner(t: Trial, transform: Callable[[str], str] = lambda link: link) 
     return InvitingKit(t, invites[0], bid)
 
 
-def joiner_case(
-    clause: str, name: str, level: Level = Level.MUST
-) -> Callable[[Callable[[Trial], None]], Callable[[Trial], None]]:
-    return case(clause, name, profile=JOIN, role=Role.JOINER, level=level)
+joiner_case = partial(case, profile=JOIN, role=Role.JOINER)
 
 
 @joiner_case("6.3.3", "a joiner connects without a certificate")
@@ -126,15 +127,9 @@ def silent_wrong_inviter(t: Trial) -> None:
 @joiner_case("3.3.2", "a joiner sends nothing before the listener's HELLO")
 def waits_for_hello(t: Trial) -> None:
     wire = start_joiner(t).accept()
-    try:
-        message = wire.next(2.0)
-    except Hung:
-        wire.send_messages(t.kit.hello())
-        wire.expect(Join)
-        return
-    if message is None:
-        raise Failed("the target disconnected")
-    raise Failed(f"the target sent {type(message).__name__} before the listener's HELLO")
+    expect_no_data(wire, 2.0)
+    wire.send_messages(t.kit.hello())
+    wire.expect(Join)
 
 
 @joiner_case("3.3.3", "a joiner answers HELLO with JOIN, not with HELLO")
@@ -214,10 +209,7 @@ def becomes_a_member(t: Trial) -> None:
     host = start_joiner(t)
     wire, join = host.receive_join()
     wire.send_messages(host.make_joined(join))
-    with suppress(Unclean):  # Sending CLOSE is only a SHOULD (SPEC 3.8.1).
-        wire.expect_close(CloseCode.NORMAL)
-    if not host.bid.has_joined():
-        raise Failed("the target reports that it has not become a member")
+    host.expect_joined(wire)
 
 
 @joiner_case("3.2.4", "HELLO and JOINED byte by byte")
@@ -225,10 +217,7 @@ def byte_by_byte(t: Trial) -> None:
     host = start_joiner(t)
     wire, join = host.receive_join()
     wire.send_bytewise(encode_frame(Joined.TYPE, host.make_joined(join).encode()), 0.001)
-    with suppress(Unclean):  # Sending CLOSE is only a SHOULD (SPEC 3.8.1).
-        wire.expect_close(CloseCode.NORMAL)
-    if not host.bid.has_joined():
-        raise Failed("the target reports that it has not become a member")
+    host.expect_joined(wire)
 
 
 Corruption = Callable[[Trial, Join], dict[str, bytes | None]]
@@ -245,9 +234,7 @@ def _add_rejected_case(what: str, corrupt: Corruption) -> None:
 
 
 def _leaf(by: Identity, join: Join, at: float) -> bytes:
-    assert by.authority_key is not None
-    assert by.authority is not None
-    return issue_leaf(by.authority_key, by.authority, public_key(join.key), at)
+    return issue_leaf_by(by, public_key(join.key), at)
 
 
 def _by_another_holder(t: Trial, join: Join) -> dict[str, bytes | None]:
@@ -306,7 +293,7 @@ def _add_valid_link_case(what: str, transform: Callable[[str], str]) -> None:
     def run(t: Trial) -> None:
         start_joiner(t, transform).receive_join()
 
-    joiner_case("6.3.2", f"a link {what} is read", Level.SHOULD)(run)
+    joiner_case("6.3.2", f"a link {what} is read", level=Level.SHOULD)(run)
 
 
 _add_valid_link_case("in capitals", lambda link: link.upper())

@@ -33,9 +33,7 @@ def largest_hello(t: Trial) -> None:
 def largest_records(t: Trial) -> None:
     tasks = tuple(bytes([index]) * 32 for index in range(32))
     cards = [
-        t.kit.record(
-            t.kit.new_member(), takes_part=False, sequence=2**64 - 1, name="é" * 32, tasks=tasks
-        )
+        t.kit.record(t.kit.new_member(), sequence=2**64 - 1, name="é" * 32, tasks=tasks)
         for _ in range(16)
     ]
     wire = t.handshake()

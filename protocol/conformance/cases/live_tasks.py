@@ -138,9 +138,7 @@ class LiveTask:
         xid = self._trial.kit.xid()
         with self._observe() as wire:
             wire.send_messages(Fetch(xid=xid, task=model.task_id, part="statistics"))
-            answer = wire.expect_matching(
-                lambda message: isinstance(message, Result | Refuse), "RESULT"
-            )
+            answer = wire.expect_any(Result | Refuse, "RESULT")
             if isinstance(answer, Refuse):
                 raise Failed(f"it refuses FETCH with the reason {answer.reason}")
             payload = wire.receive_payload(xid, answer.size)

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, TypedDict
+from typing import TypedDict
 
 from protocol.membership.identity import Identity
 from protocol.membership.peer_records import PeerRecord, open_record, sign_record
 from protocol.messages import CloseCode, Records
 from protocol.signed_envelopes import card_id, sign_card
-from protocol.wire import Structure
 
 from ..case import Level, add_case, case
-from ..fixtures import Kit
 from ..peer_test_harness import Trial, Wire
 from ..verdicts import Failed
 from .dissemination import (
@@ -29,19 +27,8 @@ from .dissemination import (
 from .sample_messages import pack, to_fields
 
 
-def make_record(kit: Kit, **changes: Any) -> PeerRecord:
-    fields = {
-        "sequence": 1,
-        "name": "kit",
-        "addresses": (),
-        "tasks": (),
-        "expires": int(kit.now) + 86_400,
-    }
-    return PeerRecord(**{**fields, **changes})
-
-
 def body(t: Trial, me: Identity) -> bytes:
-    return make_record(t.kit).encode()
+    return t.kit.make_record().encode()
 
 
 add_malformed_card_cases("record", "4.7.1", body)
@@ -54,21 +41,19 @@ add_malformed_card_cases("record", "4.7.1", body)
     level=Level.SHOULD,
 )
 def new_record_forwarded(t: Trial) -> None:
-    check_card_forwarded(t, "record", sign_record(make_record(t.kit), t.kit.new_member().key))
+    check_card_forwarded(t, "record", t.kit.record(t.kit.new_member()))
 
 
 @case("4.7.1", "a malformed second record in a message closes the connection", profile=RECORDS)
 def malformed_second_record(t: Trial) -> None:
     wire = t.handshake()
-    wire.send_messages(
-        Records(cards=(sign_record(make_record(t.kit), t.kit.new_member().key), b"\xc0"))
-    )
+    wire.send_messages(Records(cards=(t.kit.record(t.kit.new_member()), b"\xc0")))
     wire.expect_close(CloseCode.PROTOCOL)
 
 
 @case("4.7.1", "a duplicate record is not forwarded", profile=RECORDS)
 def duplicate_record(t: Trial) -> None:
-    card = sign_record(make_record(t.kit), t.kit.new_member().key)
+    card = t.kit.record(t.kit.new_member())
     check_card_forwarded(t, "record", card)
     check_card_ignored(t, "record", card)
 
@@ -98,7 +83,7 @@ def _add_ordering_case(what: str, first: _Version, second: _Version, *, is_newer
 
     def run(t: Trial) -> None:
         _check_replacement(
-            t, make_record(t.kit, **first), make_record(t.kit, **second), is_newer=is_newer
+            t, t.kit.make_record(**first), t.kit.make_record(**second), is_newer=is_newer
         )
 
     add_case("6.5.2" if is_newer else "4.7.1", what, run, profile=RECORDS, level=level)
@@ -135,33 +120,28 @@ _add_ordering_case(
 
 @case("6.5.7", "a record that has expired", profile=RECORDS)
 def expired(t: Trial) -> None:
-    check_card_ignored(
-        t,
-        "record",
-        sign_record(make_record(t.kit, expires=int(t.wall()) - 60), t.kit.new_member().key),
-    )
+    card = t.kit.record(t.kit.new_member(), expires=int(t.wall()) - 60)
+    check_card_ignored(t, "record", card)
 
 
 @case(
     "6.5.7", "a record of the target itself, with a higher sequence than its own", profile=RECORDS
 )
 def record_about_target(t: Trial) -> None:
-    check_card_ignored(
-        t, "record", sign_record(make_record(t.kit, sequence=2**63), t.kit.target.key)
-    )
+    check_card_ignored(t, "record", t.kit.record(t.kit.target, sequence=2**63))
 
 
 @case("6.5.7", "a record of a revoked peer", profile=RECORDS)
 def revoked_peer_record(t: Trial) -> None:
     me = t.kit.new_member()
     send_revocations(t, revoke_by_root(t, me.peer))
-    check_card_ignored(t, "record", sign_record(make_record(t.kit), me.key))
+    check_card_ignored(t, "record", t.kit.record(me))
 
 
 @case("6.6.9", "a revoked peer's record is dropped", profile=RECORDS)
 def record_dropped_on_revocation(t: Trial) -> None:
     me = t.kit.new_member()
-    card = sign_record(make_record(t.kit), me.key)
+    card = t.kit.record(me)
     check_card_forwarded(t, "record", card)
     send_revocations(t, revoke_by_root(t, me.peer))
     expect_not_forwarded(t.handshake(), card)
@@ -211,9 +191,7 @@ def record_lifetime(t: Trial) -> None:
 def receive_target_record(wire: Wire, t: Trial) -> PeerRecord:
     """Wait for the record that the tested peer sends about itself on a new connection."""
     while True:
-        for card in wire.expect_matching(
-            lambda message: isinstance(message, Records), "RECORDS"
-        ).cards:
+        for card in wire.expect_any(Records, "RECORDS").cards:
             peer, message = open_record(card)
             if peer == t.kit.target.peer:
                 return message
@@ -249,23 +227,11 @@ BAD = {
 }
 
 
-def encode_with_addresses(fields: PeerRecord, *addresses: str) -> bytes:
-    """Encode an unsigned peer record with the given network addresses, bypassing validation to
-    allow invalid ones.
-    """
-    found: Structure = fields
-    return pack({**to_fields(found), "addresses": list(addresses)})
-
-
 def _add_bad_address_case(what: str, address: str) -> None:
     def run(t: Trial) -> None:
-        check_card_rejected(
-            t,
-            "record",
-            sign_card(
-                "record", encode_with_addresses(make_record(t.kit), address), t.kit.new_member().key
-            ),
-        )
+        # The fields are packed directly, because `PeerRecord` refuses invalid addresses.
+        body = pack({**to_fields(t.kit.make_record()), "addresses": [address]})
+        check_card_rejected(t, "record", sign_card("record", body, t.kit.new_member().key))
 
     add_case("6.5.4", f"a record with {what}", run, profile=RECORDS)
 
@@ -277,17 +243,15 @@ for _what, _address in BAD.items():
 @case("6.5.4", "a record with every supported address form", profile=RECORDS)
 def good_addresses(t: Trial) -> None:
     wire = t.handshake()
-    wire.send_messages(
-        Records(cards=(sign_record(make_record(t.kit, addresses=GOOD), t.kit.new_member().key),))
-    )
+    wire.send_messages(Records(cards=(t.kit.record(t.kit.new_member(), addresses=GOOD),)))
     wire.expect_alive()
 
 
 @case("6.4.4", "a re-signed record with the same body is not forwarded", profile=RECORDS)
 def same_body(t: Trial) -> None:
     me = t.kit.new_member()
-    card = sign_record(make_record(t.kit), me.key)
+    card = t.kit.record(me)
     check_card_forwarded(t, "record", card)
-    again = sign_record(make_record(t.kit), me.key)
+    again = t.kit.record(me)
     assert card_id(again) == card_id(card)
     check_card_ignored(t, "record", again)

@@ -29,8 +29,8 @@ def malformed_tags(t: Trial) -> None:
 @case("6.5.10", "only an unknown record is requested", profile=RECORDS, level=Level.SHOULD)
 def unknown_record(t: Trial) -> None:
     wire = t.handshake(needs=(RECORD_OFFERS,))
-    known = t.kit.record(t.kit.new_member(), takes_part=False)
-    unknown = t.kit.record(t.kit.new_member(), takes_part=False)
+    known = t.kit.record(t.kit.new_member())
+    unknown = t.kit.record(t.kit.new_member())
     wire.send_messages(Records(cards=(known,)))
     wire.send_messages(RecordOffer(compute_tag(known) + compute_tag(unknown)))
     wire.expect(RecordRequest, tags=compute_tag(unknown))
@@ -43,7 +43,7 @@ def unknown_record(t: Trial) -> None:
     level=Level.SHOULD,
 )
 def unanswered_request(t: Trial) -> None:
-    tag = compute_tag(t.kit.record(t.kit.new_member(), takes_part=False))
+    tag = compute_tag(t.kit.record(t.kit.new_member()))
     silent = t.handshake(needs=(RECORD_OFFERS,))
     other = t.handshake(needs=(RECORD_OFFERS,))
     silent.send_messages(RecordOffer(tag))
@@ -56,7 +56,7 @@ def unanswered_request(t: Trial) -> None:
 def offered_record(t: Trial) -> None:
     # A peer returns a neighbour's own record on the next connection (SPEC 6.5.9).
     member = t.kit.new_member()
-    card = t.kit.record(member, takes_part=False)
+    card = t.kit.record(member)
     first = t.handshake(member)
     first.send_messages(Records(cards=(card,)))
     first.expect_alive()

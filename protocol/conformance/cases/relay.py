@@ -4,6 +4,7 @@ streams.
 
 from __future__ import annotations
 
+from functools import partial
 from queue import Empty
 from typing import Final
 
@@ -33,18 +34,16 @@ QUIET_S: Final = 1.0
 """Time to wait before concluding that the target ignored a message."""
 
 
+relay_case = partial(case, profile=RELAY, role=Role.RELAYED)
+
+
 def require_broker(t: Trial) -> BrokerConnector:
     if not isinstance(t.connector, BrokerConnector):
         raise Unimplemented("the target is not reached through a broker")
     return t.connector
 
 
-@case(
-    "3.10.4",
-    "the target publishes its record in today's topic namespace",
-    profile=RELAY,
-    role=Role.RELAYED,
-)
+@relay_case("3.10.4", "the target publishes its record in today's topic namespace")
 def presence_record(t: Trial) -> None:
     broker = require_broker(t)
     with broker.open_mailbox() as box:
@@ -58,12 +57,7 @@ def presence_record(t: Trial) -> None:
         raise Failed("the record there is another peer's")
 
 
-@case(
-    "3.10.4",
-    "the target accepts streams in yesterday's and tomorrow's namespaces",
-    profile=RELAY,
-    role=Role.RELAYED,
-)
+@relay_case("3.10.4", "the target accepts streams in yesterday's and tomorrow's namespaces")
 def clock_skew(t: Trial) -> None:
     broker = require_broker(t)
     for days, when in ((-1, "yesterday"), (1, "tomorrow")):
@@ -72,12 +66,7 @@ def clock_skew(t: Trial) -> None:
                 raise Hung(f"the target does not listen in the topic namespace of {when}")
 
 
-@case(
-    "3.10.3",
-    "messages with a wrong key, tag or topic are ignored",
-    profile=RELAY,
-    role=Role.RELAYED,
-)
+@relay_case("3.10.3", "messages with a wrong key, tag or topic are ignored")
 def unauthenticated_messages(t: Trial) -> None:
     with require_broker(t).open_mailbox() as box:
         name, topic = t.kit.xid(), box.room.inbox(box.other)
@@ -101,9 +90,7 @@ def unauthenticated_messages(t: Trial) -> None:
             raise Hung("the target does not answer the right one either")
 
 
-@case(
-    "3.10.6", "an unknown message kind within a stream is ignored", profile=RELAY, role=Role.RELAYED
-)
+@relay_case("3.10.6", "an unknown message kind within a stream is ignored")
 def unknown_kind(t: Trial) -> None:
     with require_broker(t).open_mailbox() as box:
         stream = RelayedTlsStream(box, make_tls_context(t.borrow_member()))
@@ -113,7 +100,7 @@ def unknown_kind(t: Trial) -> None:
         Wire(stream, t.clock, t.timeout_s).expect(Hello)
 
 
-@case("3.10.7", "duplicated segments in reverse order", profile=RELAY, role=Role.RELAYED)
+@relay_case("3.10.7", "duplicated segments in reverse order")
 def reordered_segments(t: Trial) -> None:
     with require_broker(t).open_mailbox() as box:
         stream = RelayedTlsStream(box, make_tls_context(t.borrow_member()))
@@ -127,7 +114,7 @@ def reordered_segments(t: Trial) -> None:
         Wire(stream, t.clock, t.timeout_s).expect(Hello)
 
 
-@case("3.10.7", "a reused stream id is not accepted", profile=RELAY, role=Role.RELAYED)
+@relay_case("3.10.7", "a reused stream id is not accepted")
 def reused_stream_id(t: Trial) -> None:
     with require_broker(t).open_mailbox() as box:
         name = box.open_stream(t.timeout_s)
@@ -135,41 +122,26 @@ def reused_stream_id(t: Trial) -> None:
             raise Hung("the target did not accept a stream")
         box.send_envelope(EnvelopeType.GONE, name)
         box.send_envelope(EnvelopeType.OPEN, name)
-        if (
-            box.receive_matching(QUIET_S, lambda message: message.kind == EnvelopeType.TAKEN)
-            is not None
-        ):
+        answer = box.receive_matching(QUIET_S, lambda message: message.kind == EnvelopeType.TAKEN)
+        if answer is not None:
             raise Failed("the target opens it once more")
 
 
-@case(
-    "3.10.7",
-    "a stream whose first segment is lost is abandoned",
-    profile=RELAY,
-    role=Role.RELAYED,
-    is_slow=True,
-)
+@relay_case("3.10.7", "a stream whose first segment is lost is abandoned", is_slow=True)
 def lost_segment(t: Trial) -> None:
     with require_broker(t).open_mailbox() as box:
         if (name := box.open_stream(t.timeout_s)) is None:
             raise Hung("the target did not accept a stream")
         box.send_envelope(EnvelopeType.PIECE, name, 1, b"?")
-        if (
-            box.receive_matching(
-                MAX_GAP_TIMEOUT_S + t.timeout_s,
-                lambda message: (message.kind, message.stream) == (EnvelopeType.GONE, name),
-            )
-            is None
-        ):
+        answer = box.receive_matching(
+            MAX_GAP_TIMEOUT_S + t.timeout_s,
+            lambda message: (message.kind, message.stream) == (EnvelopeType.GONE, name),
+        )
+        if answer is None:
             raise Hung("the target waits for ever")
 
 
-@case(
-    "3.10.8",
-    "the target respects the window when nothing is acknowledged",
-    profile=RELAY,
-    role=Role.RELAYED,
-)
+@relay_case("3.10.8", "the target respects the window when nothing is acknowledged")
 def send_window(t: Trial) -> None:
     with require_broker(t).open_mailbox() as box:
         stream = RelayedTlsStream(box, make_tls_context(t.borrow_member()), sends_acks=False)
@@ -185,24 +157,22 @@ def send_window(t: Trial) -> None:
             raise Failed(f"{stream.seen} unacknowledged segments are in flight")
 
 
-@case("3.10.8", "four small segments are acknowledged", profile=RELAY, role=Role.RELAYED)
+@relay_case("3.10.8", "four small segments are acknowledged")
 def timely_acknowledgement(t: Trial) -> None:
     with require_broker(t).open_mailbox() as box:
         stream = RelayedTlsStream(box, make_tls_context(t.borrow_member()))
         hello = stream.hello()
         for number in range(4):
             box.send_envelope(EnvelopeType.PIECE, stream.name, number, hello[number : number + 1])
-        if (
-            box.receive_matching(
-                t.timeout_s,
-                lambda message: message.kind == EnvelopeType.TAKEN and message.number == 4,
-            )
-            is None
-        ):
+        answer = box.receive_matching(
+            t.timeout_s,
+            lambda message: message.kind == EnvelopeType.TAKEN and message.number == 4,
+        )
+        if answer is None:
             raise Hung("the target did not acknowledge four segments")
 
 
-@case("3.10.9", "HELLO and PING work through the relay", profile=RELAY, role=Role.RELAYED)
+@relay_case("3.10.9", "HELLO and PING work through the relay")
 def relayed_handshake(t: Trial) -> None:
     wire = t.handshake()
     wire.send_messages(Ping())

@@ -12,29 +12,33 @@ from typing import Any, Final
 import numpy as np
 
 from protocol.exchange import Epoch
-from protocol.frames import encode_frame
 from protocol.membership.identity import PeerId
 from protocol.messages import (
-    CHUNK_TYPE,
     Aborted,
     Done,
     Fetch,
-    Message,
     Ping,
     Pong,
     Propose,
     Refuse,
-    Resolve,
     Result,
 )
-from protocol.tensors import Arrays, chunks, decode, encode
+from protocol.tensors import Arrays, decode, encode
 
 from ..case import Level, case
 from ..fixtures import STATISTICS, Kit
 from ..peer_test_harness import Trial, Wire
 from ..verdicts import Failed, Hung, Unimplemented
 from .averaging_initiator import PATIENCE_S, connect_partner, peek_next_state, start_responding
-from .exchange_fixtures import ScriptedExchange, check_arrays_close, make_exchange, mix_states
+from .exchange_fixtures import (
+    ScriptedExchange,
+    check_arrays_close,
+    check_fetch_refused,
+    make_exchange,
+    mix_states,
+    request_result,
+    send_result,
+)
 
 EXCHANGE: Final = "exchange"
 
@@ -52,15 +56,10 @@ def fetch_result(t: Trial, wire: Wire | None = None) -> tuple[Result, Arrays] | 
     """Fetch the tested peer's statistics. Return the RESULT message and its arrays, or None if the
     tested peer refuses.
     """
-    wire, xid = wire or t.handshake(), t.kit.xid()
-    wire.send_messages(Fetch(xid=xid, task=t.kit.task_id, part="statistics"))
-    answer: Message = wire.expect_matching(
-        lambda message: isinstance(message, Result | Refuse) and message.xid == xid,
-        "RESULT or REFUSE",
-    )
-    if not isinstance(answer, Result):
+    found = request_result(t, wire or t.handshake(), t.kit.task_id)
+    if found is None:
         return None
-    payload = wire.receive_payload(xid, answer.size)
+    answer, payload = found
     if hashlib.sha256(payload).digest() != answer.digest:
         raise Failed("the payload does not match the digest in RESULT")
     if (answer.encoding, answer.size) != ("f64", STATISTICS.size("f64")):
@@ -73,9 +72,7 @@ def converge(t: Trial, exchange: ScriptedExchange | None = None) -> tuple[Script
     exchange and the converged arrays.
     """
     exchange = exchange or make_exchange(t)
-    theirs, digest = exchange.swap()
-    exchange.commit(digest)
-    state = mix_states(exchange.ours, theirs)
+    state = exchange.complete()
     for _ in range(STILL_EXCHANGES):
         again = replace(exchange, xid=t.kit.xid(), ours=state)
         state, digest = again.swap()
@@ -85,16 +82,12 @@ def converge(t: Trial, exchange: ScriptedExchange | None = None) -> tuple[Script
 
 @case("5.7.1", "FETCH of an unknown task", profile=EXCHANGE)
 def unknown_task(t: Trial) -> None:
-    wire, xid = t.handshake(), t.kit.xid()
-    wire.send_messages(Fetch(xid=xid, task=b"t" * 32, part="statistics"))
-    wire.expect(Refuse, xid=xid)
+    check_fetch_refused(t, b"t" * 32, "statistics")
 
 
 @case("5.7.1", "FETCH of a part that the task does not have", profile=EXCHANGE)
 def unknown_part(t: Trial) -> None:
-    wire, xid = t.handshake(), t.kit.xid()
-    wire.send_messages(Fetch(xid=xid, task=t.kit.task_id, part="weights"))
-    wire.expect(Refuse, xid=xid)
+    check_fetch_refused(t, t.kit.task_id, "weights")
 
 
 @case("5.7.1", "FETCH of a converged state returns RESULT and the payload", profile=EXCHANGE)
@@ -132,10 +125,7 @@ def local_state_withheld(t: Trial) -> None:
 
 @case("5.7.2", "the state after one exchange is not served", profile=EXCHANGE, is_early=True)
 def first_exchange_withheld(t: Trial) -> None:
-    exchange = make_exchange(t)
-    theirs, digest = exchange.swap()
-    exchange.commit(digest)
-    _check_not_served(t, mix_states(exchange.ours, theirs))
+    _check_not_served(t, make_exchange(t).complete())
 
 
 @case("5.7.2", "a state that is still changing is not served", profile=EXCHANGE, is_early=True)
@@ -143,9 +133,7 @@ def changing_state_withheld(t: Trial) -> None:
     exchange = make_exchange(t)
     for _ in range(STILL_EXCHANGES + 1):
         again = make_exchange(t, epoch=exchange.epoch, me=exchange.me, wire=exchange.wire)
-        theirs, digest = again.swap()
-        again.commit(digest)
-        state = mix_states(again.ours, theirs)
+        state = again.complete()
     _check_not_served(t, state)
 
 
@@ -156,8 +144,7 @@ def without_a_starter(t: Trial) -> None:
     for _ in range(STILL_EXCHANGES + 1):
         again = make_exchange(t, epoch=exchange.epoch, me=exchange.me, wire=exchange.wire)
         again.ours = state
-        _, digest = again.swap()
-        again.commit(digest)
+        again.complete()
     _check_not_served(t, state)
 
 
@@ -198,19 +185,7 @@ def _add_invalid_result_case(
     def run(t: Trial) -> None:
         wire = connect_partner(t)
         wanted = _wait_for_fetch(t, wire)
-        payload = corrupt(_make_result())
-        fields = {
-            "xid": wanted.xid,
-            "epoch": 3,
-            "starter": t.kit.founder.peer,
-            "encoding": "f64",
-            "size": len(payload),
-        }
-        wire.send_messages(
-            Result(**{**fields, "digest": hashlib.sha256(payload).digest(), **changes})
-        )
-        for piece in chunks(wanted.xid, payload):
-            wire.send(encode_frame(CHUNK_TYPE, piece))
+        send_result(wire, wanted, Epoch(3, t.kit.founder.peer), corrupt(_make_result()), **changes)
         wire.send_messages(Ping())
         wait_for_message(wire, lambda m: isinstance(m, Pong), "PONG", t.timeout_s)
         found = fetch_result(t)
@@ -316,12 +291,8 @@ def concurrent_updates(t: Trial) -> None:
     between, digest = other.swap()
     check_arrays_close(between, theirs, "state while in doubt")
     other.commit(digest)
-    wire = connect_partner(t)
-    asked = wire.expect_matching(
-        lambda message: isinstance(message, Resolve), "RESOLVE", PATIENCE_S
-    )
-    wire.send_messages(Done(xid=asked.xid))
-    exchange.wire = wire
+    asked = exchange.await_resolve()
+    exchange.wire.send_messages(Done(xid=asked.xid))
     moved = mix_states(other.ours, theirs)
     wanted = {name: moved[name] + (exchange.ours[name] - theirs[name]) / 2 for name in moved}
     check_arrays_close(peek_next_state(exchange), wanted, "after another exchange and DONE")
@@ -331,9 +302,8 @@ def concurrent_updates(t: Trial) -> None:
 def full_precision(t: Trial) -> None:
     exchange = make_exchange(t)
     exchange.ours = {name: np.asarray(value) + 1.0 / 3.0 for name, value in exchange.ours.items()}
-    theirs, digest = exchange.swap()
-    exchange.commit(digest)
-    state, wanted = exchange.peek_as_new_peer(), mix_states(exchange.ours, theirs)
+    wanted = exchange.complete()
+    state = exchange.peek_as_new_peer()
     for name, value in wanted.items():
         if not np.allclose(state[name], value, rtol=4 * np.finfo(float).eps, atol=0.0):
             raise Failed(f"after DONE {name} is {state[name]!r}, not {value!r}")

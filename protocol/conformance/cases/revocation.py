@@ -98,10 +98,8 @@ def new_revocation_forwarded(t: Trial) -> None:
 def revocation_priority(t: Trial) -> None:
     observer, wire, me = connect_observer(t), t.handshake(), t.kit.new_member()
     card = revoke_by_root(t, t.kit.new_member().peer)
-    wire.send_messages(Revocation(card=card), Records(cards=(t.kit.record(me, takes_part=False),)))
-    message = observer.expect_matching(
-        lambda m: isinstance(m, Revocation | Records), "the forwarded revocation"
-    )
+    wire.send_messages(Revocation(card=card), Records(cards=(t.kit.record(me),)))
+    message = observer.expect_any(Revocation | Records, "the forwarded revocation")
     if not isinstance(message, Revocation) or message.card != card:
         raise Failed("another message was forwarded before the revocation")
 
@@ -167,8 +165,7 @@ def revocation_during_exchange(t: Trial) -> None:
 def leaf_expiry(t: Trial) -> None:
     left = 3
     me = t.kit.issue_member(t.kit.founder, at=int(t.wall()) - 90 * 86_400 + left)
-    wire = t.handshake(me)
-    wire.expect_alive()
+    wire = connect_as(t, me)
     wire.expect_close(CloseCode.NOT_MEMBER, timeout_s=left + EXPIRY_TIMEOUT_S)
 
 
@@ -431,10 +428,7 @@ def per_authority_limit(t: Trial) -> None:
         revoke_by_inviter(inviter, t.kit.issue_member(inviter))
         for _ in range(MAX_PER_AUTHORITY + 6)
     ]
-    before = collect_revocations(t)
-    wanted = Revocations(t.kit.founder.root)
-    for card in (*before.cards(), *cards):
-        wanted.add(card)
+    wanted = _expected_set(t, *cards)
     wire = t.handshake()
     for card in cards:
         wire.send_messages(wrap_card("revocation", card))
@@ -467,8 +461,7 @@ def superseded_cards_dropped(t: Trial) -> None:
 @case("6.7.2", "RENEW sent together with the sender's revocation", profile=RECORDS)
 def no_renewal(t: Trial) -> None:
     me = t.kit.new_member()
-    wire = t.handshake(me)
-    wire.expect_alive()
+    wire = connect_as(t, me)
     wire.send_messages(Revocation(card=revoke_by_root(t, me.peer)), Renew())
     while True:
         message = wire.next()

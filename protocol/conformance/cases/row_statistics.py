@@ -22,7 +22,7 @@ from ..sample_tables import (
     make_table,
 )
 from ..verdicts import Failed
-from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, mix_states
+from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange
 from .task_fixtures import OWNER, offer_task
 
 REQUIRED_MODELS: Final = ("ridge", "lda")
@@ -51,9 +51,8 @@ def check_offered_statistics(t: Trial, table: Table, **fields: Any) -> ScriptedE
 
 def check_averaging(exchange: ScriptedExchange) -> None:
     exchange.xid = exchange.trial.kit.xid()
-    theirs, digest = exchange.swap()
-    exchange.commit(digest)
-    check_statistics(exchange.peek_state(), mix_states(exchange.ours, theirs), "after DONE")
+    state = exchange.complete()
+    check_statistics(exchange.peek_state(), state, "after DONE")
 
 
 def _add_model_case(model: str) -> None:
@@ -121,12 +120,8 @@ def zero_array_converges(t: Trial) -> None:
         exchange.wire.send_messages(
             Fetch(xid=t.kit.xid(), task=exchange.about.task, part="statistics")
         )
-        if isinstance(
-            exchange.wire.expect_matching(
-                lambda message: isinstance(message, Result | Refuse), "RESULT"
-            ),
-            Result,
-        ):
+        answer = exchange.wire.expect_any(Result | Refuse, "RESULT")
+        if isinstance(answer, Result):
             return
         exchange.wire.pause(POLL_S)
     raise Failed("the target serves no result, although its exchanges no longer change anything")

@@ -4,7 +4,6 @@ trust (SPEC 18).
 
 from __future__ import annotations
 
-from protocol.frames import encode_frame
 from protocol.messages import Ping, Pong
 from protocol.signed_envelopes import sign_card
 from protocol.software_releases import (
@@ -32,9 +31,7 @@ from .dissemination import RECORDS
 def malformed_messages(t: Trial) -> None:
     wire = t.handshake(needs=(RELEASES,))
     wire.expect(SoftwareStatus)
-    for kind in (SoftwareStatus, ReleaseCards, WheelRequest, WheelPart):
-        wire.send(b"".join(encode_frame(kind.TYPE, payload) for payload in (b"", b"\xc1", b"\x80")))
-    wire.expect_alive()
+    wire.check_malformed_are_skipped(SoftwareStatus, ReleaseCards, WheelRequest, WheelPart)
 
 
 @case("18.3.2", "a release signed with a member's key is not downloaded", profile=RECORDS)
@@ -52,12 +49,8 @@ def release_of_a_member(t: Trial) -> None:
     wire.send_messages(SoftwareStatus("999.0.0", status.platform, status.python, me.peer), cards)
     for _ in range(3):
         wire.send_messages(Ping())
-        if not isinstance(
-            wire.expect_matching(
-                lambda one: isinstance(one, ReleaseCards | WheelRequest | Pong), "PONG"
-            ),
-            Pong,
-        ):
+        answer = wire.expect_any(ReleaseCards | WheelRequest | Pong, "PONG")
+        if not isinstance(answer, Pong):
             raise Failed("the target acted on a release under a root that it has not pinned")
 
 

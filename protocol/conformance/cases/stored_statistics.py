@@ -5,7 +5,6 @@
 from __future__ import annotations
 
 from protocol.cards.task_requirements import STORED_STATISTICS
-from protocol.frames import encode_frame
 from protocol.membership.identity import Identity
 from protocol.messages import Fetch, Result
 from protocol.signed_envelopes import sign_card
@@ -111,9 +110,7 @@ def result_is_the_mean(t: Trial) -> None:
 @case("19.2.1", "malformed messages about stored statistics are skipped", profile=OWNER)
 def malformed_messages(t: Trial) -> None:
     wire = t.handshake(needs=(STORED_STATISTICS,))
-    for kind in (StatisticsIndex, StatisticsRequest, StatisticsCard):
-        wire.send(b"".join(encode_frame(kind.TYPE, payload) for payload in (b"", b"\xc1", b"\x80")))
-    wire.expect_alive()
+    wire.check_malformed_are_skipped(StatisticsIndex, StatisticsRequest, StatisticsCard)
 
 
 @case("19.2.2", "unsolicited and impossible statistics are not stored", profile=OWNER)

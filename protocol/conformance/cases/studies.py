@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from typing import Any
+
 from protocol.cards.task_record import PER_SITE
 from protocol.membership.identity import Identity
 from protocol.secagg.fixed_cohort_sessions import STEPS, SumKey
@@ -31,21 +34,29 @@ from .dissemination import RECORDS
 SILENCE_S = 0.3
 
 
-def make_offer(analyst: Identity, name: str, network: bytes | None = None) -> StudyOffer:
+def make_offer(analyst: Identity, name: str, **changes: Any) -> StudyOffer:
+    columns = (StudyColumn("age", True),)
     card = StudyCard(
-        network or analyst.network,
-        analyst.peer,
-        bytes(16),
-        name,
-        "",
-        (StudyColumn("age", True),),
-        5,
-        10,
-        1,
-        False,
-        1.0,
+        analyst.network, analyst.peer, bytes(16), name, "", columns, 5, 10, 1, False, 1.0
     )
-    return StudyOffer(sign_card(STUDY, card.encode(), analyst.key))
+    return StudyOffer(sign_card(STUDY, replace(card, **changes).encode(), analyst.key))
+
+
+def offer_study(t: Trial, name: str, *needs: str) -> tuple[Identity, Wire, StudyOffer]:
+    """Offer the tested peer a study, and return the analyst, its connection and the offer."""
+    me = t.borrow_member()
+    wire = t.handshake(me, needs=(STUDIES, *needs))
+    offer = make_offer(me, name)
+    wire.send_messages(offer)
+    return me, wire, offer
+
+
+def check_question_ignored(wire: Wire, analyst: Identity, question: Question) -> None:
+    wire.send_messages(
+        StudyAsk(sign_card(QUESTION, question.encode(), analyst.key)),
+        StudyState(question.study, False, False, (1,)),
+    )
+    wire.expect_silence(SILENCE_S, [StudyReport])
 
 
 def close_study(wire: Wire, offer: StudyOffer) -> None:
@@ -58,23 +69,21 @@ def close_study(wire: Wire, offer: StudyOffer) -> None:
 )
 def foreign_cards(t: Trial) -> None:
     wire = t.handshake(me := t.borrow_member(), needs=(STUDIES,))
-    wire.send_messages(make_offer(me, "elsewhere", bytes(32)), StudyOffer(b"\xc1"))
+    wire.send_messages(make_offer(me, "elsewhere", network=bytes(32)), StudyOffer(b"\xc1"))
     t.handshake(needs=(STUDIES,)).send_messages(make_offer(me, "forwarded"))
     wire.expect_silence(SILENCE_S, [StudyReport])
 
 
 @case("13.3.2", "an offered study is reported to its analyst", profile=RECORDS)
 def offer_is_reported(t: Trial) -> None:
-    wire = t.handshake(me := t.borrow_member(), needs=(STUDIES,))
-    wire.send_messages(offer := make_offer(me, "offered"))
+    _, wire, offer = offer_study(t, "offered")
     wire.expect(StudyReport, study=card_id(offer.card), decision="offered", known=0)
     close_study(wire, offer)
 
 
 @case("13.3.3", "questions, attempts and answers are ignored without consent", profile=RECORDS)
 def question_without_consent(t: Trial) -> None:
-    wire = t.handshake(me := t.borrow_member(), needs=(STUDIES, STEPS))
-    wire.send_messages(offer := make_offer(me, "unaccepted"))
+    me, wire, offer = offer_study(t, "unaccepted", STEPS)
     study = wire.expect(StudyReport).study
     question = Question(study, 1, Query("count", (), (), (), ()), (), (), False, 0.5)
     attempt = Attempt(1, bytes(16), tuple(sorted((me.peer, t.kit.target.peer, bytes(32)))))
@@ -89,26 +98,18 @@ def question_without_consent(t: Trial) -> None:
 
 @case("13.6.2", "a question of revision 2 is ignored without consent", profile=RECORDS)
 def revision_2_without_consent(t: Trial) -> None:
-    wire = t.handshake(me := t.borrow_member(), needs=(STUDIES, STUDIES_2))
-    wire.send_messages(offer := make_offer(me, "derived"))
+    me, wire, offer = offer_study(t, "derived", STUDIES_2)
     study = wire.expect(StudyReport).study
     definition = Definition("root", (Node("column", column="age"), Node("sqrt")))
     query = Query("mean", (Variable("root"),), (), (), (), definitions=(definition,))
     question = Question(study, 1, query, (), (), False, 0.5, revision=2)
-    wire.send_messages(
-        StudyAsk(sign_card(QUESTION, question.encode(), me.key)),
-        StudyState(study, False, False, (1,)),
-    )
-    wire.expect_silence(SILENCE_S, [StudyReport])
+    check_question_ignored(wire, me, question)
     close_study(wire, offer)
 
 
 @case("13.10.2", "a question of revision 3 is ignored without consent", profile=RECORDS)
 def revision_3_without_consent(t: Trial) -> None:
-    me = t.borrow_member()
-    wire = t.handshake(me, needs=(STUDIES, STUDIES_2, STUDIES_3))
-    offer = make_offer(me, "rounded")
-    wire.send_messages(offer)
+    me, wire, offer = offer_study(t, "rounded", STUDIES_2, STUDIES_3)
     report = wire.expect(StudyReport)
     if report.revision is not None:
         raise Failed("the target stated its revision on a connection")
@@ -116,18 +117,13 @@ def revision_3_without_consent(t: Trial) -> None:
     definition = Definition("magnitude", (Node("column", column="age"), Node("log10")))
     query = Query("mean", (Variable("magnitude"),), (), (), (), definitions=(definition,))
     question = Question(study, 1, query, (), (), False, 0.5, revision=3)
-    wire.send_messages(
-        StudyAsk(sign_card(QUESTION, question.encode(), me.key)),
-        StudyState(study, False, False, (1,)),
-    )
-    wire.expect_silence(SILENCE_S, [StudyReport])
+    check_question_ignored(wire, me, question)
     close_study(wire, offer)
 
 
 @case("13.3.4", "spellings are neither answered nor forwarded", profile=RECORDS)
 def spellings_stay_local(t: Trial) -> None:
-    wire = t.handshake(me := t.borrow_member(), needs=(STUDIES, PER_SITE))
-    wire.send_messages(offer := make_offer(me, "spelt"))
+    _, wire, offer = offer_study(t, "spelt", PER_SITE)
     study = wire.expect(StudyReport).study
     other = t.handshake(needs=(STUDIES, PER_SITE))
     columns = (ColumnSpellings("sex", ("F", "M")),)
@@ -139,10 +135,7 @@ def spellings_stay_local(t: Trial) -> None:
 
 @case("13.10.4", "the list of unreadable files is neither answered nor forwarded", profile=RECORDS)
 def unreadable_files_stay_local(t: Trial) -> None:
-    me = t.borrow_member()
-    wire = t.handshake(me, needs=(STUDIES, STUDIES_2, STUDIES_3))
-    offer = make_offer(me, "rotated")
-    wire.send_messages(offer)
+    _, wire, offer = offer_study(t, "rotated", STUDIES_2, STUDIES_3)
     study = wire.expect(StudyReport).study
     other = t.handshake(needs=(STUDIES, STUDIES_2, STUDIES_3))
     other.expect_alive()
@@ -154,19 +147,12 @@ def unreadable_files_stay_local(t: Trial) -> None:
 
 @case("13.11.1", "a question of revision 4 is ignored without consent", profile=RECORDS)
 def revision_4_without_consent(t: Trial) -> None:
-    me = t.borrow_member()
-    wire = t.handshake(me, needs=(STUDIES, STUDIES_2, STUDIES_3, STUDIES_4))
-    offer = make_offer(me, "competing")
-    wire.send_messages(offer)
+    me, wire, offer = offer_study(t, "competing", STUDIES_2, STUDIES_3, STUDIES_4)
     study = wire.expect(StudyReport).study
     event = Variable("age", "indicator", test=Comparison("age", "in", (1.0,), ()))
     query = Query(
         "km", (Variable("age"), event), (), (), (), competing=Comparison("age", "in", (2.0,), ())
     )
     question = Question(study, 1, query, (), (), False, 0.5, revision=4)
-    wire.send_messages(
-        StudyAsk(sign_card(QUESTION, question.encode(), me.key)),
-        StudyState(study, False, False, (1,)),
-    )
-    wire.expect_silence(SILENCE_S, [StudyReport])
+    check_question_ignored(wire, me, question)
     close_study(wire, offer)

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from protocol.membership.identity import Identity, found_network
 from protocol.messages import Message
-from protocol.signed_envelopes import card_id, sign_card
+from protocol.signed_envelopes import card_id
 from protocol.studies.circuits import (
     Cell,
     Cells,
@@ -18,36 +18,20 @@ from protocol.studies.circuits import (
 )
 from protocol.studies.credentials import Credential, issue_credential, verify_credential
 from protocol.studies.messages import LARGE_STUDIES, STUDIES, StudyOffer, StudyReport, StudyState
-from protocol.studies.queries import StudyColumn
-from protocol.studies.study_definition import STUDY, StudyCard
 from protocol.wire import WireError, decode
 
 from ..case import case
 from ..peer_test_harness import Trial, Wire
 from ..verdicts import Failed
 from .dissemination import RECORDS
+from .studies import make_offer
 
 NEEDS = (STUDIES, LARGE_STUDIES)
 SILENCE_S = 0.3
 
 
-def make_offer(t: Trial, analyst: Identity, max_sites: int | None) -> StudyOffer:
-    columns = (StudyColumn("age", True),)
-    card = StudyCard(
-        analyst.network,
-        analyst.peer,
-        t.kit.xid(),
-        "large",
-        "",
-        columns,
-        5,
-        10,
-        1,
-        False,
-        1.0,
-        max_sites=max_sites,
-    )
-    return StudyOffer(sign_card(STUDY, card.encode(), analyst.key))
+def make_large_offer(t: Trial, analyst: Identity, max_sites: int | None) -> StudyOffer:
+    return make_offer(analyst, "large", nonce=t.kit.xid(), max_sites=max_sites)
 
 
 def make_key(t: Trial) -> X25519PrivateKey:
@@ -108,10 +92,10 @@ def large_study_needs_a_circuit(t: Trial) -> None:
     me = t.borrow_member()
     wire = t.handshake(me, needs=NEEDS)
     stream, cipher = open_circuit(t, t.handshake(needs=NEEDS), me)
-    wire.send_messages(make_offer(t, me, 64))
+    wire.send_messages(make_large_offer(t, me, 64))
     wire.expect_alive()
-    offer = make_offer(t, me, 64)
-    stream.send("data", cipher.encrypt(make_offer(t, me, None)))
+    offer = make_large_offer(t, me, 64)
+    stream.send("data", cipher.encrypt(make_large_offer(t, me, None)))
     stream.send("data", cipher.encrypt(offer))
     report = expect_message(stream, cipher)
     if not isinstance(report, StudyReport) or report.study != card_id(offer.card):

@@ -15,12 +15,13 @@ import numpy as np
 
 from protocol.cards.tasks import Task
 from protocol.exchange import Epoch
-from protocol.messages import TaskCard
+from protocol.membership.identity import Identity
+from protocol.messages import Records, TaskCard
 from protocol.signed_envelopes import card_id
 from protocol.tensors import Arrays, Manifest, TensorSpec
 
 from ..fixtures import STATISTICS, PartSpec
-from ..peer_test_harness import Trial
+from ..peer_test_harness import Trial, Wire
 from ..sample_tables import Table, format_csv, format_table
 from ..verdicts import Unimplemented
 from .exchange_fixtures import READY_S, ScriptedExchange
@@ -110,6 +111,11 @@ class TaskFixture:
             weight,
             READY_S,
         )
+
+
+def announce_task(t: Trial, wire: Wire, member: Identity, task: bytes) -> None:
+    """Send a record in which a simulated member takes part in a task."""
+    wire.send_messages(Records(cards=(t.kit.record(member, tasks=(task,)),)))
 
 
 def offer_task(t: Trial, **changes: Any) -> TaskFixture:

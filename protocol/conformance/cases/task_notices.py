@@ -7,13 +7,13 @@ from __future__ import annotations
 from protocol.cards.task_notices import NOTICE, NOTICES, Notices, TaskNotice
 from protocol.membership.identity import Identity
 from protocol.membership.membership_messages import MEMBERSHIP
-from protocol.messages import CloseCode, Ping, Pong
+from protocol.messages import CloseCode
 from protocol.signed_envelopes import sign_card
 
 from ..case import case
-from ..peer_test_harness import Trial, Wire
+from ..peer_test_harness import Trial
 from ..verdicts import Failed
-from .dissemination import RECORDS, check_card_ignored
+from .dissemination import RECORDS, check_card_ignored, collect_cards
 from .task_fixtures import offer_task
 from .tasks import make_task_card
 
@@ -28,21 +28,6 @@ def send_notices(t: Trial, *cards: bytes) -> None:
     wire.expect_alive()
 
 
-def collect_notices(wire: Wire) -> set[bytes]:
-    """Return the signed task status updates that the tested peer sends on this connection within
-    two ping round trips.
-    """
-    cards: set[bytes] = set()
-    for _ in range(2):
-        wire.send_messages(Ping())
-        while isinstance(
-            message := wire.expect_matching(lambda one: isinstance(one, Notices | Pong), "PONG"),
-            Notices,
-        ):
-            cards.update(message.cards)
-    return cards
-
-
 @case("12.1.2", "a notice signed as another kind of card closes the connection", profile=RECORDS)
 def wrong_signature(t: Trial) -> None:
     member = t.kit.new_member()
@@ -54,7 +39,7 @@ def wrong_signature(t: Trial) -> None:
 @case("12.1.2", "a notice about an unknown task is ignored", profile=RECORDS)
 def unknown_task(t: Trial) -> None:
     send_notices(t, card := sign_notice(t.kit.new_member(), bytes(32)))
-    if card in collect_notices(t.handshake(needs=(NOTICES,))):
+    if card in collect_cards(t.handshake(needs=(NOTICES,)), Notices):
         raise Failed("the target stored a notice about a task that it does not know")
 
 
@@ -67,7 +52,7 @@ def newest_notice_kept(t: Trial) -> None:
     member, task = t.kit.new_member(), offer_task(t).id
     older, newer = sign_notice(member, task, 1), sign_notice(member, task, 2)
     send_notices(t, older, newer, older)
-    if collect_notices(t.handshake(needs=(NOTICES,))) & {older, newer} != {newer}:
+    if collect_cards(t.handshake(needs=(NOTICES,)), Notices) & {older, newer} != {newer}:
         raise Failed("the target did not send exactly the newest notice")
 
 
@@ -76,7 +61,7 @@ def notice_forwarded(t: Trial) -> None:
     capable, older = t.handshake(needs=(NOTICES,)), t.handshake()
     capable.expect_alive()
     send_notices(t, card := sign_notice(t.kit.new_member(), offer_task(t).id))
-    if card not in collect_notices(capable) or collect_notices(older):
+    if card not in collect_cards(capable, Notices) or collect_cards(older, Notices):
         raise Failed(
             "the target did not forward the notice to exactly the peers with the capability"
         )
@@ -89,7 +74,7 @@ def premature_takeover(t: Trial) -> None:
     wire = t.handshake(needs=(NOTICES, MEMBERSHIP))
     wire.send_messages(Notices((card,)))
     wire.expect_alive()
-    if card in collect_notices(t.handshake(needs=(NOTICES,))):
+    if card in collect_cards(t.handshake(needs=(NOTICES,)), Notices):
         raise Failed("the target stored the takeover")
 
 
@@ -97,7 +82,7 @@ def premature_takeover(t: Trial) -> None:
 def cluster_notice_forwarded(t: Trial) -> None:
     notice = TaskNotice(offer_task(t).id, 1, cluster="north")
     send_notices(t, card := sign_card(NOTICE, notice.encode(), t.kit.new_member().key))
-    if card not in collect_notices(t.handshake(needs=(NOTICES,))):
+    if card not in collect_cards(t.handshake(needs=(NOTICES,)), Notices):
         raise Failed("the target did not forward the notice")
 
 

@@ -12,7 +12,7 @@ from typing import Any
 from protocol.cards.tasks import Task
 from protocol.exchange import Epoch
 from protocol.membership.identity import Identity
-from protocol.messages import Fetch, Hello, Propose, Refuse, Resolve
+from protocol.messages import Fetch, Hello, Propose, Refuse, Resolve, TaskCard
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.tensors import Manifest, TensorSpec, encode
 
@@ -27,10 +27,12 @@ from .dissemination import (
     check_card_forwarded,
     check_card_ignored,
     check_card_rejected,
+    collect_greeting,
 )
-from .exchange_fixtures import make_exchange
+from .exchange_fixtures import check_fetch_refused, make_exchange
 from .peer_records import receive_target_record
 from .sample_messages import pack, to_fields
+from .task_fixtures import announce_task
 
 EXCHANGE = "exchange"
 
@@ -94,23 +96,8 @@ def collect_task_ids(t: Trial) -> set[bytes]:
     """Return the ids of all tasks that the tested peer knows. Advertising a mismatched task digest
     in the handshake makes it send them.
     """
-    from protocol.messages import Ping, Pong, TaskCard
-
-    wire = t.dial(t.kit.new_member())
-    wire.expect(Hello)
-    wire.send_messages(t.kit.hello(tasks=bytes(32)))
-    found, pongs = set[bytes](), 0
-    wire.send_messages(Ping())
-    while pongs < 2:
-        message = wire.next()
-        if isinstance(message, Pong):
-            pongs += 1
-            wire.send_messages(Ping())
-        elif isinstance(message, TaskCard):
-            found.add(card_id(message.card))
-        elif message is None:
-            raise Failed("the target disconnected")
-    return found
+    messages = collect_greeting(t, tasks=bytes(32))
+    return {card_id(message.card) for message in messages if isinstance(message, TaskCard)}
 
 
 # Network and author.
@@ -228,15 +215,15 @@ GOOD: Mapping[str, TaskFields] = {
 }
 
 
-def _add_valid_case(what: str, changes: TaskFields) -> None:
+def add_forwarded_case(clause: str, what: str, changes: TaskFields) -> None:
     def run(t: Trial) -> None:
         check_card_forwarded(t, "task", make_unchecked_card(t, changes))
 
-    add_case("4.6.1", f"a task with {what} is forwarded", run, profile=RECORDS, level=Level.SHOULD)
+    add_case(clause, f"a task with {what} is forwarded", run, profile=RECORDS, level=Level.SHOULD)
 
 
 for _what, _changes in GOOD.items():
-    _add_valid_case(_what, _changes)
+    add_forwarded_case("4.6.1", _what, _changes)
 
 
 # Consent.
@@ -273,17 +260,11 @@ def nothing_to_fetch(t: Trial) -> None:
     profile=RECORDS,
 )
 def does_not_propose(t: Trial) -> None:
-    from protocol.membership.peer_records import sign_record
-    from protocol.messages import Records
-
-    from .peer_records import make_record
 
     card, me = make_task_card(t), t.kit.new_member()
     check_card_forwarded(t, "task", card)
     wire = t.handshake(me)
-    wire.send_messages(
-        Records(cards=(sign_record(make_record(t.kit, tasks=(card_id(card),)), me.key),))
-    )
+    announce_task(t, wire, me, card_id(card))
     wire.expect_silence(1.0, [Propose, Resolve])
 
 
@@ -298,9 +279,7 @@ def no_scores(t: Trial) -> None:
 
 @case("7.6.4", "scores are never fetched", profile=EXCHANGE)
 def scores_are_not_fetched(t: Trial) -> None:
-    wire, xid = t.handshake(), t.kit.xid()
-    wire.send_messages(Fetch(xid=xid, task=t.kit.task_id, part="evaluation"))
-    wire.expect(Refuse, xid=xid)
+    check_fetch_refused(t, t.kit.task_id, "evaluation")
 
 
 # State layout.

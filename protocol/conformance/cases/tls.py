@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
 from protocol.membership.identity import Identity, MemberCertificate, issue_leaf
@@ -100,16 +99,14 @@ def leaf_alone(t: Trial) -> None:
 
 @case("3.1.4", "an expired leaf")
 def expired_leaf(t: Trial) -> None:
-    expect_tls_rejection(
-        t, make_tls_context(_reissue_at(t.kit, t.kit.new_member(), t.kit.now - 800 * 86_400))
-    )
+    me = t.kit.issue_member(t.kit.founder, at=t.kit.now - 800 * 86_400)
+    expect_tls_rejection(t, make_tls_context(me))
 
 
 @case("3.1.4", "a leaf that is not yet valid")
 def future_leaf(t: Trial) -> None:
-    expect_tls_rejection(
-        t, make_tls_context(_reissue_at(t.kit, t.kit.new_member(), t.kit.now + 30 * 86_400))
-    )
+    me = t.kit.issue_member(t.kit.founder, at=t.kit.now + 30 * 86_400)
+    expect_tls_rejection(t, make_tls_context(me))
 
 
 @case("3.1.4", "a leaf that another leaf has signed")
@@ -123,12 +120,3 @@ def signed_by_a_leaf(t: Trial) -> None:
 def no_open_invite(t: Trial) -> None:
     with t.invite_lock:
         expect_tls_rejection(t, make_tls_context(None))
-
-
-def _reissue_at(kit: Kit, me: Identity, at: float) -> Identity:
-    assert kit.founder.authority_key is not None
-    assert kit.founder.authority is not None
-    return replace(
-        me,
-        leaf=issue_leaf(kit.founder.authority_key, kit.founder.authority, me.key.public_key(), at),
-    )

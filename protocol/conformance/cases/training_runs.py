@@ -7,8 +7,6 @@ from typing import Any
 
 import numpy as np
 
-from protocol.cards.tasks import Target
-from protocol.frames import encode_frame
 from protocol.tensors import decode, encode
 from protocol.training_runs import TRAINING_RUNS, SharedScaling, TrainingState, derive_epoch
 
@@ -16,16 +14,15 @@ from ..case import case
 from ..peer_test_harness import Trial
 from ..verdicts import Failed
 from .exchange_fixtures import READY_S, ScriptedExchange
-from .task_fixtures import OWNER, accept_task
+from .task_fixtures import OWNER
 from .weight_averaging import (
-    CLASSES,
     FAR_AWAY,
     NEARBY,
-    ROWS,
     STATISTICS,
     WEIGHTS,
     ZERO_WEIGHTS,
     Scale,
+    accept_logistic_task,
     check_relatively_close,
     compute_statistics,
     set_up_training,
@@ -47,9 +44,7 @@ class ScriptedTrainer:
         self._trial = t
         self._member = t.kit.new_member()
         self.wire = t.handshake(self._member, needs=(TRAINING_RUNS,))
-        self.fixture = accept_task(
-            t, ROWS, model="logistic", target=Target("y", CLASSES), alpha=0.01, encoding="f32"
-        )
+        self.fixture = accept_logistic_task(t)
         # An answer about the statistics shows that the tested peer has read its rows.
         exchange = self.fixture.make_exchange(
             self.fixture.part_spec(arrays=STATISTICS), compute_statistics(NEARBY)
@@ -83,11 +78,7 @@ class ScriptedTrainer:
 
 @case("7.9.1", "a malformed TrainingState is skipped", profile=OWNER)
 def malformed_state(t: Trial) -> None:
-    wire = t.handshake(needs=(TRAINING_RUNS,))
-    wire.send(
-        b"".join(encode_frame(TrainingState.TYPE, payload) for payload in (b"", b"\xc1", b"\x80"))
-    )
-    wire.expect_alive()
+    t.handshake(needs=(TRAINING_RUNS,)).check_malformed_are_skipped(TrainingState)
 
 
 @case("7.9.3", "a higher revision rescales the weights without changing predictions", profile=OWNER)

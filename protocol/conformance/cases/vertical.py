@@ -4,7 +4,6 @@
 
 from __future__ import annotations
 
-from protocol.frames import encode_frame
 from protocol.vertical import (
     STEPS,
     VERTICAL,
@@ -25,9 +24,9 @@ from .dissemination import RECORDS
 @case("15.1.1", "malformed messages of vertical learning are skipped", profile=RECORDS)
 def malformed_messages(t: Trial) -> None:
     wire = t.handshake(needs=(VERTICAL,))
-    for kind in (TableOffer, VerticalCard, VerticalConsent, VerticalRequest, VerticalReply):
-        wire.send(b"".join(encode_frame(kind.TYPE, payload) for payload in (b"", b"\xc1", b"\x80")))
-    wire.expect_alive()
+    wire.check_malformed_are_skipped(
+        TableOffer, VerticalCard, VerticalConsent, VerticalRequest, VerticalReply
+    )
 
 
 @case("15.2.1", "a vertical card without an offer is declined", profile=RECORDS)

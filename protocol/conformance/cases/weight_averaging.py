@@ -127,11 +127,16 @@ class TrainingSetup:
         ).peek_state()
 
 
+def accept_logistic_task(t: Trial, encoding: str = "f32") -> TaskFixture:
+    target = Target("y", CLASSES)
+    return accept_task(t, ROWS, model="logistic", target=target, alpha=0.01, encoding=encoding)
+
+
 def set_up_training(
     t: Trial,
     rows: Iterable[tuple[float, float, str]] = NEARBY,
     given: TaskFixture | None = None,
-    **changes: Any,
+    encoding: str = "f32",
 ) -> TrainingSetup:
     """Prepare the tested peer for gradient training by averaging feature statistics with it until
     they converge.
@@ -139,14 +144,7 @@ def set_up_training(
     The simulated partner holds `rows`. The task is `given`, or else a new logistic regression task.
     Return the task with the resulting feature scaling.
     """
-    fields = {
-        "model": "logistic",
-        "target": Target("y", CLASSES),
-        "alpha": 0.01,
-        "encoding": "f32",
-        **changes,
-    }
-    given = given or accept_task(t, ROWS, **fields)
+    given = given or accept_logistic_task(t, encoding)
     exchange, state = converge(
         t, given.make_exchange(given.part_spec(arrays=STATISTICS), compute_statistics(rows))
     )
@@ -187,8 +185,7 @@ def _add_invalid_int8_case(what: str, place: int, replacement: bytes) -> None:
         payload = (
             exchange.payload[:place] + replacement + exchange.payload[place + len(replacement) :]
         )
-        accept = exchange.propose(digest=hashlib.sha256(payload).digest())
-        exchange.wire.receive_payload(exchange.xid, accept.size)
+        exchange.begin(digest=hashlib.sha256(payload).digest())
         exchange.send_payload(payload)
         exchange.wire.expect(Aborted, xid=exchange.xid)
 

@@ -22,8 +22,8 @@ from ..data_changes_and_leaving import (
     MORE_ROWS,
     accept_and_exchange,
     check_not_contributing,
-    complete_exchange,
     make_statistics_exchange,
+    replace_rows,
     wait_for_state,
 )
 from ..exchange_fixtures import ScriptedExchange, check_arrays_close, make_exchange, mix_states
@@ -41,17 +41,16 @@ def reconnect(exchange: ScriptedExchange) -> None:
 def applied_exchanges_survive(t: Trial) -> None:
     fixture, first, _ = accept_and_exchange(t)
     second = make_statistics_exchange(fixture, epoch=first.epoch)
-    complete_exchange(second)
+    second.complete()
     second.xid = t.kit.xid()
-    state = complete_exchange(second)
+    state = second.complete()
     pending = make_statistics_exchange(fixture, epoch=first.epoch)
     pending.swap()
     restart_target(t)
 
     for exchange in (first, second):
         reconnect(exchange)
-        exchange.wire.send_messages(Resolve(xid=exchange.xid, task=fixture.id))
-        exchange.wire.expect(Done, xid=exchange.xid)
+        exchange.expect_resolve_done()
     reconnect(pending)
     pending.expect_resolve_aborted()
     check_arrays_close(pending.peek_state(), state, "after the restart")
@@ -66,9 +65,7 @@ def restart_after_outcome(t: Trial, exchange: AnsweredProposal, outcome: Done | 
     wait_for_proposal(exchange.wire)
     restart_target(t)
     exchange.wire = connect_partner(t)
-    message = exchange.wire.expect_matching(
-        lambda message: isinstance(message, Propose | Resolve), "PROPOSE", PATIENCE_S
-    )
+    message = exchange.wire.expect_any(Propose | Resolve, "PROPOSE", PATIENCE_S)
     if isinstance(message, Resolve):
         exchange.wire.send_messages(outcome)
         raise Failed("after the restart, the target is in doubt about an exchange that had ended")
@@ -101,7 +98,7 @@ def doubt_ends_with_its_epoch(t: Trial) -> None:
     epoch = Epoch(max(t.kit.epoch(), doubtful.proposal.epoch + 1), member.peer)
     later = make_exchange(t, member, epoch)
     later.patience_s = PATIENCE_S
-    state = complete_exchange(later)
+    state = later.complete()
     restart_target(t)
 
     wire = connect_partner(t)
@@ -118,12 +115,11 @@ def replaced_rows_survive(t: Trial) -> None:
     fixture.accept(MORE_ROWS[1:])
     restart_target(t)
     reconnect(exchange)
-    before = Kit.statistics(ROWS)
-    after = Kit.statistics(MORE_ROWS[1:])
-    expected = {name: state[name] + after[name] - before[name] for name in state}
-    wait_for_state(exchange, expected, "after the restart")
+    wait_for_state(exchange, replace_rows(state, MORE_ROWS[1:]), "after the restart")
     initial_state = make_statistics_exchange(fixture).peek_state()
-    check_arrays_close(initial_state, dict(after), "initial state of the next epoch")
+    check_arrays_close(
+        initial_state, Kit.statistics(MORE_ROWS[1:]), "initial state of the next epoch"
+    )
 
 
 def check_new_epoch_is_begun(fixture: TaskFixture, earlier: ScriptedExchange) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 from typing import Final
 
 from protocol.membership.identity import Identity
-from protocol.membership.peer_records import sign_record
 from protocol.messages import Revocation
 from protocol.signed_envelopes import card_id
 
@@ -25,7 +24,7 @@ from ..dissemination import (
     revoke_by_root,
     send_revocations,
 )
-from ..peer_records import make_record, receive_target_record
+from ..peer_records import receive_target_record
 from ..revocation import collect_revocations, expect_admitted, expect_revoked
 from ..task_fixtures import offer_task
 from .fixtures import restart_case, restart_target
@@ -106,11 +105,11 @@ def dropped_revocations_stay_dropped(t: Trial) -> None:
 @restart_case("6.6.9", "after a restart: a revoked peer's record is neither sent nor accepted")
 def revoked_record_stays_forgotten(t: Trial) -> None:
     member = t.kit.new_member()
-    record = sign_record(make_record(t.kit), member.key)
+    record = t.kit.record(member)
     check_card_forwarded(t, "record", record)
     revoke_and_restart(t, revoke_by_root(t, member.peer))
     expect_not_forwarded(t.handshake(), record)
-    check_card_ignored(t, "record", sign_record(make_record(t.kit, sequence=2), member.key))
+    check_card_ignored(t, "record", t.kit.record(member, sequence=2))
 
 
 @restart_case("6.5.3", "after a restart: the target's record does not reuse a sequence")

@@ -15,11 +15,12 @@ from ...peer_test_harness import Trial, Wire
 from ...reference_statistics import build_manifest, compute_result
 from ...verdicts import Failed
 from ..data_changes_and_leaving import check_not_contributing, make_statistics_exchange
+from ..dissemination import collect_cards
 from ..exchange_fixtures import READY_S, ScriptedExchange
 from ..secagg.cohort_fixtures import CARD
 from ..secagg.unattended_devices import sign_notice
 from ..task_fixtures import TaskFixture, accept_task, offer_task
-from ..task_notices import collect_notices, send_notices
+from ..task_notices import send_notices
 from .fixtures import restart_case, restart_target
 
 
@@ -44,7 +45,7 @@ def newest_notices_survive(t: Trial) -> None:
     other = sign_notice(t.kit.new_member(), TaskNotice(task, 1, is_excused=True))
     notify_and_restart(t, older, other, newer)
     send_notices(t, older)
-    held = collect_notices(t.handshake(needs=(NOTICES,)))
+    held = collect_cards(t.handshake(needs=(NOTICES,)), Notices)
     if held & {older, newer, other} != {newer, other}:
         raise Failed("after the restart, the target does not send exactly the newest notices")
 
@@ -62,7 +63,7 @@ def wait_for_own_notice(t: Trial, wire: Wire, task: bytes, *, is_excused: bool) 
     """Return the target's next notice about a task that has this value of `is_excused`."""
     what = "a notice that excuses the target" if is_excused else "a notice that ends the excuse"
     while True:
-        message = wire.expect_matching(lambda message: isinstance(message, Notices), what, READY_S)
+        message = wire.expect_any(Notices, what, READY_S)
         for signer, notice in map(open_notice, message.cards):
             is_own = signer == t.kit.target.peer and notice.task == task
             if is_own and bool(notice.is_excused) == is_excused:

@@ -12,24 +12,24 @@ from dataclasses import replace
 from typing import Final
 
 from protocol.cards.task_requirements import LEDGER
-from protocol.release_rule.statements import Offer, Status, Version, open_statement
+from protocol.release_rule.statements import Offer, Statements, Status, Version, open_statement
 from protocol.secagg import masking
 from protocol.secagg.attendance import ABSENT_DEVICES, Attendance, Carry, StandingSnapshot
-from protocol.secagg.masking import FixedPointVector
 
 from ...fixtures import ROWS
 from ...peer_test_harness import Trial
 from ...verdicts import Failed
-from ..secagg.absent_devices import QUORUM, SCALING, ScriptedFleet, make_distinct_rows
+from ..dissemination import collect_cards
+from ..secagg.absent_devices import SCALING, ScriptedFleet
 from ..secagg.cohort_fixtures import (
     OTHER_ROWS,
     ScriptedCohort,
-    accept_secagg_task,
     compute_statistics,
     connect_secagg,
+    make_distinct_rows,
     start_first_cohort,
+    start_new_task,
 )
-from ..secagg.release_ledger import collect_statements
 from ..secagg.unattended_devices import accept_log
 from .fixtures import restart_case, restart_target
 
@@ -41,7 +41,7 @@ WIDE_DIGITS: Final = 7
 
 @restart_case("5.9.4", "after a restart: the contribution history of an erased task is kept")
 def history_survives_erasure(t: Trial) -> None:
-    cohort = start_first_cohort(t, accept_secagg_task(t)).start().abort()
+    cohort = start_new_task(t).abort()
     cohort.fixture.erase()
     restart_target(t)
     cohort.fixture.accept(ROWS)
@@ -51,7 +51,7 @@ def history_survives_erasure(t: Trial) -> None:
 
 @restart_case("5.9.4", "after a restart: one added row is not new, and is not contributed")
 def contributed_rows_survive(t: Trial) -> None:
-    cohort = start_first_cohort(t, accept_secagg_task(t)).start().abort()
+    cohort = start_new_task(t).abort()
     cohort.fixture.accept([*ROWS, OTHER_ROWS[0]])
     restart_target(t)
     later = start_first_cohort(t, cohort.fixture).start()
@@ -70,11 +70,6 @@ class RestartedFleet(ScriptedFleet):
     def __init__(self, t: Trial, rows: Sequence[Sequence[float]]) -> None:
         super().__init__(t, lambda fixture: accept_log(fixture, rows))
 
-    @property
-    def first_version(self) -> Version:
-        members = tuple(sorted([self.target, *self.partners]))
-        return Version(self.scope, 1, QUORUM, members, bytes(range(len(members))))
-
     def restart(self) -> None:
         restart_target(self._trial)
         self.reconnect()
@@ -83,11 +78,6 @@ class RestartedFleet(ScriptedFleet):
         """Connect the members again. They return none of the target's statements to it."""
         for member in self.members:
             member.wire = connect_secagg(self._trial, member.me, LEDGER, ABSENT_DEVICES)
-
-    def start_first_session(self) -> ScriptedCohort:
-        """Return a session of the first version that all members have joined."""
-        self.declare_all(self.make_offer())
-        return self.join_session(self.make_permit(0, 1, {self.target, *self.partners}, set()))
 
     def interrupt_second_step(self) -> ScriptedCohort:
         """Restart the target as soon as it has contributed to step 1, and return the session."""
@@ -108,29 +98,13 @@ class RestartedFleet(ScriptedFleet):
     def check_version_is_recorded(self, version: Version) -> None:
         """Check that the target's account of the task's dataset lists a version."""
         wire = self._trial.handshake(needs=(LEDGER, ABSENT_DEVICES))
-        for signer, statement in map(open_statement, collect_statements(wire)):
+        for signer, statement in map(open_statement, collect_cards(wire, Statements)):
             account = statement.account
             if signer != self.target or account is None or self.scope not in account.scopes:
                 continue
             if account.highest >= version.number and version in account.versions:
                 return
         raise Failed("after the restart, the target's account lacks a version that it has entered")
-
-    def carry_sleeper(
-        self, total: tuple[StandingSnapshot, ...], *, has_left: bool = False
-    ) -> list[FixedPointVector]:
-        """Run an update in which only the members have fresh rows, and return its two sums."""
-        number = self.latest + 1
-        self.declare_all(self.make_offer(number, total))
-        carry = Carry(total, self.partners[0], frozenset([self.sleeper]))
-        stale = {self.target, self.sleeper}
-        if has_left:
-            carry = Carry(
-                total, self.partners[0], frozenset([self.sleeper]), frozenset([self.target])
-            )
-            stale = {self.sleeper}
-        _, inputs = self.run_session(self.make_permit(number, 2, set(self.partners), stale, carry))
-        return inputs
 
 
 @restart_case(

@@ -73,7 +73,7 @@ class StoredCards:
             message for message in self._wire.inbox if not isinstance(message, StatisticsRequest)
         ]
         self._wire.send_messages(self._sign(signer, number, rows), Ping())
-        self._wire.expect_matching(lambda message: isinstance(message, Pong), "PONG")
+        self._wire.expect_any(Pong, "PONG")
 
     def expect_signers(self, *others: Identity) -> None:
         """Wait until the target holds its own card and exactly those of the other signers."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import count
 from typing import Any, Final
@@ -40,7 +40,7 @@ from ...case import case
 from ...fixtures import ROWS
 from ...peer_test_harness import Trial
 from ...verdicts import Failed
-from ..dissemination import RECORDS
+from ..dissemination import RECORDS, collect_cards
 from ..exchange_fixtures import READY_S
 from ..task_fixtures import OWNER, TaskFixture, make_manifest, offer_task
 from .cohort_fixtures import (
@@ -51,8 +51,9 @@ from .cohort_fixtures import (
     compute_statistics,
     connect_member,
     make_cohort,
+    make_distinct_rows,
 )
-from .release_ledger import collect_statements, sign_statement
+from .release_ledger import sign_statement
 
 QUORUM: Final = 3
 
@@ -66,14 +67,6 @@ ranges.
 
 N_STATISTICS: Final = sum(np.size(array) for array in compute_statistics(ROWS).values())
 N_LIMBS: Final = 3
-
-
-def make_distinct_rows(t: Trial, rows: Iterable[Sequence[float]] = ROWS) -> list[list[float]]:
-    """Shift rows by a random amount. No earlier case has used the result, so it forms a dataset of
-    its own.
-    """
-    shift = int.from_bytes(t.kit.xid()[:4], "big") / 2**33
-    return [[value / 2 + shift for value in row] for row in rows]
 
 
 class ScriptedFleet:
@@ -171,21 +164,30 @@ class ScriptedFleet:
             self.scope, previous
         )
 
+    @property
+    def first_version(self) -> Version:
+        """The version in which the target and all members have fresh rows."""
+        members = tuple(sorted([self.target, *self.partners]))
+        return Version(self.scope, 1, QUORUM, members, bytes(range(len(members))))
+
+    @property
+    def first_permit(self) -> bytes:
+        return self.make_permit(0, 1, {self.target, *self.partners}, set())
+
     def expect_offer(self, wanted: Callable[[Offer], object], what: str) -> Offer:
         """Return the tested peer's next offer for this task that satisfies `wanted`."""
         while True:
-            message = self.members[0].wire.expect_matching(
-                lambda message: isinstance(message, Statements), what, READY_S
-            )
-            for signer, statement in map(open_statement, message.cards):
-                offer = statement.offer
-                if (
-                    signer == self.target
-                    and offer is not None
-                    and offer.scope == self.scope
-                    and wanted(offer)
-                ):
+            message = self.members[0].wire.expect_any(Statements, what, READY_S)
+            for offer in self.iter_offers(message.cards):
+                if wanted(offer):
                     return offer
+
+    def iter_offers(self, cards: Iterable[bytes]) -> Iterator[Offer]:
+        """Yield the tested peer's offers for this task among signed statements."""
+        for signer, statement in map(open_statement, cards):
+            offer = statement.offer
+            if signer == self.target and offer is not None and offer.scope == self.scope:
+                yield offer
 
     def expect_entry(self, permit: bytes) -> Entry:
         def is_wanted(message: Any) -> bool:
@@ -204,6 +206,11 @@ class ScriptedFleet:
         cohort.target_entry = entry
         cohort.send_entries(permit=permit)
         return cohort
+
+    def start_first_session(self) -> ScriptedCohort:
+        """Return a session of the first version that all members have joined."""
+        self.declare_all(self.make_offer())
+        return self.join_session(self.first_permit)
 
     def run_session(
         self, permit: bytes, n_supporters: int = 0
@@ -239,14 +246,36 @@ class ScriptedFleet:
         sleeper's, and the session's sums.
         """
         self.declare_all(self.make_offer())
-        session, inputs = self.run_session(
-            self.make_permit(0, 1, {self.target, *self.partners}, set()), n_supporters
-        )
+        session, inputs = self.run_session(self.first_permit, n_supporters)
         self.latest = self.expect_offer(
             lambda offer: offer.status == "ready" and offer.number, "an offer after the session"
         ).number
         self.account = replace(self.account, highest=1)
         return self.make_total(StandingSnapshot(self.target, session, 1, 0)), inputs
+
+    def carry_sleeper(
+        self, total: tuple[StandingSnapshot, ...], *, has_left: bool = False
+    ) -> list[FixedPointVector]:
+        """Run an update in which only the members have fresh rows, and return its two sums."""
+        number = self.latest + 1
+        self.declare_all(self.make_offer(number, total))
+        carry = Carry(total, self.partners[0], frozenset([self.sleeper]))
+        stale = {self.target, self.sleeper}
+        if has_left:
+            carry = Carry(
+                total, self.partners[0], frozenset([self.sleeper]), frozenset([self.target])
+            )
+            stale = {self.sleeper}
+        _, inputs = self.run_session(self.make_permit(number, 2, set(self.partners), stale, carry))
+        return inputs
+
+    def leave(self) -> bool:
+        """Make the target leave the task. Return True if it offers to subtract its snapshot."""
+        self.fixture.leave()
+        offer = self.expect_offer(
+            lambda offer: offer.status == "left", "the offer of a peer that has left"
+        )
+        return offer.attendance is not None and bool(offer.attendance.can_subtract)
 
 
 @case(
@@ -261,9 +290,9 @@ def attendance_withheld(t: Trial) -> None:
     )
     wire.send_messages(Statements((card,)))
     wire.expect_alive()
-    if card not in collect_statements(t.handshake(needs=(LEDGER, ABSENT_DEVICES))):
+    if card not in collect_cards(t.handshake(needs=(LEDGER, ABSENT_DEVICES)), Statements):
         raise Failed("the target did not relay the statement to a peer with the capability")
-    if card in collect_statements(t.handshake(needs=(LEDGER,))):
+    if card in collect_cards(t.handshake(needs=(LEDGER,)), Statements):
         raise Failed("the target sent attendance to a peer without the capability")
 
 
@@ -284,12 +313,7 @@ def sleeper_is_carried(t: Trial) -> None:
 def change_is_contributed(t: Trial) -> None:
     fleet = ScriptedFleet(t)
     total, _ = fleet.enter_total()
-    number = fleet.latest + 1
-    fleet.declare_all(fleet.make_offer(number, total))
-    carry = Carry(total, fleet.partners[0], frozenset([fleet.sleeper]))
-    _, inputs = fleet.run_session(
-        fleet.make_permit(number, 2, set(fleet.partners), {fleet.target, fleet.sleeper}, carry)
-    )
+    inputs = fleet.carry_sleeper(total)
     if any(values.any() for values in inputs):
         raise Failed("the target did not subtract its listed snapshot from its input")
 
@@ -299,18 +323,9 @@ def snapshot_is_subtracted(t: Trial) -> None:
     fleet = ScriptedFleet(t)
     total, snapshot = fleet.enter_total()
     snapshot[0][0] = 0  # The announcement of single words is not part of the snapshot.
-    fleet.fixture.leave()
-    offer = fleet.expect_offer(
-        lambda offer: offer.status == "left", "the offer of a peer that has left"
-    )
-    if offer.attendance is None or not offer.attendance.can_subtract:
+    if not fleet.leave():
         return  # A peer need not offer to subtract its snapshot.
-    number = fleet.latest + 1
-    fleet.declare_all(fleet.make_offer(number, total))
-    carry = Carry(total, fleet.partners[0], frozenset([fleet.sleeper]), frozenset([fleet.target]))
-    _, inputs = fleet.run_session(
-        fleet.make_permit(number, 2, set(fleet.partners), {fleet.sleeper}, carry)
-    )
+    inputs = fleet.carry_sleeper(total, has_left=True)
     if any((before + after).any() for before, after in zip(snapshot, inputs, strict=True)):
         raise Failed("the target's input does not cancel its snapshot")
 
@@ -340,18 +355,9 @@ def single_words_are_subtracted_exactly(t: Trial) -> None:
         return  # A peer need not support single words.
     if len(words) != N_STATISTICS:
         raise Failed("the target announced single words, but did not use them")
-    fleet.fixture.leave()
-    offer = fleet.expect_offer(
-        lambda offer: offer.status == "left", "the offer of a peer that has left"
-    )
-    if offer.attendance is None or not offer.attendance.can_subtract:
+    if not fleet.leave():
         return
-    number = fleet.latest + 1
-    fleet.declare_all(fleet.make_offer(number, total))
-    carry = Carry(total, fleet.partners[0], frozenset([fleet.sleeper]), frozenset([fleet.target]))
-    _, (_, limbs) = fleet.run_session(
-        fleet.make_permit(number, 2, set(fleet.partners), {fleet.sleeper}, carry)
-    )
+    _, limbs = fleet.carry_sleeper(total, has_left=True)
 
     # Both sides are compared in units of the lowest limb, 2^-80.
     shift = 80 - masking.fractional_bits("statistics", 1, len(ROWS))

@@ -33,7 +33,7 @@ from .cohort_fixtures import (
     get_shared_task,
     make_cohort,
     make_fresh_cohort,
-    start_first_cohort,
+    start_new_task,
 )
 
 UNKNOWN_COHORT: Final = bytes(range(64))
@@ -44,7 +44,7 @@ def contribute_once(t: Trial) -> ScriptedCohort:
     """Create a secure aggregation task, let the tested peer contribute to its first session, then
     abort the session and return it.
     """
-    return start_first_cohort(t, accept_secagg_task(t)).start().abort()
+    return start_new_task(t).abort()
 
 
 def check_withheld(cohort: ScriptedCohort) -> None:
@@ -181,7 +181,7 @@ def wait_for_last(cohort: ScriptedCohort, last: bytes | None) -> ScriptedCohort:
     profile=OWNER,
 )
 def last_contribution(t: Trial) -> None:
-    cohort = start_first_cohort(t, accept_secagg_task(t)).start()
+    cohort = start_new_task(t)
     check_last(cohort, None)
     later = cohort.next()
     later.send_entries(later.members[:1])
@@ -246,21 +246,17 @@ def too_few_fresh_inputs(t: Trial) -> None:
     profile=OWNER,
 )
 def more_colluders(t: Trial) -> None:
-    cohort = (
-        start_first_cohort(t, accept_secagg_task(t, thresholds=Thresholds(1, MEMBERS, None, 2)))
-        .start()
-        .abort()
-    )
+    cohort = start_new_task(t, thresholds=Thresholds(1, MEMBERS, None, 2)).abort()
     later = cohort.next(connect_member(t))
     later.members[0].last = UNKNOWN_COHORT
     check_withheld(later)
 
 
-def make_aborted_cohort(t: Trial) -> ScriptedCohort:
+def make_aborted_cohort(t: Trial, count: int = MEMBERS - 1) -> ScriptedCohort:
     """Return a secure aggregation session that was aborted after all members contributed, but
     before the tested peer obtained the sum.
     """
-    cohort = make_fresh_cohort(t, get_shared_task(t)).start().abort()
+    cohort = make_fresh_cohort(t, get_shared_task(t), count).start().abort()
     for participant in cohort.members:
         participant.last = cohort.last
     return cohort
@@ -338,9 +334,7 @@ def leave_with_waiver(t: Trial) -> None:
     leaver.wire.send_messages(
         cohort.entry(cohort.members[0], last=None, at_once=True, key=t.kit.xid() + t.kit.xid())
     )
-    cohort.send_entries()
-    cohort.expect_contribution()
-    cohort.abort()
+    cohort.start().abort()
 
 
 @case("5.9.5", "the input is withheld if a member leaves without a waiver", profile=OWNER)
@@ -354,9 +348,7 @@ def remove_member(t: Trial) -> tuple[ScriptedCohort, CohortMember]:
 
     Return (a new session for the remaining members, the member that left).
     """
-    cohort = make_fresh_cohort(t, get_shared_task(t), MEMBERS).start().abort()
-    for participant in cohort.members:
-        participant.last = cohort.last
+    cohort = make_aborted_cohort(t, MEMBERS)
     leaver = cohort.members.pop()
     return cohort.next(), leaver
 
@@ -405,10 +397,7 @@ def sums_capability_required(t: Trial) -> None:
     check_first_entry(cohort)
     for _ in range(2):  # Any ENTRY already in flight arrives before the second PONG.
         plain.wire.send_messages(Ping())
-        if isinstance(
-            plain.wire.expect_matching(lambda message: isinstance(message, Entry | Pong), "PONG"),
-            Entry,
-        ):
+        if isinstance(plain.wire.expect_any(Entry | Pong, "PONG"), Entry):
             raise Failed("the target sent ENTRY to a peer without the capability")
 
 

@@ -34,6 +34,7 @@ from .cohort_fixtures import (
     make_cohort,
     make_fresh_cohort,
     start_first_cohort,
+    start_new_task,
     wait_for_aggregate,
 )
 
@@ -162,16 +163,8 @@ def block_sum_served(t: Trial) -> None:
     own_input = cohort.collect(cohort.members[0])
     peers = cohort.roster.members
     neighbour = peers[peers.index(t.kit.target.peer) ^ 1]
-    if block_sum != masking.sum_masked_inputs(
-        [
-            own_input,
-            next(
-                cohort.mask_input(participant)
-                for participant in cohort.members
-                if participant.me.peer == neighbour
-            ),
-        ]
-    ):
+    partner = next(member for member in cohort.members if member.me.peer == neighbour)
+    if block_sum != masking.sum_masked_inputs([own_input, cohort.mask_input(partner)]):
         raise Failed("the target sent a wrong block sum")
 
 
@@ -216,16 +209,9 @@ def block_collection(t: Trial) -> None:
         cohort.send_input(
             participant, message.xid, masking.sum_masked_inputs(map(cohort.mask_input, block))
         )
-    if (
-        masking.unmask_aggregate(
-            [
-                cohort.receive_masked_input(
-                    cohort.members[0], cohort.send_collect(cohort.members[0], block=2)
-                )
-            ]
-        )
-        is None
-    ):
+    xid = cohort.send_collect(cohort.members[0], block=2)
+    block_sum = cohort.receive_masked_input(cohort.members[0], xid)
+    if masking.unmask_aggregate([block_sum]) is None:
         raise Failed("the masks of the full block do not cancel")
 
 
@@ -236,7 +222,7 @@ def block_collection(t: Trial) -> None:
     is_last=True,
 )
 def history_survives_crash(t: Trial) -> None:
-    cohort = start_first_cohort(t, accept_secagg_task(t)).start()
+    cohort = start_new_task(t)
     run_owner_action(t, "restart")
     for participant in cohort.members:
         participant.wire = connect_secagg(t, participant.me)
@@ -282,13 +268,8 @@ def nonzero_check_words(t: Trial) -> None:
 
 @case("5.9.11", "an inconsistent aggregate is discarded", profile=OWNER)
 def inconsistent_aggregate(t: Trial) -> None:
-    fixture = accept_secagg_task(
-        t,
-        [(a, b, "oak") for a, b, _ in ROWS],
-        model="gaussian-nb",
-        target=Target("y", ("oak", "ash")),
-    )
-    cohort = start_first_cohort(t, fixture).start()
+    rows = [(a, b, "oak") for a, b, _ in ROWS]
+    cohort = start_new_task(t, rows, model="gaussian-nb", target=Target("y", ("oak", "ash")))
     cohort.arrays = make_manifest(rows=(), counts=(2,), sums=(2, 2), squares=(2, 2))
     for participant in cohort.members:
         participant.inputs = {
@@ -299,7 +280,7 @@ def inconsistent_aggregate(t: Trial) -> None:
         }
     cohort.send_inputs()
     cohort.next().start().abort()
-    if fetch_aggregate(t, fixture) is not None:
+    if fetch_aggregate(t, cohort.fixture) is not None:
         raise Failed("the target serves an aggregate whose row count exceeds its class counts")
 
 
@@ -314,6 +295,6 @@ def gossip_refused(t: Trial) -> None:
 
 @case("5.7.2", "local statistics are not served before the first aggregate", profile=OWNER)
 def local_statistics_withheld(t: Trial) -> None:
-    cohort = start_first_cohort(t, accept_secagg_task(t)).start().abort()
+    cohort = start_new_task(t).abort()
     if fetch_aggregate(t, cohort.fixture) is not None:
         raise Failed("the target serves its local statistics as a result")

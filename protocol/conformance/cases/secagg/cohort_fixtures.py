@@ -16,15 +16,11 @@ import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from protocol.cards.tasks import Column, Target, Thresholds
-from protocol.frames import encode_frame
 from protocol.membership.identity import Identity, PeerId
 from protocol.messages import (
-    CHUNK_TYPE,
     Collect,
     Entry,
-    Fetch,
     Message,
-    Records,
     Refuse,
     Result,
     Share,
@@ -33,14 +29,14 @@ from protocol.secagg import masking
 from protocol.secagg.cohort import Cohort, derive_round_id, member_set_digest
 from protocol.secagg.groups import ROOT_GROUP
 from protocol.secagg.session import SUMS
-from protocol.tensors import Array, Arrays, Manifest, chunks, decode
+from protocol.tensors import Array, Arrays, Manifest, decode
 
 from ...fixtures import ROWS, STATISTICS, Kit, TaskChanges
 from ...peer_test_harness import Chunk, Trial, Wire
 from ...verdicts import Failed
-from ..exchange_fixtures import POLL_S, READY_S
+from ..exchange_fixtures import POLL_S, READY_S, request_result
 from ..exchange_fixtures import ROWS as OURS
-from ..task_fixtures import TaskFixture, accept_task
+from ..task_fixtures import TaskFixture, accept_task, announce_task
 
 OTHER_ROWS: Final = ((4.0, 4.0, 1.0), (3.0, 2.0, -5.0), (-2.0, 1.0, 0.5), (0.0, 5.0, 2.0))
 """Rows that are disjoint from the target's initial rows."""
@@ -82,6 +78,14 @@ def compute_statistics(rows: Iterable[Sequence[float]]) -> dict[str, Array]:
     found = dict(Kit.statistics(np.array(list(rows)) / RANGE))
     del found["starter"]
     return found
+
+
+def make_distinct_rows(t: Trial, rows: Iterable[Sequence[float]] = ROWS) -> list[list[float]]:
+    """Shift rows by a random amount. No earlier case has used the result, so it forms a dataset of
+    its own.
+    """
+    shift = int.from_bytes(t.kit.xid()[:4], "big") / 2**33
+    return [[value / 2 + shift for value in row] for row in rows]
 
 
 # Members.
@@ -161,21 +165,16 @@ class ScriptedCohort:
 
     def entry(self, participant: CohortMember, **changes: Any) -> Entry:
         roster = self.roster
-        fields = {
-            "task": self.fixture.id,
-            "number": roster.number,
-            "starter": roster.starter,
-            "members": roster.members,
-        }
-        return Entry(
-            **{
-                **fields,
-                "key": self.key(participant),
-                "last": participant.last,
-                "group": roster.group or None,
-                **changes,
-            }
+        entry = Entry(
+            task=self.fixture.id,
+            number=roster.number,
+            starter=roster.starter,
+            members=roster.members,
+            key=self.key(participant),
+            last=participant.last,
+            group=roster.group or None,
         )
+        return replace(entry, **changes)
 
     def send_entries(self, who: Iterable[CohortMember] | None = None, **changes: Any) -> None:
         """Send the message that joins this secure aggregation session (ENTRY) from the simulated
@@ -208,15 +207,11 @@ class ScriptedCohort:
     def _is_ours(self, message: object) -> bool:
         if not isinstance(message, Entry):
             return False
-        return (
-            Cohort(
-                message.number,
-                PeerId(message.starter),
-                tuple(map(PeerId, message.members)),
-                message.group or ROOT_GROUP,
-            )
-            == self.roster
+        members = tuple(map(PeerId, message.members))
+        roster = Cohort(
+            message.number, PeerId(message.starter), members, message.group or ROOT_GROUP
         )
+        return roster == self.roster
 
     # Masked input collection.
 
@@ -262,15 +257,8 @@ class ScriptedCohort:
         return the request id.
         """
         xid = self.trial.kit.xid()
-        fields = {
-            "xid": xid,
-            "task": self.fixture.id,
-            "roster": self.digest,
-            "part": self.part,
-            "step": self.step,
-            "point": self.point,
-        }
-        participant.wire.send_messages(Collect(**{**fields, **changes}))
+        request = Collect(xid, self.fixture.id, self.digest, self.part, self.step, self.point)
+        participant.wire.send_messages(replace(request, **changes))
         return xid
 
     def expect_reply(
@@ -380,8 +368,7 @@ class ScriptedCohort:
         participant.wire.send_messages(
             Share(xid=xid, size=len(masked_input), digest=hashlib.sha256(masked_input).digest())
         )
-        for piece in chunks(xid, masked_input):
-            participant.wire.send(encode_frame(CHUNK_TYPE, piece))
+        participant.wire.send_payload(xid, masked_input)
 
     def abort(self) -> ScriptedCohort:
         """Abort this secure aggregation session by having every simulated member refuse to send its
@@ -421,6 +408,11 @@ class ScriptedCohort:
         wanted = masking.quantize(self.arrays, state, self.fractional_bits)
         if np.abs(rest - wanted).max() > TOLERANCE * 2.0**self.fractional_bits:
             raise Failed(f"the target contributed {rest.tolist()}, not {wanted.tolist()}")
+
+    def unmask_mean(self, n_members: int) -> Arrays:
+        """Collect the tested peer's masked input, and return the aggregate over `n_members`."""
+        total = self.aggregate(self.collect(self.members[0]))
+        return masking.dequantize_mean(self.arrays, total, self.fractional_bits, n_members)
 
     def mean(self, state: Arrays) -> dict[str, Array]:
         """Return the expected aggregation result: the mean of the simulated members' inputs and the
@@ -482,14 +474,22 @@ def start_first_cohort(
     return participant
 
 
+def start_new_task(
+    t: Trial, rows: Iterable[Iterable[object]] = ROWS, **changes: Any
+) -> ScriptedCohort:
+    """Create a secure aggregation task, and return its first session once the tested peer has
+    contributed to it.
+    """
+    return start_first_cohort(t, accept_secagg_task(t, rows, **changes)).start()
+
+
 def get_shared_task(t: Trial) -> TaskFixture:
     """Return the secure aggregation task that most conformance cases reuse.
 
     On first use, create it and have the tested peer contribute once.
     """
     if t.kit.secagg_task is None:
-        fixture = accept_secagg_task(t)
-        start_first_cohort(t, fixture).start().abort()
+        fixture = start_new_task(t).abort().fixture
         t.kit.secagg_task = fixture.task, fixture.id
     return TaskFixture(t, *t.kit.secagg_task)
 
@@ -500,22 +500,14 @@ def announce_members(t: Trial, fixture: TaskFixture) -> list[CohortMember]:
     """
     found = [connect_member(t) for _ in range(MEMBERS - 1)]
     for participant in found:
-        participant.wire.send_messages(
-            Records(cards=(t.kit.record(participant.me, takes_part=False, tasks=(fixture.id,)),))
-        )
+        announce_task(t, participant.wire, participant.me, fixture.id)
         participant.wire.expect_alive()
     return found
 
 
 def fetch_aggregate(t: Trial, fixture: TaskFixture) -> tuple[Result, bytes] | None:
     """Fetch the tested peer's aggregate as (RESULT, payload), or return None if it has none."""
-    wire, xid = t.handshake(), t.kit.xid()
-    wire.send_messages(Fetch(xid=xid, task=fixture.id, part="statistics"))
-    answer: Message = wire.expect_matching(
-        lambda message: isinstance(message, Result | Refuse) and message.xid == xid,
-        "RESULT or REFUSE",
-    )
-    return (answer, wire.receive_payload(xid, answer.size)) if isinstance(answer, Result) else None
+    return request_result(t, t.handshake(), fixture.id)
 
 
 def wait_for_aggregate(t: Trial, fixture: TaskFixture, roster: Cohort) -> Arrays:

@@ -11,7 +11,7 @@ from protocol.cards.task_requirements import LEDGER
 from protocol.cards.tasks import Thresholds
 from protocol.frames import encode_frame
 from protocol.membership.identity import Identity
-from protocol.messages import CHUNK_TYPE, Entry, Records
+from protocol.messages import CHUNK_TYPE, Entry
 from protocol.release_rule.statements import Account, Offer, Stage, Statements, Status
 from protocol.secagg.attendance import ABSENT_DEVICES
 from protocol.secagg.cohort import MAX_COHORT_SIZE
@@ -35,13 +35,13 @@ from protocol.secagg.group_run_messages import (
 from protocol.secagg.groups import GROUPS, is_in_group
 
 from ...case import case
-from ...fixtures import ROWS, TaskChanges
+from ...fixtures import TaskChanges
 from ...peer_test_harness import Trial, Wire
 from ...verdicts import Failed
 from ..dissemination import revoke_by_root, send_revocations
 from ..exchange_fixtures import READY_S
-from ..task_fixtures import OWNER, TaskFixture, accept_task
-from .cohort_fixtures import CARD, MIN_ROWS, CohortMember, connect_member
+from ..task_fixtures import OWNER, TaskFixture, accept_task, announce_task
+from .cohort_fixtures import CARD, MIN_ROWS, CohortMember, connect_member, make_distinct_rows
 from .groups import sibling_group, target_group
 from .release_ledger import sign_statement
 
@@ -53,8 +53,7 @@ def accept_evaluated_task(t: Trial) -> TaskFixture:
     used.
     """
     t.handshake(needs=(GROUP_RUNS,))
-    shift = int.from_bytes(t.kit.xid()[:4], "big") / 2**33
-    rows = [[value / 2 + shift for value in row] for row in ROWS]
+    rows = make_distinct_rows(t)
     fields: TaskChanges = {
         **CARD,
         "thresholds": Thresholds(MIN_ROWS, GROUP_SIZE),
@@ -92,14 +91,8 @@ def declare_offer(
 ) -> None:
     account = Account((fixture.id,), Stage.PROTECTED, 0, ())
     offer = Offer(fixture.id, status, 0, (), is_fresh=status == Status.READY or None)
-    member.wire.send_messages(
-        Statements(
-            (
-                sign_statement(member.me, account, sequence),
-                sign_statement(member.me, offer, sequence),
-            )
-        )
-    )
+    cards = tuple(sign_statement(member.me, content, sequence) for content in (account, offer))
+    member.wire.send_messages(Statements(cards))
 
 
 def make_target_a_leader(t: Trial) -> tuple[TaskFixture, list[CohortMember], list[Identity]]:
@@ -112,9 +105,7 @@ def make_target_a_leader(t: Trial) -> tuple[TaskFixture, list[CohortMember], lis
     members = [connect_member(t, identity, LEDGER, GROUPS, GROUP_RUNS) for identity in identities]
     others = create_members(t, sibling_group(t), MAX_COHORT_SIZE + 1)
     for other in others:
-        members[0].wire.send_messages(
-            Records(cards=(t.kit.record(other, takes_part=False, tasks=(fixture.id,)),))
-        )
+        announce_task(t, members[0].wire, other, fixture.id)
     members[0].wire.expect_alive()
     for member in members:
         declare_offer(member, fixture, Status.READY, 1)
@@ -181,9 +172,7 @@ class ScriptedLeader:
 @case("5.11.1", "malformed messages about runs over groups are skipped", profile=OWNER)
 def malformed_messages(t: Trial) -> None:
     wire = t.handshake(needs=(GROUP_RUNS,))
-    for kind in (RunCall, RunOutcome, GroupReport, GroupTotal, RunStep):
-        wire.send(b"".join(encode_frame(kind.TYPE, payload) for payload in (b"", b"\xc1", b"\x80")))
-    wire.expect_alive()
+    wire.check_malformed_are_skipped(RunCall, RunOutcome, GroupReport, GroupTotal, RunStep)
 
 
 @case(
@@ -203,12 +192,10 @@ def calls_are_flooded(t: Trial) -> None:
         replace(latest, number=6),
         replace(latest, phase=CALLING),
     )
-    if (
-        listener.wire.expect_matching(
-            lambda message: isinstance(message, RunCall) and message.task == fixture.id, "a call"
-        )
-        != latest
-    ):
+    forwarded = listener.wire.expect_matching(
+        lambda message: isinstance(message, RunCall) and message.task == fixture.id, "a call"
+    )
+    if forwarded != latest:
         raise Failed("the target forwarded a call that is not the latest plausible one")
     sender.wire.send_messages(replace(latest, phase=ENDED))
     if expect_call(listener.wire, fixture, ENDED).number != latest.number:

@@ -6,18 +6,18 @@ from __future__ import annotations
 
 import numpy as np
 
-from protocol.frames import encode_frame
-from protocol.messages import CHUNK_TYPE, Entry, Fetch, Records, Refuse, Result, Total
+from protocol.exchange import Epoch
+from protocol.messages import Entry, Fetch, Result, Total
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 from protocol.secagg.groups import GROUPS, ROOT_GROUP, are_in_group, id_prefix_bits, is_in_group
-from protocol.tensors import Arrays, chunks, decode, digest, encode
+from protocol.tensors import Arrays, decode, encode
 
 from ...case import Level, case
 from ...fixtures import ROWS, STATISTICS
 from ...peer_test_harness import Trial
 from ...verdicts import Failed
-from ..exchange_fixtures import READY_S, check_arrays_close
-from ..task_fixtures import OWNER, TaskFixture
+from ..exchange_fixtures import READY_S, check_arrays_close, request_result, send_result
+from ..task_fixtures import OWNER, TaskFixture, announce_task
 from .cohort_fixtures import (
     MEMBERS,
     CohortMember,
@@ -29,7 +29,7 @@ from .cohort_fixtures import (
     get_shared_task,
     make_cohort,
     make_fresh_cohort,
-    start_first_cohort,
+    start_new_task,
     wait_for_aggregate,
 )
 
@@ -68,15 +68,11 @@ def fetch_group_aggregate(
 
     Return (RESULT message, arrays), or None if it refuses.
     """
-    wire, xid = t.handshake(), t.kit.xid()
-    wire.send_messages(Fetch(xid=xid, task=fixture.id, part="statistics", group=group))
-    answer: Result | Refuse = wire.expect_matching(
-        lambda message: isinstance(message, Result | Refuse) and message.xid == xid,
-        "RESULT or REFUSE",
-    )
-    if isinstance(answer, Result):
-        return (answer, dict(decode(STATISTICS, wire.receive_payload(xid, answer.size), "f64")))
-    return None
+    found = request_result(t, t.handshake(), fixture.id, group)
+    if found is None:
+        return None
+    answer, payload = found
+    return answer, dict(decode(STATISTICS, payload, "f64"))
 
 
 def wait_for_group_aggregate(
@@ -96,9 +92,9 @@ def wait_for_group_aggregate(
     return found[1] if found is not None else {}
 
 
-def announce_aggregate(t: Trial, fixture: TaskFixture, group: str) -> int:
+def replicate_aggregate(t: Trial, fixture: TaskFixture, group: str) -> None:
     """Announce a simulated peer group's secure aggregation result, send it when the tested peer
-    requests it, and return its session number.
+    requests it, and wait until the tested peer serves it.
     """
     cohort = connect_group_members(t, group, 1)[0]
     number = t.kit.epoch()
@@ -108,19 +104,8 @@ def announce_aggregate(t: Trial, fixture: TaskFixture, group: str) -> int:
     )
     asked = cohort.wire.expect(Fetch, group=group)
     payload = encode(STATISTICS, state, "f64", None)
-    cohort.wire.send_messages(
-        Result(
-            xid=asked.xid,
-            epoch=number,
-            starter=cohort.me.peer,
-            encoding="f64",
-            size=len(payload),
-            digest=digest(payload),
-        )
-    )
-    for piece in chunks(asked.xid, payload):
-        cohort.wire.send(encode_frame(CHUNK_TYPE, piece))
-    return number
+    send_result(cohort.wire, asked, Epoch(number, cohort.me.peer), payload)
+    wait_for_group_aggregate(t, fixture, group, number=number)
 
 
 @case(
@@ -133,16 +118,10 @@ def announce_aggregate(t: Trial, fixture: TaskFixture, group: str) -> int:
 def group_cohort_started(t: Trial) -> None:
     fixture, wire = accept_secagg_task(t), connect_secagg(t, t.kit.new_member(), GROUPS)
     for _ in range(MAX_COHORT_SIZE + 8):
-        wire.send_messages(
-            Records(
-                cards=(t.kit.record(t.kit.new_member(), takes_part=False, tasks=(fixture.id,)),)
-            )
-        )
+        announce_task(t, wire, t.kit.new_member(), fixture.id)
     found = connect_group_members(t, target_group(t))
     for cohort in found:
-        cohort.wire.send_messages(
-            Records(cards=(t.kit.record(cohort.me, takes_part=False, tasks=(fixture.id,)),))
-        )
+        announce_task(t, cohort.wire, cohort.me, fixture.id)
     message = found[0].wire.expect(Entry, READY_S)
     if not message.group or not is_in_group(message.group, t.kit.target.peer):
         raise Failed(
@@ -224,9 +203,7 @@ def unknown_group(t: Trial) -> None:
 )
 def aggregate_replicated(t: Trial) -> None:
     fixture = get_shared_task(t)
-    wait_for_group_aggregate(
-        t, fixture, sibling_group(t), number=announce_aggregate(t, fixture, sibling_group(t))
-    )
+    replicate_aggregate(t, fixture, sibling_group(t))
 
 
 @case("5.10.4", "newer aggregates of both subgroups supersede the parent's", profile=OWNER)
@@ -235,19 +212,15 @@ def subgroups_supersede_parent(t: Trial) -> None:
     cohort = make_fresh_cohort(t, fixture).start()
     cohort.send_inputs()
     wait_for_aggregate(t, fixture, cohort.roster)
-    wait_for_group_aggregate(
-        t, fixture, target_group(t), number=announce_aggregate(t, fixture, target_group(t))
-    )
+    replicate_aggregate(t, fixture, target_group(t))
     wait_for_group_aggregate(t, fixture, ROOT_GROUP, number=cohort.roster.number)
-    wait_for_group_aggregate(
-        t, fixture, sibling_group(t), number=announce_aggregate(t, fixture, sibling_group(t))
-    )
+    replicate_aggregate(t, fixture, sibling_group(t))
     wait_for_group_aggregate(t, fixture, ROOT_GROUP, number=None)
 
 
 @case("5.10.5", "a combination of group aggregates is not served as one result", profile=OWNER)
 def combined_result_withheld(t: Trial) -> None:
-    fixture = start_first_cohort(t, accept_secagg_task(t)).start().abort().fixture
+    fixture = start_new_task(t).abort().fixture
     for group in "01":
-        wait_for_group_aggregate(t, fixture, group, number=announce_aggregate(t, fixture, group))
+        replicate_aggregate(t, fixture, group)
     wait_for_group_aggregate(t, fixture, None, number=None)

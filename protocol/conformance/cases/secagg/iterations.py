@@ -19,7 +19,11 @@ from ...peer_test_harness import Trial
 from ...verdicts import Failed
 from ..task_fixtures import OWNER, make_manifest
 from ..weight_averaging import CLASSES, ZERO_WEIGHTS
-from .cohort_fixtures import TOLERANCE, accept_secagg_task, start_first_cohort, wait_for_aggregate
+from .cohort_fixtures import (
+    TOLERANCE,
+    start_new_task,
+    wait_for_aggregate,
+)
 
 ALPHA: Final = 0.25
 
@@ -41,12 +45,9 @@ EVALUATION_MANIFEST: Final = make_manifest(rows=(), devices=(50,), left=(), valu
 @case("7.8.1", "k-means: the second step starts from bit-identical centres", profile=OWNER)
 def next_centres(t: Trial) -> None:
     rows = [(a, b) for a, b, _ in ROWS]
-    cohort = start_first_cohort(
-        t,
-        accept_secagg_task(
-            t, rows, model="k-means", target=Target("", ()), alpha=0.0, settings=Settings(size=2)
-        ),
-    ).start()
+    cohort = start_new_task(
+        t, rows, model="k-means", target=Target("", ()), alpha=0.0, settings=Settings(size=2)
+    )
     cohort.arrays = KMEANS_MANIFEST
     for participant in cohort.members:
         participant.inputs = {
@@ -55,12 +56,7 @@ def next_centres(t: Trial) -> None:
             "sums": np.array([[0.5, -0.25], [0.0, 0.0]]),
             "squares": np.array([1.0, 0.75]),
         }
-    total = masking.dequantize_mean(
-        KMEANS_MANIFEST,
-        cohort.aggregate(cohort.collect(cohort.members[0])),
-        cohort.fractional_bits,
-        len(cohort.roster.members),
-    )
+    total = cohort.unmask_mean(len(cohort.roster.members))
     cohort.send_inputs()
     mean, square = total["sums"][0] / total["rows"], total["squares"] / total["rows"]
     drawn = np.frombuffer(
@@ -79,9 +75,7 @@ def next_centres(t: Trial) -> None:
 @case("7.8.7", "holdout scores are aggregated in the same cohort", profile=OWNER)
 def holdout_scores(t: Trial) -> None:
     rows = [(k / 4, float(k * k % 7), k / 8 + 1) for k in range(20)]
-    cohort = start_first_cohort(
-        t, accept_secagg_task(t, rows, share=0.25, is_evaluated=True)
-    ).start()
+    cohort = start_new_task(t, rows, share=0.25, is_evaluated=True)
     cohort.send_inputs()
     last = cohort.expect_step(
         "evaluation",
@@ -93,9 +87,7 @@ def holdout_scores(t: Trial) -> None:
         participant.inputs = {
             spec.name: np.zeros(spec.shape) for spec in EVALUATION_MANIFEST.tensors
         }
-    found = masking.dequantize_mean(
-        EVALUATION_MANIFEST, last.aggregate(last.collect(last.members[0])), last.fractional_bits, 1
-    )
+    found = last.unmask_mean(1)
     last.send_inputs()
     if abs(found["devices"].sum() - 1) > TOLERANCE or not 2 <= found["rows"] <= 8:
         raise Failed(
@@ -106,9 +98,7 @@ def holdout_scores(t: Trial) -> None:
 @case("7.8.3", "the first two gradient steps use bit-identical weights", profile=OWNER)
 def next_weights(t: Trial) -> None:
     rows = [(a, b, CLASSES[k % 3]) for k, (a, b, _) in enumerate(ROWS)]
-    cohort = start_first_cohort(
-        t, accept_secagg_task(t, rows, model="logistic", target=Target("y", CLASSES), alpha=ALPHA)
-    ).start()
+    cohort = start_new_task(t, rows, model="logistic", target=Target("y", CLASSES), alpha=ALPHA)
     cohort.arrays = make_manifest(rows=(), counts=(3,), sums=(2,), squares=(2,))
     for participant in cohort.members:
         participant.inputs = {
@@ -126,12 +116,7 @@ def next_weights(t: Trial) -> None:
             "slope/intercept": np.array([0.1, -0.7, 1.9]),
         }
     first = cohort.expect_step("slopes", 0, masking.hash_arrays(ZERO_WEIGHTS), GRADIENT_MANIFEST)
-    total = masking.dequantize_mean(
-        GRADIENT_MANIFEST,
-        first.aggregate(first.collect(first.members[0])),
-        first.fractional_bits,
-        len(first.roster.members),
-    )
+    total = first.unmask_mean(len(first.roster.members))
     first.send_inputs()
     direction = {name: -(total[f"slope/{name}"] / total["rows"]) for name in ZERO_WEIGHTS}
     length = math.sqrt(

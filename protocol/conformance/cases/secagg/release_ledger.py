@@ -12,7 +12,7 @@ from typing import Any
 from protocol.cards.task_requirements import LEDGER, SUBMODELS
 from protocol.cards.tasks import Thresholds
 from protocol.membership.identity import Identity
-from protocol.messages import CloseCode, Entry, Ping, Pong
+from protocol.messages import CloseCode, Entry
 from protocol.release_rule.plans import Plan, Role
 from protocol.release_rule.statements import (
     STATEMENT,
@@ -28,13 +28,12 @@ from protocol.release_rule.statements import (
 from protocol.signed_envelopes import sign_card
 
 from ...case import case
-from ...fixtures import ROWS
-from ...peer_test_harness import Trial, Wire
+from ...peer_test_harness import Trial
 from ...verdicts import Failed
-from ..dissemination import RECORDS
+from ..dissemination import RECORDS, collect_cards
 from ..exchange_fixtures import READY_S
 from ..task_fixtures import OWNER, accept_task
-from .cohort_fixtures import CARD, MIN_ROWS, CohortMember, connect_member
+from .cohort_fixtures import CARD, MIN_ROWS, CohortMember, connect_member, make_distinct_rows
 
 
 def sign_statement(
@@ -47,24 +46,6 @@ def sign_statement(
     return sign_card(kind, body.encode(), signer.key)
 
 
-def collect_statements(wire: Wire) -> set[bytes]:
-    """Return the signed statements about aggregation history (SPEC 10) that the tested peer has
-    sent on this connection.
-
-    Two ping round trips are awaited, because statements triggered by the handshake may arrive after
-    the first.
-    """
-    cards: set[bytes] = set()
-    for _ in range(2):
-        wire.send_messages(Ping())
-        while isinstance(
-            message := wire.expect_matching(lambda one: isinstance(one, Statements | Pong), "PONG"),
-            Statements,
-        ):
-            cards.update(message.cards)
-    return cards
-
-
 class ScriptedLedgers:
     """A fixture for testing the release rule, in which the tested peer and simulated peers share a
     new secure aggregation task. `changes` overrides fields of the task.
@@ -73,7 +54,6 @@ class ScriptedLedgers:
     def __init__(self, t: Trial, n_partners: int = 2, **changes: Any) -> None:
         self._target, self._sequence = t.kit.target.peer, count(1)
         self.members = [connect_member(t, None, LEDGER) for _ in range(n_partners)]
-        shift = int.from_bytes(t.kit.xid()[:4], "big") / 2**33
         fields = {
             **CARD,
             "thresholds": Thresholds(MIN_ROWS, 3),
@@ -81,9 +61,7 @@ class ScriptedLedgers:
             "needs": (LEDGER,),
             **changes,
         }
-        self.scope = accept_task(
-            t, [[value / 2 + shift for value in row] for row in ROWS], **fields
-        ).id
+        self.scope = accept_task(t, make_distinct_rows(t), **fields).id
         self.peers = tuple(sorted([self._target, *(member.me.peer for member in self.members)]))
         self.account = Account((self.scope,), Stage.PROTECTED, 0, ())
         self.target_account = self.account
@@ -92,13 +70,10 @@ class ScriptedLedgers:
         )
 
     def declare(self, member: CohortMember, *contents: Account | Offer) -> None:
-        member.wire.send_messages(
-            Statements(
-                tuple(
-                    sign_statement(member.me, content, next(self._sequence)) for content in contents
-                )
-            )
+        cards = tuple(
+            sign_statement(member.me, content, next(self._sequence)) for content in contents
         )
+        member.wire.send_messages(Statements(cards))
 
     def offer(self, *are_fresh: bool) -> None:
         for member, is_fresh in zip(self.members, are_fresh, strict=True):
@@ -136,11 +111,7 @@ class ScriptedLedgers:
             return any(map(wanted, contents))
 
         wire = self.members[0].wire
-        while not matches(
-            wire.expect_matching(
-                lambda message: isinstance(message, Statements | Entry), what, READY_S
-            )
-        ):
+        while not matches(wire.expect_any(Statements | Entry, what, READY_S)):
             pass
 
     @property
@@ -176,7 +147,7 @@ def newest_statement_relayed(t: Trial) -> None:
     newer = sign_statement(absent, Offer(bytes(32), Status.LEFT, 0, ()), 2)
     wire.send_messages(Statements((older, newer, older)))
     wire.expect_alive()
-    if collect_statements(t.handshake(needs=(LEDGER,))) & {older, newer} != {newer}:
+    if collect_cards(t.handshake(needs=(LEDGER,)), Statements) & {older, newer} != {newer}:
         raise Failed("the target did not relay exactly the newest statement")
 
 

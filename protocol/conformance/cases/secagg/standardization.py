@@ -66,10 +66,7 @@ class DefaultSession:
         )
         self._task = self._fleet.fixture.task
         self._fractional_bits: int | None = None
-        self._fleet.declare_all(self._fleet.make_offer())
-        self._cohort = self._fleet.join_session(
-            self._fleet.make_permit(0, 1, {self._fleet.target, *self._fleet.partners}, set())
-        )
+        self._cohort = self._fleet.start_first_session()
 
     def sum_moments(self) -> Floats:
         """Run step 0 and return the pooled moments."""

@@ -8,11 +8,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from protocol.cards.task_notices import NOTICE, NOTICES, TaskNotice
+from protocol.cards.task_notices import NOTICE, NOTICES, Notices, TaskNotice
 from protocol.cards.task_requirements import LEDGER
 from protocol.membership.identity import Identity
 from protocol.messages import Entry
-from protocol.release_rule.statements import Offer, Status, Version, open_statement
+from protocol.release_rule.statements import Offer, Statements, Status
 from protocol.secagg.attendance import (
     ABSENT_DEVICES,
     AWAY_DEVICES,
@@ -28,13 +28,12 @@ from ...case import case
 from ...fixtures import ROWS
 from ...peer_test_harness import Trial
 from ...verdicts import Failed
-from ..dissemination import RECORDS
+from ..dissemination import RECORDS, collect_cards
 from ..exchange_fixtures import READY_S
 from ..task_fixtures import OWNER, TaskFixture, offer_task, run_owner_action
-from ..task_notices import collect_notices, send_notices
-from .absent_devices import QUORUM, SESSION, ScriptedFleet, make_distinct_rows
-from .cohort_fixtures import OTHER_ROWS, connect_member
-from .release_ledger import collect_statements
+from ..task_notices import send_notices
+from .absent_devices import SESSION, ScriptedFleet
+from .cohort_fixtures import OTHER_ROWS, connect_member, make_distinct_rows
 
 SILENCE_S: Final = 1.5
 """Seconds for which a withheld permit must stay withheld. A peer that does not withhold it sends
@@ -67,15 +66,9 @@ def fetch_settled_offer(t: Trial, fleet: ScriptedFleet) -> Offer:
     deadline = t.clock() + READY_S
     while t.clock() < deadline:
         fleet.members[0].wire.pause(SILENCE_S)
-        cards = collect_statements(t.handshake(needs=(LEDGER, ABSENT_DEVICES)))
-        for signer, statement in map(open_statement, cards):
-            offer = statement.offer
-            if (
-                signer == fleet.target
-                and offer is not None
-                and offer.scope == fleet.scope
-                and offer.status == Status.READY
-            ):
+        cards = collect_cards(t.handshake(needs=(LEDGER, ABSENT_DEVICES)), Statements)
+        for offer in fleet.iter_offers(cards):
+            if offer.status == Status.READY:
                 return offer
     raise Failed("the target made no ready offer")
 
@@ -126,12 +119,10 @@ def rolling_log_has_added_rows(t: Trial) -> None:
     rows = make_distinct_rows(t, [*ROWS, *OTHER_ROWS])
     fleet = ScriptedFleet(t, lambda fixture: accept_log(fixture, rows[:-1]))
     fleet.enter_total()
-    members = tuple(sorted([fleet.target, *fleet.partners]))
-    version = Version(fleet.scope, 1, QUORUM, members, bytes(range(len(members))))
 
     accept_log(fleet.fixture, rows[1:])
     offer = fetch_settled_offer(t, fleet)
-    if not offer.is_current or version.id not in (offer.unchanged or ()):
+    if not offer.is_current or fleet.first_version.id not in (offer.unchanged or ()):
         raise Failed("the target treats a log that has moved on as an edited file")
 
 
@@ -139,7 +130,7 @@ def rolling_log_has_added_rows(t: Trial) -> None:
 def unreadable_notice_is_forwarded(t: Trial) -> None:
     card = sign_notice(t.kit.new_member(), TaskNotice(offer_task(t).id, 1, is_unreadable=True))
     send_notices(t, card)
-    if card not in collect_notices(t.handshake(needs=(NOTICES,))):
+    if card not in collect_cards(t.handshake(needs=(NOTICES,)), Notices):
         raise Failed("the target did not forward the notice")
 
 
@@ -149,7 +140,7 @@ def unreadable_peer_is_still_expected(t: Trial) -> None:
     fleet = ScriptedFleet(t, expected=(expected.peer,))
     send_notices(t, sign_notice(expected, TaskNotice(fleet.scope, 1, is_unreadable=True)))
     fleet.declare_all(fleet.make_offer())
-    permit = fleet.make_permit(0, 1, {fleet.target, *fleet.partners}, set())
+    permit = fleet.first_permit
     expect_no_entry(
         fleet, permit, "the target started without an expected peer whose file is unreadable"
     )

@@ -20,7 +20,12 @@ from ..card_fields import ColumnFields, TargetFields, TaskFields
 from ..dissemination import RECORDS, check_card_forwarded, check_card_ignored
 from ..task_fixtures import OWNER, make_manifest
 from ..tasks import make_unchecked_card
-from .cohort_fixtures import CARD, RANGE, accept_secagg_task, connect_secagg, start_first_cohort
+from .cohort_fixtures import (
+    CARD,
+    RANGE,
+    connect_secagg,
+    start_new_task,
+)
 
 # Task card validation.
 
@@ -85,7 +90,7 @@ def check_scaled_input(
 
     The check compares the peer's unmasked input with the sufficient statistics of `wanted`.
     """
-    cohort = start_first_cohort(t, accept_secagg_task(t, rows, **changes)).start()
+    cohort = start_new_task(t, rows, **changes)
     state = dict(Kit.statistics(wanted))
     cohort.arrays = make_manifest(
         **{name: np.shape(state[name]) for name in ("rows", "sums", "second")}
