@@ -76,20 +76,16 @@ def compute_absences(
                 for absence in _simulate_phone(k, churn, end, end < seconds, rng)
             ]
         case "sessions":
-            return _invert_intervals(
-                {k: _draw_sessions(churn, end, rng) for k in range(count)}, end, end < seconds
-            )
+            online = {k: _draw_sessions(churn, end, rng) for k in range(count)}
         case "shifts":
-            return _invert_intervals(
-                {k: _list_shifts(churn, k / count, end) for k in range(count)}, end, end < seconds
-            )
-    if churn.trace is None:
-        raise ChurnTraceError(
-            "[churn] kind = 'trace' requires the setting 'trace', which names the CSV file of online intervals."
-        )
-    return _invert_intervals(
-        _read_online_intervals(Path(folder) / churn.trace, count), end, end < seconds
-    )
+            online = {k: _list_shifts(churn, k / count, end) for k in range(count)}
+        case _:
+            if churn.trace is None:
+                raise ChurnTraceError(
+                    "[churn] kind = 'trace' requires the setting 'trace', which names the CSV file of online intervals."
+                )
+            online = _read_online_intervals(Path(folder) / churn.trace, count)
+    return _invert_intervals(online, end, end < seconds)
 
 
 def _simulate_phone(

@@ -174,12 +174,7 @@ RULES: Final = (
         "algorithm.deadline_s", _has_no_stragglers, "without faults, churn, or slow or late peers"
     ),
     Rule(
-        "stop.seconds stop.exchanges stop.sample_every_s",
-        lambda cell: cell.data.partition == "vertical",
-        "on a vertical partition",
-    ),
-    Rule(
-        "data.grows_every_s",
+        "stop.seconds stop.exchanges stop.sample_every_s data.grows_every_s",
         lambda cell: cell.data.partition == "vertical",
         "on a vertical partition",
     ),

@@ -210,43 +210,11 @@ def _render_comparison(results: Results) -> str:
 
 def _render_cell(seed_results: Sequence[CellResult]) -> str:
     first = seed_results[0]
-    metric = first.metric
-    show = _format_percent if metric == "accuracy" else _format_number
     spans = _build_fault_spans(first)
     figures = [
-        _render_figure(
-            "Score over exchanges",
-            charts.render_line_chart(
-                _build_learning_curves(seed_results, 2, 0),
-                x="exchanges per peer",
-                show_x=_format_number,
-                show_y=show,
-                is_log_x=True,
-                within=SCORE_RANGES[metric],
-            ),
-        ),
-        _render_figure(
-            "Score over bytes",
-            charts.render_line_chart(
-                _build_learning_curves(seed_results, 3, 1),
-                x="bytes sent per peer",
-                show_x=format_bytes,
-                show_y=show,
-                is_log_x=True,
-                within=SCORE_RANGES[metric],
-            ),
-        ),
-        _render_figure(
-            "Score over time",
-            charts.render_line_chart(
-                _build_time_curves(seed_results),
-                x="time",
-                show_x=_format_seconds,
-                show_y=show,
-                spans=spans,
-                within=SCORE_RANGES[metric],
-            ),
-        ),
+        _plot_scores(_build_learning_curves(seed_results, 2, 0), 2, first.metric),
+        _plot_scores(_build_learning_curves(seed_results, 3, 1), 3, first.metric),
+        _plot_scores(_build_time_curves(seed_results), None, first.metric, spans),
         _render_figure(
             "Spread of the models",
             charts.render_line_chart(
@@ -279,6 +247,28 @@ def _render_cell(seed_results: Sequence[CellResult]) -> str:
     return _render_section(title, figures, _render_peer_table(first))
 
 
+def _plot_scores(
+    lines: Sequence[ChartLine], column: int | None, metric: str, spans: Sequence[ChartSpan] = ()
+) -> str:
+    """Render a figure of scores over a column of the samples, or over time if that is None."""
+    axes: dict[int | None, tuple[str, str, Callable[[float], str]]] = {
+        2: ("exchanges", "exchanges per peer", _format_number),
+        3: ("bytes", "bytes sent per peer", format_bytes),
+        None: ("time", "time", _format_seconds),
+    }
+    name, label, show_x = axes[column]
+    chart = charts.render_line_chart(
+        lines,
+        x=label,
+        show_x=show_x,
+        show_y=_format_percent if metric == "accuracy" else _format_number,
+        is_log_x=column is not None,
+        spans=spans,
+        within=SCORE_RANGES[metric],
+    )
+    return _render_figure(f"Score over {name}", chart)
+
+
 def _build_learning_curves(
     seed_results: Sequence[CellResult], column: int, baseline_column: int
 ) -> list[ChartLine]:
@@ -292,16 +282,7 @@ def _build_learning_curves(
     stops = _choose_log_positions(
         [value for run in runs for samples in run for s in samples if (value := s[column] or 0) > 0]
     )
-    means, worst = [], []
-    for stop in stops:
-        values = [scores for run in runs if (scores := _scores_at(run, column, stop))]
-        if values:  # There is nothing to plot until a peer has a model.
-            means.append((stop, *_estimate_band([fmean(v) for v in values])))
-            worst.append((stop, fmean([min(v) for v in values]), None))
-    drawn = [
-        ChartLine(MEAN_CURVE_LABEL, means, "green"),
-        ChartLine("worst peer", worst, "green", is_thin=True),
-    ]
+    drawn = _build_score_lines(runs, column, stops)
     for name, colour in (("fedavg", "blue"), ("scaffold", "purple")):
         series = [result.courses[name] for result in seed_results if result.courses.get(name)]
         if series and stops:
@@ -325,17 +306,23 @@ def _build_time_curves(seed_results: Sequence[CellResult]) -> list[ChartLine]:
     times = sorted({s[0] for result in seed_results for s in result.samples})
     stops = [times[k] for k in _subsample_indices(len(times), 2 * POINTS)]
     runs = [_group_by_peer(result) for result in seed_results]
+    return _build_score_lines(runs, 0, stops) + _build_baseline_lines(seed_results, stops)
+
+
+def _build_score_lines(
+    runs: Sequence[Sequence[Sequence[Sample]]], column: int, stops: Sequence[float]
+) -> list[ChartLine]:
+    """Build the lines of the mean and the worst score over one `column` of the samples."""
     means, worst = [], []
     for stop in stops:
-        values = [scores for run in runs if (scores := _scores_before(run, stop))]
-        if values:
+        values = [scores for run in runs if (scores := _scores_at(run, column, stop))]
+        if values:  # There is nothing to plot until a peer has a model.
             means.append((stop, *_estimate_band([fmean(v) for v in values])))
             worst.append((stop, fmean([min(v) for v in values]), None))
-    drawn = [
+    return [
         ChartLine(MEAN_CURVE_LABEL, means, "green"),
         ChartLine("worst peer", worst, "green", is_thin=True),
     ]
-    return drawn + _build_baseline_lines(seed_results, stops)
 
 
 def _build_coverage_curves(seed_results: Sequence[CellResult]) -> list[ChartLine]:
@@ -372,25 +359,12 @@ def _build_baseline_lines(
 def _plot_overviews(cells: Sequence[Sequence[CellResult]]) -> list[str]:
     """Plot the cells' mean scores together. The first cell is the reference in every chart."""
     metric = cells[0][0].metric
-    axes: list[tuple[str, str, int | None, Callable[[float], str]]] = [
-        ("exchanges", "exchanges per peer", 2, _format_number),
-        ("bytes", "bytes sent per peer", 3, format_bytes),
-        ("time", "time", None, _format_seconds),
-    ]
     others_per_chart = len(CURVE_COLORS) - 1
     figures = []
     for first in range(1, len(cells), others_per_chart):
         group = [cells[0], *cells[first : first + others_per_chart]]
-        for name, label, column, show_x in axes:
-            chart = charts.render_line_chart(
-                _build_mean_curves(group, column),
-                x=label,
-                show_x=show_x,
-                show_y=_format_percent if metric == "accuracy" else _format_number,
-                is_log_x=column is not None,
-                within=SCORE_RANGES[metric],
-            )
-            figures.append(_render_figure(f"Score over {name}", chart))
+        for column in (2, 3, None):
+            figures.append(_plot_scores(_build_mean_curves(group, column), column, metric))
     return figures
 
 
@@ -616,10 +590,6 @@ def _scores_at(run: Sequence[Sequence[Sample]], column: int, stop: float) -> lis
     if all(score is None for score in scores):
         return []
     return [score or 0.0 for score in scores]
-
-
-def _scores_before(run: Sequence[Sequence[Sample]], at: float) -> list[float]:
-    return _scores_at(run, 0, at)
 
 
 def _choose_log_positions(values: Sequence[float]) -> list[float]:

@@ -64,16 +64,6 @@ class ProgressObserver(Protocol):
     def on_cell_finished(self, cost: float, label: str) -> None: ...
 
 
-class NullObserver:
-    """A progress observer that ignores all notifications."""
-
-    def on_cell_reused(self, cost: float) -> None:
-        pass
-
-    def on_cell_finished(self, cost: float, label: str) -> None:
-        pass
-
-
 @dataclass(frozen=True, slots=True)
 class ExecutorOptions:
     """The choice of executor: `jobs` local processes, or the dask cluster at the address
@@ -102,7 +92,6 @@ def run(
     unchanged. `cache` lets the caller watch the baselines, and must be empty. Failures raise
     `ControlError`, `ScenarioError` or `OSError`.
     """
-    watcher = watcher or NullObserver()
     chosen = tuple(dict.fromkeys(scenario.seeds if seeds is None else seeds))
     planned = expand_cells(scenario)
     _check_cells(planned, chosen[0], on)
@@ -115,7 +104,8 @@ def run(
             old = results.load_cell(folder, (cell.name, seed))
             if old is not None and old.on == on:
                 completed[old.key] = old
-                watcher.on_cell_reused(estimate_cost(cell))
+                if watcher is not None:
+                    watcher.on_cell_reused(estimate_cost(cell))
             else:
                 missing.append((index, seed))
     source = (peer.__version__, scenario.text, scenario.name, scenario.folder)
@@ -125,8 +115,9 @@ def run(
             result, trace = msgspec.msgpack.decode(finished, type=tuple[CellResult, bytes])
             results.store_cell(folder, result, trace)
             completed[result.key] = result
-            label = f"{result.cell}, seed {result.seed}"
-            watcher.on_cell_finished(estimate_cost(planned[job[4]]), label)
+            if watcher is not None:
+                label = f"{result.cell}, seed {result.seed}"
+                watcher.on_cell_finished(estimate_cost(planned[job[4]]), label)
     in_order = tuple(completed[cell.name, seed] for cell in planned for seed in chosen)
     combined = Results(scenario.name, scenario.about, on, in_order)
     results.write(folder, combined)
@@ -235,8 +226,12 @@ def run_cell(
     Raise `ScenarioError` if the configuration is invalid, or `ControlError` if it cannot run on
     real daemons.
     """
-    result, trace = _run_any_kind(cell, seed, on, cache or BaselineCache())
-    return _keep_selected_baselines(cell, result), trace
+    from . import expectations
+    from .sim.trace import pack_trace
+
+    result, events = _run_any_kind(cell, seed, on, cache or BaselineCache())
+    result = msgspec.structs.replace(result, findings=expectations.check(cell, result))
+    return _keep_selected_baselines(cell, result), pack_trace(events)
 
 
 def _keep_selected_baselines(cell: Cell, result: CellResult) -> CellResult:
@@ -255,19 +250,17 @@ def _keep_selected_baselines(cell: Cell, result: CellResult) -> CellResult:
 
 def _run_any_kind(
     cell: Cell, seed: int, on: RunBackend, cache: BaselineCache
-) -> tuple[CellResult, bytes]:
-    from . import expectations
+) -> tuple[CellResult, list[TraceEvent]]:
     from .baselines import compute_baselines
-    from .sim.trace import pack_trace
 
     if cell.data.partition == "vertical":
         from .vertical import run_vertical_cell
 
-        return run_vertical_cell(cell, seed, on)
+        return run_vertical_cell(cell, seed, on), []
     if cell.upkeep.days is not None:
         from .upkeep.experiment import run_upkeep_cell
 
-        return run_upkeep_cell(cell, seed, on)
+        return run_upkeep_cell(cell, seed, on), []
     world = _build_checked_world(cell, seed, on)
     if cell.has_user_code:
         from .custom_experiments import run_experiment
@@ -301,9 +294,7 @@ def _run_any_kind(
         samples=tuple((s.at, s.peer, s.exchanges, s.bytes_sent, s.score) for s in outcome.samples),
         notes=(*_describe_reduced_view(cell, world, on), *baseline_results.notes),
     )
-    return msgspec.structs.replace(result, findings=expectations.check(cell, result)), pack_trace(
-        outcome.trace
-    )
+    return result, outcome.trace
 
 
 def count_pair_exchanges(

@@ -13,7 +13,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
@@ -21,22 +20,20 @@ from peer.core.vertical.stored_state import TableSettings, VerticalTerms
 from peer.learning.errors import DataError
 from protocol.vertical import MAX_PARTIES, MAX_ROWS, MODELS
 
-from . import expectations
 from .baselines import score_pooled_baseline
 from .datasets import Dataset, concatenate_rows
 from .results import HOLDS, CellResult, PeerScore
 from .scenario import Cell, ScenarioError, Split, derive_rng, partition_dataset
 from .sim.host import START
-from .sim.trace import pack_trace
 from .sim.vertical import VerticalSimulation
 
 MISSING_FRACTION: Final = 0.05
 """The fraction of the training rows that each peer lacks, so that the tables have to be aligned."""
 
 
-def run_vertical_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, bytes]:
-    """Simulate one vertical federated learning experiment, and return its result and an empty event
-    trace.
+def run_vertical_cell(cell: Cell, seed: int, on: str) -> CellResult:
+    """Simulate one vertical federated learning experiment, and return its result, which has no
+    event trace.
 
     Raises ScenarioError if the configuration is unsupported or training fails.
     """
@@ -64,7 +61,7 @@ def run_vertical_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, bytes
         PeerScore(name, rows, 0, size, None, None)
         for name, size in zip(names[1:], sent[1:], strict=True)
     ]
-    result = CellResult(
+    return CellResult(
         cell=cell.name,
         axes=dict(cell.axes),
         seed=seed,
@@ -79,9 +76,6 @@ def run_vertical_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, bytes
         verdicts={"total": HOLDS},
         findings={},
         samples=((0.0, 0, 0, 0, alone), (seconds, 0, 0, sent[0], joint)),
-    )
-    return msgspec.structs.replace(result, findings=expectations.check(cell, result)), pack_trace(
-        []
     )
 
 

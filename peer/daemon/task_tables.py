@@ -5,7 +5,6 @@ task.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -15,9 +14,6 @@ from ..home.config import TaskTable
 from ..tabular.io.source_spec import Source
 from .data_sources import DataSources, has_chosen_split
 from .dataset_catalog import DatasetCatalog
-
-if TYPE_CHECKING:
-    pass
 
 
 class TaskTables:

@@ -12,6 +12,7 @@ import numpy as np
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from protocol.frames import message_frame
+from protocol.membership.identity import PeerId
 from protocol.messages import Collect, Entry, Share
 from protocol.secagg import masking
 from protocol.secagg.cohort import Cohort, derive_round_id, member_set_digest
@@ -69,10 +70,8 @@ def iter_aggregation_vectors(kit: Kit) -> Iterator[SumVector]:
     n_bits = masking.fractional_bits("statistics", len(peers), MAX_ROWS)
     aggregation_id = derive_round_id(cohort_digest, "statistics", 0, point)
 
-    def secret(one: bytes, other: bytes) -> bytes:
-        found = masking.derive_shared_secret(
-            keys[peers[peers.index(one)]], public[peers[peers.index(other)]]
-        )
+    def secret(one: PeerId, other: PeerId) -> bytes:
+        found = masking.derive_shared_secret(keys[one], public[other])
         assert found is not None
         return found
 

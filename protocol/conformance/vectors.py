@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from operator import methodcaller
 from typing import Any, Final
 
 import msgspec
@@ -35,12 +36,11 @@ from protocol.exchange import (
 from protocol.frames import encode_frame, message_frame
 from protocol.membership.identity import Identity, format_short_id, raw_public_key, seed_of
 from protocol.membership.joining import Invite, invite_link
-from protocol.membership.peer_records import PeerRecord, open_record, sign_record
+from protocol.membership.peer_records import sign_record
 from protocol.membership.revocations import REVOCATION, RevocationBody, Revocations
 from protocol.messages import CHUNK_TYPE, Done, Join, Joined, Message, Ping, Witness, decode_message
 from protocol.signed_envelopes import Signed, card_id, open_card, sign_card
 from protocol.tensors import (
-    Array,
     Arrays,
     BadTensor,
     Manifest,
@@ -140,33 +140,23 @@ def generate_vectors() -> dict[str, bytes]:
 
 
 def _encode_file(content: object) -> bytes:
-    plain = msgspec.to_builtins(content, builtin_types=(bytes,), enc_hook=_convert_array)
+    plain = msgspec.to_builtins(content, builtin_types=(bytes,), enc_hook=methodcaller("tolist"))
     text = json.dumps(plain, indent=1, ensure_ascii=False, default=bytes.hex)
     return text.encode() + b"\n"
-
-
-def _convert_array(array: Array) -> Any:
-    return array.tolist()
 
 
 # Structures.
 
 
 def _structure_vectors(kit: Kit) -> Iterator[StructureVector]:
-    for kind, message in sample_messages(kit).items():
+    witness = Witness(card=sign_checkpoint(_CHECKPOINT, kit.target.key))
+    for message in (*sample_messages(kit).values(), witness):
         yield StructureVector(
-            structure=kind.__name__,
+            structure=type(message).__name__,
             fields=to_fields(message),
             encoded=message.encode(),
             frame=message_frame(message),
         )
-    witness = Witness(card=sign_checkpoint(_CHECKPOINT, kit.target.key))
-    yield StructureVector(
-        structure="Witness",
-        fields=to_fields(witness),
-        encoded=witness.encode(),
-        frame=message_frame(witness),
-    )
     others: list[Structure] = [
         kit.task,
         RevocationBody(kit.target.peer, MADE_AT),
@@ -532,6 +522,9 @@ def _invite(kit: Kit) -> Invite:
 
 def _identity(kit: Kit) -> dict[str, Any]:
     invite = _invite(kit)
+    record = kit.make_record(
+        sequence=MADE_AT, addresses=("192.168.1.7:8786",), tasks=(kit.task_id,)
+    )
     return {
         "network": kit.founder.network,
         "tag": kit.founder.tag,
@@ -542,10 +535,7 @@ def _identity(kit: Kit) -> dict[str, Any]:
             "bytes": invite.encode(),
             "link": invite_link(invite),
         },
-        "record": {
-            "card": sign_record(_record(kit), kit.target.key),
-            "fields": to_fields(_record(kit)),
-        },
+        "record": {"card": sign_record(record, kit.target.key), "fields": to_fields(record)},
     }
 
 
@@ -559,12 +549,6 @@ def _member(member: Identity) -> MemberIdentity:
         inviter=member.inviter,
         authority=member.authority,
     )
-
-
-def _record(kit: Kit) -> PeerRecord:
-    return open_record(
-        kit.record(kit.target, takes_part=True, sequence=MADE_AT, addresses=("192.168.1.7:8786",))
-    )[1]
 
 
 # Exchanges.

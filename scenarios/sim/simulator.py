@@ -23,6 +23,7 @@ from peer.core import events as ev
 from peer.core.events import TaskId
 from peer.core.node import NodeConfig
 from peer.core.overlay.partial_view import MAX_NEIGHBOURS
+from peer.worker.jobs import select_prefixed
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Task, Thresholds
 from protocol.membership.identity import Identity, found_network, issue_leaf, key_from_seed
@@ -299,18 +300,12 @@ class Simulation:
         weights = host.disk.results.get((self.task_id, "weights"))
         state = host.disk.states.get((self.task_id, "weights"))
         if self.task.has_private_sums:
-            is_consistent = (
-                statistics is not None and weights is not None and statistics.epoch == weights.epoch
-            )
-            if is_consistent and statistics and weights:
-                return (statistics.arrays, weights.arrays)
-            return None
+            if statistics is None or weights is None or statistics.epoch != weights.epoch:
+                return None
+            return statistics.arrays, weights.arrays
         if weights is None or state is None:
             return None
-        prefix = "preparation/"
-        return {
-            n.removeprefix(prefix): a for n, a in state.arrays.items() if n.startswith(prefix)
-        }, weights.arrays
+        return select_prefixed("preparation/", state.arrays), weights.arrays
 
 
 def measure_spread(models: Sequence[Array]) -> float:
@@ -343,16 +338,16 @@ def make_member_identity(number: int) -> Identity:
             _derive_key_seed("peer 0"),
             START,
         )
-    founder = make_member_identity(0)
+    return issue_identity(make_member_identity(0), _derive_key_seed(f"peer {number}"))
+
+
+def issue_identity(founder: Identity, key_seed: bytes) -> Identity:
+    """Return a member that `founder` certifies at the start of the simulation."""
     assert founder.authority_key is not None
     assert founder.authority is not None
-    key = key_from_seed(_derive_key_seed(f"peer {number}"))
-    return Identity(
-        key,
-        founder.root,
-        founder.authority,
-        issue_leaf(founder.authority_key, founder.authority, key.public_key(), START),
-    )
+    key = key_from_seed(key_seed)
+    leaf = issue_leaf(founder.authority_key, founder.authority, key.public_key(), START)
+    return Identity(key, founder.root, founder.authority, leaf)
 
 
 def _derive_key_seed(text: str) -> bytes:

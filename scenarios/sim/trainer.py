@@ -146,17 +146,12 @@ class SimulatedTrainer:
         if self._scored is None or now >= self._scored[0] + self._every_s:
             try:
                 if self.task.has_submodels:
-                    self._scored = (
-                        now,
-                        round(compute_mean_score(self.task, statistics, self.rows, self.test), 9),
-                    )
+                    score = compute_mean_score(self.task, statistics, self.rows, self.test)
                 else:
-                    self._scored = (
-                        now,
-                        round(fit(self.task, statistics, weights or None).score(self.test), 9),
-                    )
+                    score = fit(self.task, statistics, weights or None).score(self.test)
             except NothingLearned:
-                self._scored = now, 0.0
+                score = 0.0
+            self._scored = now, round(score, 9)
         return self._scored[1]
 
     def sample(self, statistics: Arrays, weights: Arrays, now: float) -> float | None:

@@ -23,11 +23,12 @@ from peer.core.vertical.stored_state import TableSettings, VerticalTask, Vertica
 from peer.core.vertical.task_builder import build_offer, build_task
 from peer.vertical.jobs import VerticalWorker
 from peer.vertical.table_loader import inspect_table
-from protocol.membership.identity import Identity, found_network, issue_leaf, key_from_seed
+from protocol.membership.identity import Identity, found_network
 from protocol.vertical import VERTICAL, JoinRule
 
 from .disk import Disk
 from .host import START
+from .simulator import issue_identity
 
 EVENT_S: Final = 0.005
 """The virtual time that each event takes."""
@@ -83,7 +84,8 @@ class VerticalSimulation:
             START,
         )
         self.parties = [
-            SimulatedParty(name, self._issue_identity(founder), folder / name) for name in names
+            SimulatedParty(name, issue_identity(founder, self._random.randbytes(32)), folder / name)
+            for name in names
         ]
         self.lead, *self.partners = self.parties
         for party in self.parties:
@@ -91,17 +93,6 @@ class VerticalSimulation:
         for partner in self.partners:
             self._connect(partner)
         self.run()
-
-    def _issue_identity(self, founder: Identity) -> Identity:
-        assert founder.authority_key is not None
-        assert founder.authority is not None
-        key = key_from_seed(self._random.randbytes(32))
-        return Identity(
-            key,
-            founder.root,
-            founder.authority,
-            issue_leaf(founder.authority_key, founder.authority, key.public_key(), START),
-        )
 
     def _boot(self, party: SimulatedParty) -> None:
         party.node = Node(

@@ -37,6 +37,7 @@ from protocol.wire import decode
 
 from ..results import HOLDS, NOT_OBSERVED
 from ..sim.invariants import POOLED_TOLERANCE, find_components
+from ..sim.simulator import measure_spread
 
 MAX_DAEMON_MIB: Final = 124.0
 """The memory limit of a daemon, excluding its trainer. It is about 1.5 times the memory of an idle
@@ -392,10 +393,4 @@ def compute_spread(snapshot: NetworkSnapshot) -> float | None:
         for r in used
         if r is not None
     ]
-    if not models:
-        return None
-    rows = np.stack(models)
-    mean = rows.mean(0)
-    return float(
-        f"{np.linalg.norm(rows - mean, axis=1).max() / (np.linalg.norm(mean) + 1e-300):.9e}"
-    )
+    return measure_spread(models) if models else None

@@ -17,20 +17,18 @@ from peer.learning.models import fit
 from peer.worker.jobs import fit_local_model
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 
-from .. import expectations
 from ..datasets import concatenate_rows
 from ..results import HOLDS, CellResult, PeerScore, Sample, serialize_fault
 from ..scenario import Cell, ScenarioError
 from ..sim.coverage import measure_coverage
-from ..sim.trace import pack_trace
 from .secagg_test_network import Device
 from .unattended_fleet import INVARIANTS, UnattendedFleet, UpkeepPlan
 
 TEST_ROWS: Final = 500
 
 
-def run_upkeep_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, bytes]:
-    """Simulate one unattended fleet, and return its result and an empty event trace. Raises
+def run_upkeep_cell(cell: Cell, seed: int, on: str) -> CellResult:
+    """Simulate one unattended fleet, and return its result, which has no event trace. Raises
     ScenarioError for another backend.
     """
     if on != "sim":
@@ -42,7 +40,7 @@ def run_upkeep_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, bytes]:
     fleet = run.fleet
     peers = tuple(recorder.summarize(device) for device in fleet.devices)
     pooled = recorder.score_rows(concatenate_rows([logger.rows for logger in fleet.loggers]))
-    result = CellResult(
+    return CellResult(
         cell=cell.name,
         axes=dict(cell.axes),
         seed=seed,
@@ -59,9 +57,6 @@ def run_upkeep_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, bytes]:
         faults=tuple(serialize_fault(fault) for fault in run.faults),
         samples=tuple(recorder.samples),
         coverage=tuple(recorder.coverage),
-    )
-    return msgspec.structs.replace(result, findings=expectations.check(cell, result)), pack_trace(
-        []
     )
 
 

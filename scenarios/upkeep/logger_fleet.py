@@ -132,6 +132,9 @@ class LoggerFleet(Consortium):
             and not self.network.is_stopped(first.number, second.number)
         )
 
+    def list_reachable(self, holder: Logger) -> list[Logger]:
+        return [logger for logger in self.loggers if self.can_reach(holder, logger)]
+
     def append(self, logger: Logger, count: int) -> None:
         """Append readings to a log, and drop the oldest ones that exceed its window."""
         excess = 0 if logger.window is None else max(len(logger.rows) + count - logger.window, 0)

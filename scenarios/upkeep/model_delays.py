@@ -78,7 +78,7 @@ class DelayChecker:
         self._lacking_since = {}
         for task in fleet.tasks:
             for holder in fleet.loggers:
-                if len(self._list_reachable(holder)) < QUORUM:
+                if len(self._fleet.list_reachable(holder)) < QUORUM:
                     continue
                 lacking = self._find_lacking(task, holder, logs)
                 for owner, rows in lacking.items():
@@ -93,9 +93,6 @@ class DelayChecker:
                         subject = f"{fleet.tasks[task].model} on {holder.config.name} has lacked {len(rows)} rows of {owner.config.name}"
                         yield f"On day {now / DAY_S:.0f}, {subject} for {delay_s / DAY_S:.1f} days, {problem}."
 
-    def _list_reachable(self, holder: Logger) -> list[Logger]:
-        return [logger for logger in self._fleet.loggers if self._fleet.can_reach(holder, logger)]
-
     def _find_lacking(
         self, task: TaskId, holder: Logger, logs: Mapping[Logger, Rows]
     ) -> dict[Logger, Rows]:
@@ -107,7 +104,7 @@ class DelayChecker:
         inputs = {} if session is None else session.inputs
         min_rows = MIN_ROWS if self._policy == "per-site" else 1
         lacking = {}
-        for owner in self._list_reachable(holder):
+        for owner in self._fleet.list_reachable(holder):
             rows = logs.get(owner, set()).difference(
                 inputs.get(owner.number, ()), self._restored_rows.get(owner, ())
             )
@@ -155,7 +152,7 @@ class DelayChecker:
             or not blocked["devices"]
         ):
             return False
-        reachable = {logger.config.name for logger in self._list_reachable(holder)}
+        reachable = {logger.config.name for logger in self._fleet.list_reachable(holder)}
         return reachable.isdisjoint(blocked["devices"])
 
     def _lacks_new_rows(self, holder: Logger, blocked: Mapping[str, Any] | None) -> bool:
@@ -166,7 +163,7 @@ class DelayChecker:
             return False
         sessions = self._fleet.exposure.sessions.values()
         n_fresh = 0
-        for logger in self._list_reachable(holder):
+        for logger in self._fleet.list_reachable(holder):
             released = [session.inputs.get(logger.number, ()) for session in sessions]
             rows = set(fingerprint_rows(logger.rows).tolist())
             unreleased = rows.difference(*released, self._restored_rows.get(logger, ()))

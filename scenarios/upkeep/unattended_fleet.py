@@ -301,9 +301,7 @@ class UnattendedFleet:
                 self._check_names(holder)
 
     def _check_names(self, holder: Logger) -> None:
-        reachable = [
-            logger for logger in self.fleet.loggers if self.fleet.can_reach(holder, logger)
-        ]
+        reachable = self.fleet.list_reachable(holder)
         expected = {logger.config.name for logger in reachable if not logger.has_usable_log}
         named = {logger.config.name for logger in reachable}.intersection(
             holder.get_status(self.exact_task)["unreadable"]

@@ -124,11 +124,7 @@ def _apply_round(x: Floats, own: Floats, layers: Round) -> None:
 
 
 def _compute_slices(task: Task) -> dict[str, slice]:
-    slices, start = {}, 0
-    for spec in layout(task, "statistics").tensors:
-        slices[spec.name] = slice(start, start + spec.count)
-        start += spec.count
-    return slices
+    return {spec.name: slice(start, end) for spec, start, end in layout(task, "statistics").pieces}
 
 
 def _compute_error_scale(task: Task, own: Floats) -> Floats:

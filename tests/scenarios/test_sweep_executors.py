@@ -108,7 +108,7 @@ def test_killed_cluster_worker_loses_no_cell(cluster: Cluster, tmp_path: Path) -
     scenario = parse(SWEEP, "sweep")
     ended: list[str] = []
 
-    class Killer(runner.NullObserver):
+    class Killer(runner.ProgressObserver):
         def on_cell_finished(self, cost: float, what: str) -> None:
             ended.append(what)
             if len(ended) == 3:
