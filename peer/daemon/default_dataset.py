@@ -50,6 +50,10 @@ GetTaskCards = Callable[[], Mapping[str, bytes]]
 """Callback that returns the signed task cards, keyed by their table names in config.toml."""
 
 
+async def _read_profile_key(source: str, target: str | None) -> ProfileKey:
+    return source, target, await asyncio.to_thread(stat_source, source)
+
+
 class DataFile:
     """Manager of the device's default data file and its cached profile (column types and
     statistics).
@@ -94,11 +98,7 @@ class DataFile:
         empty = {"data": None, "reading": False, "error": None, "next": None}
         if defaults.source is None:
             return empty
-        cache_key = (
-            defaults.source,
-            defaults.target,
-            await asyncio.to_thread(stat_source, defaults.source),
-        )
+        cache_key = await _read_profile_key(defaults.source, defaults.target)
         if self._profile is None or self._is_stale(cache_key):
             self._start_profiling(cache_key)
         assert self._profile is not None
@@ -378,11 +378,7 @@ class DataFile:
         self._overrides, self._profile = overrides, asyncio.get_running_loop().create_future()
         self._profile.set_result(result)
         self._previous_profile, self._profiles_by_target = result, {}
-        self._profile_key = (
-            defaults.source,
-            defaults.target,
-            await asyncio.to_thread(stat_source, defaults.source),
-        )
+        self._profile_key = await _read_profile_key(defaults.source, defaults.target)
 
     def _on_profiled(self, profile: asyncio.Future[FileProfiled], started_at: float) -> None:
         now = time.monotonic()

@@ -105,7 +105,8 @@ class Daemon:
         self, home: Home, config: Config, server: ControlServer, *, stop_with_stdin: bool = False
     ) -> None:
         self.home = home
-        self._sources = DataSources(home, config)
+        self.sources = DataSources(home, config)
+        """The reader and writer of the data settings in config.toml."""
         self._stop_with_stdin = stop_with_stdin
         self._version = __version__
         self._since = time.time()
@@ -122,12 +123,12 @@ class Daemon:
         self.declined = DeclinedRequests(home.path)
         self.ring = EventRing(int(self._since * 1000))
         self.datasets = DatasetCatalog(
-            home, self._sources, lambda: self.node, self.read_file, self.ask
+            home, self.sources, lambda: self.node, self.read_file, self.ask
         )
-        self.tables = TaskTables(self._sources, self.datasets, lambda: self.node)
+        self.tables = TaskTables(self.sources, self.datasets, lambda: self.node)
         self.data_file = DataFile(
             home,
-            self._sources,
+            self.sources,
             self.datasets,
             self.read_file,
             self.cards,
@@ -145,7 +146,7 @@ class Daemon:
             watchdog = asyncio.create_task(self._supervisor.run_watchdog(), name="watchdog")
             clock_watch = asyncio.create_task(self._follow_clock(), name="clock")
             try:
-                await self._start_runtime(self._sources.config.peer.port)
+                await self._start_runtime(self.sources.config.peer.port)
                 await self._synchronize_feeds()
                 url = await self._server.start(self)
                 if self._stop_with_stdin:
@@ -153,7 +154,7 @@ class Daemon:
                 self.publish(
                     "peer.started",
                     {
-                        "name": self._sources.config.peer.name,
+                        "name": self.sources.config.peer.name,
                         "addresses": self.addresses(),
                         "url": url,
                     },
@@ -161,7 +162,7 @@ class Daemon:
                 self._supervisor.ready(self._format_status_line())
                 self._migrating = asyncio.create_task(self._migrate_datasets(), name="datasets")
                 await self._wait()
-                self.publish("peer.stopped", {"name": self._sources.config.peer.name})
+                self.publish("peer.stopped", {"name": self.sources.config.peer.name})
             finally:
                 self._supervisor.stopping()
                 watchdog.cancel()
@@ -183,7 +184,7 @@ class Daemon:
         log_event(kind, facts)
         self.ring.publish(kind, {"at": at, **facts})
         if (
-            self._sources.config.peer.notices
+            self.sources.config.peer.notices
             and (notice := build_notification(kind, facts, self.tasks)) is not None
         ):
             showing = asyncio.create_task(show_notification(*notice), name="notice")
@@ -201,7 +202,7 @@ class Daemon:
 
     def status(self) -> dict[str, Any]:
         own = {
-            "name": self._sources.config.peer.name,
+            "name": self.sources.config.peer.name,
             "version": self._version,
             "pid": os.getpid(),
             "since": self._since,
@@ -225,7 +226,7 @@ class Daemon:
         )
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
         tasks = self._active_runtime.jobs.add_data_status(tasks)
-        status = {**result, "tasks": self._sources.add_serving(tasks), **own}
+        status = {**result, "tasks": self.sources.add_serving(tasks), **own}
         status["membership"] = self.node.extensions.get(MembershipCommands).describe(
             status["members"], self.clock.now()
         )
@@ -245,7 +246,7 @@ class Daemon:
     def _format_status_line(self) -> str:
         if self._runtime is not None:
             return (
-                f"{self._sources.config.peer.name} at {', '.join(self.addresses()) or 'no address'}"
+                f"{self.sources.config.peer.name} at {', '.join(self.addresses()) or 'no address'}"
             )
         return ""
 
@@ -276,11 +277,6 @@ class Daemon:
     async def wait_until_saved(self) -> None:
         """Wait briefly for a write in progress, so that the store holds what `status` reports."""
         await self._active_runtime.wait_until_saved()
-
-    @property
-    def sources(self) -> DataSources:
-        """The reader and writer of the data settings in config.toml."""
-        return self._sources
 
     async def try_rows(self, task: TaskId, table: TaskTable) -> RowsOpened:
         """Test whether a task can load the data file and column mapping configured in `table`, and
@@ -357,8 +353,8 @@ class Daemon:
                 sentence = "This device is in a network with others; it can be in one network only."
                 raise ControlError(sentence, "chinwag join LINK --leave-network", Exit.REFUSED)
             if name is not None:
-                self._sources.rename(name)
-            name, brokers = self._sources.config.peer.name, load_brokers(self.home.path)
+                self.sources.rename(name)
+            name, brokers = self.sources.config.peer.name, load_brokers(self.home.path)
             identity = await join(
                 link,
                 name,
@@ -384,7 +380,7 @@ class Daemon:
             await self._enter_network(identity, None)
             self.publish(
                 "network.recovered",
-                {"network": identity.network.hex(), "founder": self._sources.config.peer.name},
+                {"network": identity.network.hex(), "founder": self.sources.config.peer.name},
             )
 
     async def follow_recovery(self, link: str) -> PeerId:
@@ -405,7 +401,7 @@ class Daemon:
                 raise ControlError(
                     "The device that made this link was revoked.", remedy, Exit.REFUSED
                 )
-            name = self._sources.config.peer.name
+            name = self.sources.config.peer.name
             identity = await rejoin(
                 invite,
                 name,
@@ -443,7 +439,7 @@ class Daemon:
             )
 
     def _make_locator(self, at: tuple[Address, ...] = ()) -> InviterLocator:
-        settings = self._sources.config.peer
+        settings = self.sources.config.peer
         return InviterLocator(settings.interfaces, "mdns" in settings.discovery, at)
 
     async def _enter_network(
@@ -496,7 +492,7 @@ class Daemon:
             try:
                 await self._synchronize_feeds()
                 settings = load_config(self.home)
-                if settings.peer == self._sources.config.peer:
+                if settings.peer == self.sources.config.peer:
                     await self.read_appended_rows()
                     return await self._active_runtime.connect_brokers()
                 await asyncio.shield(asyncio.create_task(self._apply_config(settings)))
@@ -509,15 +505,15 @@ class Daemon:
                 self._supervisor.ready(self._format_status_line())
 
     async def _apply_config(self, settings: Config) -> None:
-        previous, port = self._sources.config, self._active_runtime.port
+        previous, port = self.sources.config, self._active_runtime.port
         await self._stop_runtime()
-        self._sources.config = settings
+        self.sources.config = settings
         try:
             await self._start_runtime(
                 port if settings.peer.port == previous.peer.port else settings.peer.port
             )
         except (ControlError, ConfigError):
-            self._sources.config = previous
+            self.sources.config = previous
             await self._start_runtime_or_exit(port)
             raise
         self.publish("peer.reloaded", {"name": settings.peer.name, "addresses": self.addresses()})
@@ -605,7 +601,7 @@ class Daemon:
 
     async def _start_runtime(self, port: int) -> None:
         runtime = PeerRuntime(
-            self.home, self._sources, self.clock, self.publish, f"chinwag/{self._version}"
+            self.home, self.sources, self.clock, self.publish, f"chinwag/{self._version}"
         )
         await runtime.start(port)
         runtime.node.extensions.get(TaskLifecycle).is_declined = self.declined.includes

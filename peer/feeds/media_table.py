@@ -9,9 +9,7 @@ the label give the subfolder and the burst of each file, by which the test examp
 
 from __future__ import annotations
 
-import csv
 import hashlib
-import io
 import math
 import os
 import secrets
@@ -38,7 +36,7 @@ from ..tabular.io.label_text import fold_separators
 from ..worker.media_split import BURST_PREFIX, FOLDER_COLUMN
 from .media_sources import compute_stamp, list_source
 from .storage import Feed, FeedState, MediaSettings
-from .table_update import TableUpdate
+from .table_update import TableUpdate, format_lines
 from .taught_examples import TaughtExamples
 
 if TYPE_CHECKING:
@@ -332,13 +330,13 @@ class MediaTable:
             names += self.name_group_columns()
         temporary = self._feed.folder / f"{secrets.token_hex(4)}{TEMPORARY_SUFFIX}"
         with closing(TableUpdate(self._feed.table, temporary)) as table:
-            table.write(_format_line(names))
+            table.write(format_lines([names]))
             for index, row in enumerate(rows):
                 others = [row.label]
                 if groups is not None:
                     others += [self._identify_subfolder(row.example), f"g{groups[index][:8].hex()}"]
                 table.write(
-                    "".join(cells[row.vector + VECTOR_UNITS]).encode() + _format_line(others)
+                    "".join(cells[row.vector + VECTOR_UNITS]).encode() + format_lines([others])
                 )
             table.commit()
 
@@ -415,9 +413,3 @@ def _choose_label(copies: Sequence[Example]) -> str | None:
     if others and others[0][1] == count:
         return None
     return label
-
-
-def _format_line(cells: Sequence[str]) -> bytes:
-    line = io.StringIO()
-    csv.writer(line).writerow(cells)
-    return line.getvalue().encode(errors="replace")

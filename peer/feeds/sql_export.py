@@ -8,8 +8,6 @@ closes.
 
 from __future__ import annotations
 
-import csv
-import io
 import json
 import os
 import re
@@ -31,7 +29,7 @@ from .sql_addresses import list_secrets
 from .sql_connection import ExportFailed, TimeText, connect
 from .sql_feed import ExportReport, ExportRequest
 from .storage import SqlSettings
-from .table_update import TableUpdate
+from .table_update import TableUpdate, format_lines
 
 MAX_BATCH_ROWS: Final = 500
 BATCH_BYTES: Final = 2**21
@@ -174,14 +172,14 @@ def _export(connection: Connection, request: ExportRequest, update: TableUpdate)
     types: list[set[type]] = [set() for _ in columns]
     rows = 0
     batch_rows = 1
-    update.write(_format_lines([columns]))
+    update.write(format_lines([columns]))
     while batch := result.fetchmany(batch_rows):
         cells = list(zip(*batch, strict=True))
         converted = [
             _convert_column(cells[position], seen)
             for position, seen in zip(positions, types, strict=True)
         ]
-        lines = _format_lines(list(zip(*converted, strict=True)))
+        lines = format_lines(list(zip(*converted, strict=True)))
         update.write(lines)
         rows += len(batch)
         if update.size_bytes > request.max_bytes:
@@ -228,12 +226,6 @@ def _convert_column(values: Sequence[Any], seen: set[type]) -> Sequence[Any]:
     return [
         CONVERTERS[type(value)](value) if type(value) in CONVERTERS else value for value in values
     ]
-
-
-def _format_lines(rows: Sequence[Sequence[Any]]) -> bytes:
-    text = io.StringIO()
-    csv.writer(text).writerows(rows)
-    return text.getvalue().encode(errors="replace")
 
 
 def _describe_error(error: Exception, settings: SqlSettings, *, is_connected: bool) -> ExportReport:

@@ -6,8 +6,10 @@ replaces the file atomically.
 
 from __future__ import annotations
 
+import csv
 import io
 import os
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -16,6 +18,13 @@ from ..home.atomic_files import replace_file, sync_file, sync_folder
 
 MAX_APPENDED_BYTES: Final = 2**20
 """Most bytes that are held in memory, and then appended in a single write."""
+
+
+def format_lines(rows: Sequence[Sequence[object]]) -> bytes:
+    """Return rows as lines of CSV in UTF-8."""
+    text = io.StringIO()
+    csv.writer(text).writerows(rows)
+    return text.getvalue().encode(errors="replace")
 
 
 class TableUpdate:

@@ -8,9 +8,10 @@ downloaded again.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.custom_models.app_steps import unpack_step
 from protocol.custom_models.messages import Progress
@@ -48,6 +49,19 @@ def write_step(home: Path, record: StoreStep) -> None:
     with temporary.open("wb") as file:
         file.writelines(record.pieces)
     replace_file(temporary, path)
+
+
+def read_window(home: Path, task: bytes, number: int, offset: int, size: int) -> NDArray[Any]:
+    """Return part of a step for a device that is catching up, or no bytes if the step is no longer
+    stored.
+    """
+    try:
+        with locate_step(home, task, number).open("rb") as file:
+            file.seek(offset)
+            window = file.read(size)
+    except OSError:
+        window = b""
+    return np.frombuffer(window, np.uint8)
 
 
 def load_last_step(home: Path, task: bytes) -> Checkpoint | None:

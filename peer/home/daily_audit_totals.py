@@ -108,7 +108,7 @@ class DailyAuditTotals:
             days = sorted({key.day for key in self._amounts})[-last:]
             return {
                 key: replace(amount)
-                for key, amount in sorted(self._amounts.items(), key=_by_day)
+                for key, amount in sorted(self._amounts.items(), key=lambda item: item[0].day)
                 if key.day in days
             }
 
@@ -202,7 +202,3 @@ def format_daily_totals(
         }
         for key, amount in totals.items()
     ]
-
-
-def _by_day(item: tuple[DailyKey, DailyTotal]) -> int:
-    return item[0].day

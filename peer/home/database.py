@@ -15,8 +15,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from .migrations import apply_migrations
-
 DATABASE: Final = "state.db"
 LOCK: Final = "state.lock"
 
@@ -82,6 +80,15 @@ TABLES: Final = (
 WITH_ARRAYS: Final = ("states", "results", "prepared")
 
 DISK_FULL_ERRNOS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
+
+MIGRATIONS: Final = {
+    # Releases up to 0.2.0 did not record their members' versions. Each member counts as running
+    # 0.2.0 until it next connects.
+    "older-members": "INSERT OR IGNORE INTO own SELECT 'value/older-members/' || lower(hex(peer)), CAST('sums' AS BLOB) FROM records",
+}
+"""One-time migrations of databases written by earlier releases. They only add data, so downgrading
+remains possible.
+"""
 
 
 class StoreError(OSError):
@@ -206,7 +213,15 @@ def initialize_database(database: sqlite3.Connection, path: Path) -> None:
     with transaction(database):
         for statement in AUDIT_SCHEMA.split(";"):
             database.execute(statement)
-        apply_migrations(database)
+        _apply_migrations(database)
+
+
+def _apply_migrations(database: sqlite3.Connection) -> None:
+    """Run the migrations that this database has not had yet, within the caller's transaction."""
+    database.execute("CREATE TABLE IF NOT EXISTS migrations (name TEXT PRIMARY KEY)")
+    for name, statement in MIGRATIONS.items():
+        if database.execute("INSERT OR IGNORE INTO migrations VALUES (?)", (name,)).rowcount:
+            database.execute(statement)
 
 
 def check_format(database: sqlite3.Connection, path: Path) -> int:

@@ -49,41 +49,31 @@ def parse_table(path: Path, parsed: Any, kind: type[T]) -> T:
 
     Raises SettingError. `path` is the table's name in error messages, such as ("task", "pumps").
     """
+    header = format_header(path)
     if not isinstance(parsed, dict):
-        raise SettingError(
-            path[:-1],
-            path[-1],
-            f"{path[-1]}: put {format_header(path)} on a line of its own, and its settings below.",
-        )
+        sentence = f"{path[-1]}: put {header} on a line of its own, and its settings below."
+        raise SettingError(path[:-1], path[-1], sentence)
     declared = {field.name: field for field in _list_fields(kind)}
     for key in parsed:
         if key not in declared:
-            raise SettingError(
-                path,
-                key,
-                f"{format_header(path)} has no setting {key!r}.{suggest_spelling(key, declared)}",
-            )
+            sentence = f"{header} has no setting {key!r}.{suggest_spelling(key, declared)}"
+            raise SettingError(path, key, sentence)
     for key, field in declared.items():
         if field.required and key not in parsed:
-            raise SettingError(
-                path,
-                None,
-                f"{format_header(path)} needs a setting {key!r}{_format_description(field.type)}.",
-            )
+            sentence = f"{header} needs a setting {key!r}{_format_description(field.type)}."
+            raise SettingError(path, None, sentence)
     values = {}
     for key, value in parsed.items():
         try:
             values[key] = msgspec.convert(value, declared[key].type)
         except msgspec.ValidationError as error:
-            sentence = (
-                f"{format_header(path)} {key}: "
-                f"{_rephrase_error(str(error), value, declared[key].type)}{_format_description(declared[key].type)}."
-            )
+            problem = _rephrase_error(str(error), value, declared[key].type)
+            sentence = f"{header} {key}: {problem}{_format_description(declared[key].type)}."
             raise SettingError(path, key, sentence) from None
     try:
         return kind(**values)
     except ValueError as error:
-        raise SettingError(path, None, f"{format_header(path)} {error}.") from None
+        raise SettingError(path, None, f"{header} {error}.") from None
 
 
 def suggest_spelling(word: str, known: Collection[str]) -> str:

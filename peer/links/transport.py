@@ -283,17 +283,14 @@ class Transport:
         if len(self._links) >= MAX_LINKS or self._is_closed:
             self.refused["no room"] += 1
             return f"there are {MAX_LINKS} links already"
-        if (
-            link.slot is not None
-            and certificate is not None
-            and len(self._links) >= HIGH_LINK_COUNT
-        ):
-            # The core is at capacity, so give no refund. This rate-limits repeated attempts.
-            self._admission.release(link.slot)
-        elif link.slot is not None and certificate is not None:
-            self._admission.release_and_refund(link.slot, asyncio.get_running_loop().time())
-        elif link.slot is not None:
-            link.slot.evict = lambda: link.drop("evicted to free a handshake slot")
+        if link.slot is not None:
+            if certificate is None:
+                link.slot.evict = lambda: link.drop("evicted to free a handshake slot")
+            elif len(self._links) >= HIGH_LINK_COUNT:
+                # The core is at capacity, so give no refund. This rate-limits repeated attempts.
+                self._admission.release(link.slot)
+            else:
+                self._admission.release_and_refund(link.slot, asyncio.get_running_loop().time())
         link.number = LinkId(next(self._numbers))
         self._links[link.number] = link
         self._deliver(Connected(link.number, certificate, link.dialled, link.remote))

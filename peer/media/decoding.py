@@ -31,12 +31,12 @@ from .groups import SKETCH_SIDE, Fingerprint, parse_time
 from .limits import (
     MAX_JPEG_PIXELS,
     MAX_PIXELS,
-    MAX_SAMPLES_PER_S,
     MAX_WEBP_PIXELS,
     UnreadableError,
     open_example,
 )
 from .sound_repair import SLOWDOWN, align_channels, find_ultrasound
+from .sound_windows import open_sound
 
 HEIF_MODULE: Final = next(filter(find_spec, ("pillow_heif", "pi_heif")), None)
 """The library of the extra `heic`, or the one that earlier releases installed."""
@@ -262,15 +262,11 @@ def read_sound(content: Path | bytes, rate: int, version: int) -> Decoded[list[S
     """Decode a sound as a version of the preprocessing does."""
     excerpts = []
     loss = ""
-    with open_example(content, "sound") as file:
-        try:
-            with soundfile.SoundFile(file) as sound:
-                for channels in _read_excerpts(sound):
-                    converted = convert_excerpt(channels, sound.samplerate, rate, version)
-                    excerpts += converted.value
-                    loss = loss or converted.loss
-        except (soundfile.SoundFileError, OSError):
-            raise UnreadableError("is not a readable WAV, FLAC, OGG or MP3 file") from None
+    with open_sound(content) as sound:
+        for channels in _read_excerpts(sound):
+            converted = convert_excerpt(channels, sound.samplerate, rate, version)
+            excerpts += converted.value
+            loss = loss or converted.loss
     if not excerpts:
         raise UnreadableError("contains no sound")
     return Decoded(excerpts, loss)
@@ -303,8 +299,6 @@ def convert_excerpt(
 
 
 def _read_excerpts(sound: soundfile.SoundFile) -> Iterator[Samples]:
-    if sound.samplerate * sound.channels > MAX_SAMPLES_PER_S:
-        raise UnreadableError(f"has more than {MAX_SAMPLES_PER_S:,} samples per second")
     max_length = EXCERPT_S * sound.samplerate
     count = min(math.ceil(sound.frames / max_length), MAX_EXCERPTS)
     for index in range(count):

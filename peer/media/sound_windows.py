@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,23 +22,30 @@ class Window:
     content: bytes
 
 
+@contextmanager
+def open_sound(content: Path | bytes) -> Iterator[soundfile.SoundFile]:
+    """Open a sound within the limits. Raises UnreadableError, also if reading it fails."""
+    with open_example(content, "sound") as file:
+        try:
+            with soundfile.SoundFile(file) as sound:
+                if sound.samplerate * sound.channels > MAX_SAMPLES_PER_S:
+                    raise UnreadableError(f"has more than {MAX_SAMPLES_PER_S:,} samples per second")
+                yield sound
+        except (soundfile.SoundFileError, OSError):
+            raise UnreadableError("is not a readable WAV, FLAC, OGG or MP3 file") from None
+
+
 def read_windows(content: Path | bytes, window_s: float) -> Iterator[Window]:
     """Yield the consecutive windows of a sound. Raises UnreadableError, also after some windows.
 
     The last window ends with the sound. It overlaps the one before, because a short remainder would
     not resemble the training clips.
     """
-    with open_example(content, "sound") as file:
-        try:
-            with soundfile.SoundFile(file) as sound:
-                yield from _cut_sound(sound, window_s)
-        except (soundfile.SoundFileError, OSError):
-            raise UnreadableError("is not a readable WAV, FLAC, OGG or MP3 file") from None
+    with open_sound(content) as sound:
+        yield from _cut_sound(sound, window_s)
 
 
 def _cut_sound(sound: soundfile.SoundFile, window_s: float) -> Iterator[Window]:
-    if sound.samplerate * sound.channels > MAX_SAMPLES_PER_S:
-        raise UnreadableError(f"has more than {MAX_SAMPLES_PER_S:,} samples per second")
     length = max(round(window_s * sound.samplerate), 1)
     end = 0
     previous = None

@@ -137,18 +137,9 @@ async def save_inviter_broker(home: Path, invite: Invite) -> None:
     candidates = brokers_from_invite(invite)
     # Probe concurrently, because the user is waiting.
     errors = await asyncio.gather(*map(probe_broker, candidates))
-    if (
-        settings := next(
-            (
-                candidate
-                for candidate, error in zip(candidates, errors, strict=True)
-                if error is None
-            ),
-            None,
-        )
-    ) is not None:
+    if None in errors:
         with suppress(ControlError):  # The broker limit has been reached.
-            save_probed_broker(home, settings, None)
+            save_probed_broker(home, candidates[errors.index(None)], None)
 
 
 def remove_saved_broker(home: Path, url: str | None) -> tuple[BrokerSettings, ...]:

@@ -148,10 +148,7 @@ class RelayCarrier:
         for session in self._sessions:
             session.pipes.close()
             if session.published is not None and session.broker.is_connected:
-                namespace = session.published[0]
-                session.broker.publish(
-                    namespace.presence(namespace.mailbox(self._me)), b"", retain=True
-                )
+                self._withdraw(session, session.published[0])
         keepers = [session.will_keeper for session in self._sessions if session.will_keeper]
         for task in (*self._tasks, *keepers):
             task.cancel()
@@ -232,6 +229,9 @@ class RelayCarrier:
         today = self._current_namespace()
         return today.presence(today.mailbox(self._me)), b""
 
+    def _withdraw(self, session: _BrokerSession, namespace: TopicNamespace) -> None:
+        session.broker.publish(namespace.presence(namespace.mailbox(self._me)), b"", retain=True)
+
     def _renew_will(self, session: _BrokerSession) -> None:
         """Make sure that a crash clears today's record.
 
@@ -265,7 +265,7 @@ class RelayCarrier:
             session.will_keeper.cancel()
         # A broker that was down when this device left has kept the record without running the will.
         yesterday = derive_member_namespace(self._network, int(self._wall()) // DAY_S - 1)
-        session.broker.publish(yesterday.presence(yesterday.mailbox(self._me)), b"", retain=True)
+        self._withdraw(session, yesterday)
         self._refresh_presence(session)
 
     def _refresh_presence(self, session: _BrokerSession) -> None:
@@ -288,11 +288,9 @@ class RelayCarrier:
             topics += [namespaces[name].presence(), namespaces[name].inbox(local_mailbox)]
         join_namespace = derive_join_namespace(self._me)
         if join_namespace.name not in session.namespaces:
-            session.namespaces[join_namespace.name] = (
-                join_namespace,
-                join_namespace.mailbox(self._me),
-            )
-            topics.append(join_namespace.inbox(join_namespace.mailbox(self._me)))
+            local_mailbox = join_namespace.mailbox(self._me)
+            session.namespaces[join_namespace.name] = join_namespace, local_mailbox
+            topics.append(join_namespace.inbox(local_mailbox))
         if topics:
             session.broker.subscribe(topics)
         for name in session.namespaces.keys() - namespaces.keys() - {join_namespace.name}:
@@ -301,8 +299,7 @@ class RelayCarrier:
         today, card = self._current_namespace(), self._record()
         if card and session.published != (today, card):
             if session.published is not None and session.published[0] != today:
-                before = session.published[0]
-                session.broker.publish(before.presence(before.mailbox(self._me)), b"", retain=True)
+                self._withdraw(session, session.published[0])
             topic = today.presence(today.mailbox(self._me))
             session.broker.publish(
                 topic, today.seal(topic, card, secrets.token_bytes(NONCE_BYTES)), retain=True

@@ -12,7 +12,7 @@ import socket
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from protocol.relay.stream import (
     SEGMENT_BYTES,
@@ -50,6 +50,20 @@ class StreamIds:
         self.accepted: OrderedDict[bytes, None] = OrderedDict()
 
 
+class _Route(NamedTuple):
+    """The id of a stream, and the broker and mailboxes through which it runs."""
+
+    broker: MqttClient
+    stream_id: bytes
+    namespace: TopicNamespace
+    local_mailbox: bytes
+    remote_mailbox: bytes
+
+    def send_control(self, kind: EnvelopeType, number: int = 0) -> None:
+        envelope = Envelope(kind, self.stream_id, number, self.local_mailbox)
+        send_control_message(self.broker, self.namespace, self.remote_mailbox, envelope)
+
+
 class StreamMultiplexer:
     """A multiplexer that tunnels byte streams to other devices over one MQTT broker connection.
 
@@ -81,9 +95,10 @@ class StreamMultiplexer:
         if len(self._streams) >= MAX_STREAMS:
             raise OSError("too many connections through the broker")
         stream_id = secrets.token_bytes(STREAM_BYTES)
-        stream, sock = self._add(stream_id, namespace, local_mailbox, remote_mailbox)
+        route = _Route(self._broker, stream_id, namespace, local_mailbox, remote_mailbox)
+        stream, sock = self._add(route)
         try:
-            stream.send_control(EnvelopeType.OPEN, 0)
+            route.send_control(EnvelopeType.OPEN)
             await stream.answered
         except BaseException:
             stream.close(EnvelopeType.GONE)
@@ -103,65 +118,40 @@ class StreamMultiplexer:
         except BadMessage:
             return
         stream = self._streams.get(envelope.stream)
-        if stream is not None and (stream.namespace, stream.remote_mailbox) == (
-            namespace,
-            envelope.sender,
-        ):
+        route = _Route(self._broker, envelope.stream, namespace, local_mailbox, envelope.sender)
+        if stream is not None and stream.route == route:
             stream.handle_envelope(envelope)
         elif envelope.stream in self._names.open:
             return
         elif envelope.kind == EnvelopeType.OPEN and envelope.stream not in self._names.accepted:
-            self._accept(namespace, local_mailbox, envelope)
+            self._accept(route)
         elif envelope.kind == EnvelopeType.PIECE:
-            send_control_message(
-                self._broker,
-                namespace,
-                envelope.sender,
-                Envelope(EnvelopeType.GONE, envelope.stream, 0, local_mailbox),
-            )
+            route.send_control(EnvelopeType.GONE)
 
     def close(self) -> None:
         """Reset all streams, after a broker disconnect or at shutdown."""
         for stream in list(self._streams.values()):
             stream.close(EnvelopeType.GONE)
 
-    def _accept(self, namespace: TopicNamespace, local_mailbox: bytes, envelope: Envelope) -> None:
-        self._names.accepted[envelope.stream] = None
+    def _accept(self, route: _Route) -> None:
+        self._names.accepted[route.stream_id] = None
         if len(self._names.accepted) > MAX_SEEN_STREAM_IDS:
             self._names.accepted.popitem(last=False)
         if len(self._streams) >= MAX_STREAMS:
-            send_control_message(
-                self._broker,
-                namespace,
-                envelope.sender,
-                Envelope(EnvelopeType.GONE, envelope.stream, 0, local_mailbox),
-            )
+            route.send_control(EnvelopeType.GONE)
             return
-        stream, sock = self._add(envelope.stream, namespace, local_mailbox, envelope.sender)
+        stream, sock = self._add(route)
         stream.answered.set_result(None)
-        stream.send_control(EnvelopeType.TAKEN, 0)
-        self._accepted(sock, namespace, envelope.sender)
+        route.send_control(EnvelopeType.TAKEN)
+        self._accepted(sock, route.namespace, route.remote_mailbox)
 
-    def _add(
-        self,
-        stream_id: bytes,
-        namespace: TopicNamespace,
-        local_mailbox: bytes,
-        remote_mailbox: bytes,
-    ) -> tuple[_Stream, socket.socket]:
+    def _add(self, route: _Route) -> tuple[_Stream, socket.socket]:
         ours, theirs = socket.socketpair()
         for end in (ours, theirs):
             end.setblocking(False)
-        self._streams[stream_id] = stream = _Stream(
-            self._broker,
-            stream_id,
-            namespace,
-            local_mailbox,
-            remote_mailbox,
-            ours,
-            lambda: self._forget(stream_id),
-        )
-        self._names.open.add(stream_id)
+        stream = _Stream(route, ours, lambda: self._forget(route.stream_id))
+        self._streams[route.stream_id] = stream
+        self._names.open.add(route.stream_id)
         return stream, theirs
 
     def _forget(self, stream_id: bytes) -> None:
@@ -186,20 +176,8 @@ class _Stream:
     and another device.
     """
 
-    def __init__(
-        self,
-        broker: MqttClient,
-        stream_id: bytes,
-        namespace: TopicNamespace,
-        local_mailbox: bytes,
-        remote_mailbox: bytes,
-        sock: socket.socket,
-        on_close: Callable[[], object],
-    ) -> None:
-        self.namespace, self.remote_mailbox = namespace, remote_mailbox
-        self._broker = broker
-        self._name = stream_id
-        self._local_mailbox = local_mailbox
+    def __init__(self, route: _Route, sock: socket.socket, on_close: Callable[[], object]) -> None:
+        self.route = route
         self._socket = sock
         self._ended = on_close
         self._loop = asyncio.get_running_loop()
@@ -221,14 +199,6 @@ class _Stream:
             self._loop.create_task(work)
             for work in (self._reset_on_error(self._send()), self._reset_on_error(self._read()))
         ]
-
-    def send_control(self, kind: EnvelopeType, number: int) -> None:
-        send_control_message(
-            self._broker,
-            self.namespace,
-            self.remote_mailbox,
-            Envelope(kind, self._name, number, self._local_mailbox),
-        )
 
     def handle_envelope(self, envelope: Envelope) -> None:
         now = self._loop.time()
@@ -262,7 +232,7 @@ class _Stream:
             return
         self._is_open = False
         if last is not None:
-            self.send_control(last, 0)
+            self.route.send_control(last)
         if not self.answered.done():
             self.answered.set_exception(ConnectionRefusedError())
             # Mark the exception as retrieved, because the waiter may have been cancelled.
@@ -295,18 +265,21 @@ class _Stream:
         half-close, so no reply is awaited.
         """
         await asyncio.wait([self.answered])
-        topic = self.namespace.inbox(self.remote_mailbox)
+        route = self.route
+        topic = route.namespace.inbox(route.remote_mailbox)
         while data := await self._loop.sock_recv(self._socket, SEGMENT_BYTES):
             number = self._window.send(self._loop.time())
-            envelope = Envelope(EnvelopeType.PIECE, self._name, number, self._local_mailbox, data)
-            await self._broker.publish_throttled(
-                topic,
-                self.namespace.seal(topic, envelope.encode(), secrets.token_bytes(NONCE_BYTES)),
+            envelope = Envelope(
+                EnvelopeType.PIECE, route.stream_id, number, route.local_mailbox, data
             )
+            sealed = route.namespace.seal(
+                topic, envelope.encode(), secrets.token_bytes(NONCE_BYTES)
+            )
+            await route.broker.publish_throttled(topic, sealed)
             if not self._window.can_send:
                 self._can_send.clear()
                 await self._can_send.wait()
-        self.send_control(EnvelopeType.END, self._window.send(self._loop.time()))
+        route.send_control(EnvelopeType.END, self._window.send(self._loop.time()))
         self.close(None)
 
     async def _read(self) -> None:
@@ -316,7 +289,7 @@ class _Stream:
         while (segment := await self._ready.get()) is not None:
             await self._loop.sock_sendall(self._socket, segment)
             if (number := self._window.mark_consumed()) is not None:
-                self.send_control(EnvelopeType.TAKEN, number)
+                self.route.send_control(EnvelopeType.TAKEN, number)
         self._socket.shutdown(socket.SHUT_WR)
 
     def _restart_gap_timer(self) -> None:

@@ -491,15 +491,10 @@ class SnapshotFolder(SnapshotStore):
         folder = self._folder / snapshot
         with contextlib.suppress(OSError):
             if _hash_snapshot(folder, own) == snapshot:
-                names = _select_files(own)
-                roots = {
-                    key: glob.escape(str(folder)) if name.startswith(f"{key}-*") else folder
-                    for key, name in names.items()
-                }
-                paths = {key: f"{roots[key]}{os.sep}{name}" for key, name in names.items()}
                 located = own.copy()
-                for key, path in paths.items():
-                    located[key] = path
+                for key, name in _select_files(own).items():
+                    root = glob.escape(str(folder)) if name.startswith(f"{key}-*") else folder
+                    located[key] = f"{root}{os.sep}{name}"
                 return located
         self.delete_copies([snapshot])
         raise DataError("The kept copy of the rows is damaged.", REREAD_ADVICE)

@@ -49,9 +49,10 @@ def run_extension_job(job: Job[JobResult], task: bytes, arrays: Arrays, home: st
 
             return {}, run_in_home(job, home)
         case ReadAppStep():
-            from .app_steps import read_step
+            from ..home.app_steps import read_window
 
-            return read_step(job, task, home), JobDone()
+            window = read_window(Path(home), task, job.step, job.offset, job.size)
+            return {"window": window}, JobDone()
         case ComputeForecast():
             from .forecast_jobs import compute_forecast
 
