@@ -110,16 +110,10 @@ def read_study_rows(card: StudyCard, source: SourceLike, mapping: Mapping[str, s
     rows = process_table(source, lambda table: _read_columns(card, table, mapping))
     for column in card.columns:
         if card.epsilon is not None and column.is_numeric and not column.is_date:
-            rows.notes.extend(
-                filter(
-                    None,
-                    [
-                        describe_heavy_clipping(
-                            column.name, rows.frame.values[column.name], column.low, column.high
-                        )
-                    ],
-                )
-            )
+            values = rows.frame.values[column.name]
+            note = describe_heavy_clipping(column.name, values, column.low, column.high)
+            if note:
+                rows.notes.append(note)
     return rows
 
 

@@ -28,6 +28,7 @@ from protocol.tensors import Arrays
 
 from .encoded_dataset import Rows
 from .fitted_models import Classifier, Model
+from .learners.layers import Shapes
 from .stats.sufficient_statistics import Floats, scale_target, target_unit
 
 BINS: Final = 50
@@ -46,8 +47,6 @@ MAX_SQUARED_ERROR: Final = 4.0
 """Clipping bound for one row's squared error under secure aggregation. It equals the squared width
 of the target range in shared units.
 """
-
-Shapes = dict[str, tuple[int, ...]]
 
 
 def shapes(task: Task) -> Shapes:

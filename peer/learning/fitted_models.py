@@ -7,7 +7,7 @@ not scikit-learn.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from dataclasses import asdict
+from dataclasses import asdict, fields
 from typing import Any, ClassVar, Final
 
 import numpy as np
@@ -55,11 +55,12 @@ class Model(ABC):
         for missing values.
         """
 
-    @abstractmethod
     def arrays(self) -> dict[str, Floats]:
         """Return all model parameters by name, for export. `describe` gives the prediction
         formula.
         """
+        names = [field.name for field in fields(self) if field.name not in ("task", "about")]
+        return {name: getattr(self, name) for name in names}
 
     def words(self) -> tuple[tuple[str, ...], ...]:
         """Return the categories of each categorical column in index order, or () if the model has
@@ -171,6 +172,11 @@ class Classifier(Model):
         probabilities: Floats = p / p.sum(axis=1, keepdims=True)
         return probabilities
 
+    def arrays(self) -> dict[str, Floats]:
+        arrays = Model.arrays(self)
+        del arrays["is_known"]  # Model files list it last.
+        return arrays | {"is_known": self.is_known.astype(np.float64)}
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Linear(Classifier):
@@ -181,14 +187,6 @@ class Linear(Classifier):
 
     def decision(self, X: Floats) -> Floats:
         return np.where(self.is_known, self.filled(X) @ self.coef.T + self.intercept, -np.inf)
-
-    def arrays(self) -> dict[str, Floats]:
-        return {
-            "fill": self.fill,
-            "coef": self.coef,
-            "intercept": self.intercept,
-            "is_known": self.is_known.astype(np.float64),
-        }
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -215,11 +213,7 @@ class Bayes(Classifier):
         return np.where(self.is_known, log, -np.inf)
 
     def arrays(self) -> dict[str, Floats]:
-        prior = {
-            "log_prior": np.where(self.is_known, self.log_prior, 0.0),
-            "is_known": self.is_known.astype(np.float64),
-        }
-        return {"fill": self.fill, "mean": self.mean, "variance": self.variance, **prior}
+        return Classifier.arrays(self) | {"log_prior": np.where(self.is_known, self.log_prior, 0.0)}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -233,9 +227,6 @@ class Regression(Model):
 
     def predict(self, X: Floats) -> NDArray[Any]:
         return self.filled(X) @ self.coef + self.intercept
-
-    def arrays(self) -> dict[str, Floats]:
-        return {"fill": self.fill, "coef": self.coef, "intercept": self.intercept}
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -16,6 +16,7 @@ from .encoded_dataset import Rows
 from .fitted_models import Model
 from .metrics import Predictions, compute_metrics, compute_weighted_metrics, find_positive_class
 from .stats.sufficient_statistics import Floats
+from .validation import describe_interval
 
 RESAMPLES: Final = 200
 
@@ -83,14 +84,7 @@ class Comparison:
         """
         result = {}
         for metric, value in self.values[name].items():
-            numbers = zip(
-                ("value", "low", "high"),
-                (value, *self._compute_interval(name, metric)),
-                strict=True,
-            )
-            result[metric] = {
-                key: float(number) if np.isfinite(number) else None for key, number in numbers
-            }
+            result[metric] = describe_interval(value, *self._compute_interval(name, metric))
         return result
 
     def judge(self, name: str, other: str) -> str:

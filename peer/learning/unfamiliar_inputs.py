@@ -19,7 +19,12 @@ from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
 from .embeddings import Medium, find_embedding
-from .stats.sufficient_statistics import Floats, estimate_peer_count, units, unpack_triangle
+from .stats.sufficient_statistics import (
+    Floats,
+    estimate_peer_count,
+    sum_squares,
+    units,
+)
 
 NONE_OF_THESE: Final = "None of these"
 
@@ -87,7 +92,7 @@ def fit_regions(task: Task, statistics: Arrays) -> ClassRegions | None:
     counts = statistics["counts"][is_known] * peers
     means = statistics["sums"][is_known] * peers / counts[:, None]
     middle, half = units(task, statistics)
-    scatter = _sum_squares(statistics) * peers - counts @ np.square(means)
+    scatter = sum_squares(statistics) * peers - counts @ np.square(means)
     degrees_of_freedom = counts.sum() - len(counts)
     if degrees_of_freedom < 0.5:
         return None
@@ -113,14 +118,6 @@ def _place_regions(means: Floats, counts: Floats, within: float) -> ClassRegions
 
     # The score equals |x - (mean + offset)|² / 2 - spread, so a limit on it describes a ball.
     return ClassRegions(means + offsets, 2.0 * (typical_scores + margin + spreads))
-
-
-def _sum_squares(statistics: Arrays) -> Floats:
-    """Return the sum of squares (d,) of each normalized column, over all classes."""
-    if "squares" in statistics:
-        return np.asarray(statistics["squares"].sum(axis=0))
-    products = np.atleast_2d(statistics["second"]).sum(axis=0)
-    return unpack_triangle(products).diagonal()
 
 
 def describe_background_advice(medium: Medium, labels: Iterable[str]) -> str | None:

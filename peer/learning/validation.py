@@ -30,14 +30,15 @@ class Estimate(NamedTuple):
 
     def describe(self) -> dict[str, float | None]:
         """Return the value with its 95 % Wald interval, as JSON values."""
-        numbers = {
-            "value": self.value,
-            "low": self.value - Z_95 * self.se,
-            "high": self.value + Z_95 * self.se,
-        }
-        return {
-            name: float(number) if np.isfinite(number) else None for name, number in numbers.items()
-        }
+        return describe_interval(
+            self.value, self.value - Z_95 * self.se, self.value + Z_95 * self.se
+        )
+
+
+def describe_interval(value: float, low: float, high: float) -> dict[str, float | None]:
+    """Return a value and its interval as JSON values. Undefined numbers become None."""
+    numbers = {"value": value, "low": low, "high": high}
+    return {name: float(x) if np.isfinite(x) else None for name, x in numbers.items()}
 
 
 UNDEFINED: Final = Estimate(np.nan, np.nan)

@@ -7,7 +7,10 @@ from collections.abc import Iterable, Mapping
 from html import escape
 from typing import Any, Final
 
+import msgspec
+
 from ..analytics.validation_report import (
+    ValidationReport,
     build_forest_plot,
     format_table,
     list_footnotes,
@@ -15,7 +18,6 @@ from ..analytics.validation_report import (
 from ..text.formatting import format_count, format_score
 from . import html_layout
 from .metric_display import format_number, list_validation_rows
-from .model_card import ModelCard, read_model_card
 from .plots import render_svg
 from .task_descriptions import describe_source_columns, get_alpha_label, get_model_title
 
@@ -30,9 +32,99 @@ tbody th, .columns td:not(:first-child, :nth-child(3)) { white-space: nowrap; } 
 """
 
 
+class CardColumn(msgspec.Struct, frozen=True):
+    """A feature, and the value that replaces a missing one. A derived feature has a `source`."""
+
+    name: str
+    fill: float
+    unit: str | None = None
+    low: float | None = None
+    high: float | None = None
+    source: str | None = None
+    part: str | None = None
+    texts: list[str] | None = None
+    is_other: bool | None = None
+
+
+class Participant(msgspec.Struct, frozen=True):
+    """The name and the short id of a device that took part in the training."""
+
+    name: str
+    short: str
+
+
+class NetworkScores(msgspec.Struct, frozen=True):
+    """The score of the federated model on all devices, and on the lowest-scoring one."""
+
+    score: float | None
+    worst: float | None
+
+
+class CardScores(msgspec.Struct, frozen=True):
+    """The held-out scores of the federated model (`now`) and of the local baseline (`alone`)."""
+
+    metric: str | None
+    now: float | None
+    alone: float | None
+    exchanges: int
+    network: NetworkScores | None = None
+
+
+class OddsRatio(msgspec.Struct, frozen=True):
+    """The odds ratio of a feature. `basis` names the unit or the reference category."""
+
+    name: str
+    basis: str
+    odds_ratio: float
+
+
+class ModelCard(msgspec.Struct, frozen=True, kw_only=True):
+    """A model's task, training and scores. `made` is the time of the export.
+
+    These are the fields that the page shows. The JSON file has further ones.
+    """
+
+    id: str
+    task: str
+    about: str
+    model: str
+    variant: str = "shared"
+    alpha: float
+    settings: dict[str, float | int | bool | str | tuple[int, ...]]
+    columns: list[CardColumn]
+    derived_columns: dict[str, str] = {}
+    population: str | None = None
+    target: str
+    classes: list[str]
+    classes_without_rows: list[str] = []
+    positive: str | None = None
+    predicts: str = ""
+    privacy: str
+    updates: str | None = None
+    epsilon: float | None = None
+    disclosures: list[str] = []
+    epoch: int
+    peers: float | None = None
+    rows: float | None = None
+    is_peers_estimated: bool = False
+    is_rows_estimated: bool = False
+    took_part: list[Participant]
+    scores: CardScores
+    odds_ratios: list[OddsRatio] = []
+    validation: dict[str, int | dict[str, float | None]] | None = None
+    site_validation: ValidationReport | None = None
+    made: str
+    version: str
+
+
+def _to_builtin(value: float | str) -> float | str:
+    """Convert a subclass, such as a NumPy float, which `json` accepts but msgspec does not."""
+    return float(value) if isinstance(value, float) else str(value)
+
+
 def render_model_card(fields: Mapping[str, Any]) -> str:
     """Render the model card built by `chinwag model export` as HTML."""
-    card = read_model_card(fields)
+    card = msgspec.convert(msgspec.to_builtins(fields, enc_hook=_to_builtin), ModelCard)
     participants = [(peer.name, peer.short) for peer in card.took_part]
     parts = [
         ("Performance", _render_scores(card)),

@@ -284,17 +284,12 @@ def _check_derived_values(current: Selection, cells: Ints, size: int) -> Iterato
             for mask in Evaluation(frame, definition.nodes).branches
         ]
         if variable == query.weights:
-            yield _count_branch(
-                None, frame.evaluate(variable) == 0, current.group(query.by)[0], size, variable
-            )
+            is_unused = frame.evaluate(variable) == 0
+            counts = count_cells(current.group(query.by)[0][is_unused], size)
+            yield _Check(None, np.arange(size), counts, variable)
         for mask in branches:
-            yield _count_branch(None if is_model else variable, mask, cells, size, variable)
-
-
-def _count_branch(
-    key: Variable | None, mask: Mask, cells: Ints, size: int, variable: Variable
-) -> _Check:
-    return _Check(key, np.arange(size), count_cells(cells[mask], size), variable)
+            counts = count_cells(cells[mask], size)
+            yield _Check(None if is_model else variable, np.arange(size), counts, variable)
 
 
 def _compare_with_earlier(current: Selection, earlier: Sequence[Selection]) -> Iterator[_Check]:

@@ -22,7 +22,7 @@ from ...learning.secagg.multi_step_algorithm import Algorithm, Step
 from ...privacy.mechanism import UNIT, GaussianMechanism, clip_rows
 from ..dataset_snapshots import PERSON
 from ..queries.category_discovery import tabulate_schema
-from ..queries.query_results import Answer, Plot, Series, build_answer
+from ..queries.query_results import Answer, Series, build_answer
 from ..statistics.descriptive import (
     DESCRIBE_COLUMNS,
     QUARTILES,
@@ -31,6 +31,7 @@ from ..statistics.descriptive import (
     list_group_names,
     plot_counts,
     tabulate_histograms,
+    tabulate_means,
 )
 from ..statistics.life_tables import LifeTable
 from ..statistics.order_statistics import make_bin_edges
@@ -276,14 +277,8 @@ def estimate_means(frame: Frame, query: Query, allowance: Allowance) -> Algorith
             series.append(Series(", ".join(group), [[mean, mean - margin, mean + margin]]))
     method = "Noisy means with 95% intervals that include the noise"
     columns = ["n", "mean", "sd", "ci_low", "ci_high", "noise_sd"]
-    answer = build_answer(method, ["variable", *list_group_names(query)], columns, rows)
+    answer = tabulate_means(method, query, columns, rows, series)
     answer.notes += [TOO_NOISY] * any(row[-1] is None for row in answer.table)
-    if query.by and len(query.values) == 1:
-        answer.plot = Plot(
-            "intervals",
-            f"mean {format_variable(query.values[0])} with 95% confidence interval",
-            series,
-        )
     return answer
 
 

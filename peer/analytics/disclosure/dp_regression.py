@@ -16,7 +16,7 @@ from ...expressions.local_table import Floats, Frame, Ints
 from ...learning.secagg.multi_step_algorithm import Algorithm
 from ...privacy.mechanism import clip_rows
 from ..queries.query_results import Answer
-from ..statistics.design_matrix import Factor, evaluate_columns, expand_terms, find_references
+from ..statistics.design_matrix import Factor, evaluate_columns, find_references, list_columns
 from ..statistics.regression import unstandardize
 from ..statistics.tail_probabilities import tabulate_coefficients
 from .dp_queries import Allowance, get_bounds, list_persons
@@ -34,7 +34,9 @@ def fit_logistic(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[
     """
     frame = frame.drop_missing(query.variables)
     y, event = frame.evaluate_event(query.values[0])
-    columns = expand_terms(frame, query.terms)
+    columns: dict[str, tuple[Factor, ...]] = {}
+    for term_columns in list_columns(frame, query.terms, {}):
+        columns |= term_columns
     low, high = (
         np.array([_bound_product(frame, factors) for factors in columns.values()]).reshape(-1, 2).T
     )

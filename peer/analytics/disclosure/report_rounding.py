@@ -83,10 +83,10 @@ def round_counts(answer: Answer) -> Answer:
     """Return a copy of an answer in which the counts are rounded, together with the percentages and
     plots that would reveal them.
     """
-    table = _round_table(answer.columns, answer.keys, answer.table)
+    sections = [replace(section, table=_round_table(section)) for section in answer.sections]
     return replace(
         answer,
-        table=table,
+        table=_round_table(answer),
         statistics={name: _round_cell(name, value) for name, value in answer.statistics.items()},
         notes=[_round_note(note) for note in answer.notes],
         plot=None if answer.plot is None else _round_plot(answer.plot, answer),
@@ -97,7 +97,7 @@ def round_counts(answer: Answer) -> Answer:
         undecided=_round_values(answer.undecided),
         withheld=[_round_note(note) for note in answer.withheld],
         covariance=None,
-        sections=[_round_section(section) for section in answer.sections],
+        sections=sections,
     )
 
 
@@ -128,12 +128,11 @@ def _round_values(counts: Mapping[str, Cell]) -> dict[str, Cell]:
     return {name: _round_cell("n", count) for name, count in counts.items()}
 
 
-def _round_table(
-    columns: Sequence[str], keys: int, table: Sequence[Sequence[Cell]]
-) -> list[list[Cell]]:
-    names = list(columns[keys:])
+def _round_table(table: Answer | Section) -> list[list[Cell]]:
+    keys = table.keys
+    names = table.columns[keys:]
     rounded_table = []
-    for row in table:
+    for row in table.table:
         exact = dict(zip(names, row[keys:], strict=True))
         rounded = {name: _round_cell(name, cell) for name, cell in exact.items()}
         if "percent" in exact:
@@ -152,10 +151,6 @@ def _recompute_percentage(count: Cell, percent: Cell) -> float | None:
     if total <= 0 or round_count(count) <= 0:
         return None
     return 100 * round_count(count) / total
-
-
-def _round_section(section: Section) -> Section:
-    return replace(section, table=_round_table(section.columns, section.keys, section.table))
 
 
 def _round_plot(plot: Plot, answer: Answer) -> Plot:

@@ -148,13 +148,11 @@ def describe_sites(sites: Iterable[Site]) -> StudyColumn:
     return StudyColumn(SITE, False, levels=tuple(site.name for site in sites))
 
 
-def build_frame(
-    card: StudyCard, question: Question, rows: Frame | None = None, peer: bytes = b""
-) -> Frame:
+def build_frame(card: StudyCard, question: Question, rows: Frame | None = None) -> Frame:
     """Return the table of `build_study_frame` with the derived variables of the query. Propensity
     scores are still missing.
     """
-    return add_query_columns(build_study_frame(card, question, rows, peer), question.query)
+    return add_query_columns(build_study_frame(card, question, rows), question.query)
 
 
 def add_query_columns(frame: Frame, query: Query) -> Frame:

@@ -183,16 +183,18 @@ def estimate_means(frame: Frame, query: Query, suppressor: Suppressor) -> Algori
         interval = () if mean is None else compute_t_interval(mean, sd / math.sqrt(n), n - 1)
         rows.append([*labels, n, mean, sd, *(interval or (None, None))])
         series.append(Series(", ".join(labels[1:]), [[mean, *interval]] if interval else []))
-    keys = ["variable", *list_group_names(query)]
-    answer = build_answer(
-        "Means with 95% confidence intervals", keys, ["n", "mean", "sd", "ci_low", "ci_high"], rows
-    )
+    columns = ["n", "mean", "sd", "ci_low", "ci_high"]
+    return tabulate_means("Means with 95% confidence intervals", query, columns, rows, series)
+
+
+def tabulate_means(
+    method: str, query: Query, columns: list[str], rows: list[list[Any]], series: list[Series]
+) -> Answer:
+    """Build a table of means, with a plot if it compares groups in one variable."""
+    answer = build_answer(method, ["variable", *list_group_names(query)], columns, rows)
     if query.by and len(query.values) == 1:
-        answer.plot = Plot(
-            "intervals",
-            f"mean {format_variable(query.values[0])} with 95% confidence interval",
-            series,
-        )
+        axis = f"mean {format_variable(query.values[0])} with 95% confidence interval"
+        answer.plot = Plot("intervals", axis, series)
     return answer
 
 

@@ -201,15 +201,6 @@ def find_references(
     return references
 
 
-def expand_terms(frame: Frame, terms: Sequence[Term]) -> dict[str, tuple[Factor, ...]]:
-    """Return the columns of all terms of a model with an intercept, for all known categories."""
-    return {
-        name: factors
-        for columns in list_columns(frame, terms, {})
-        for name, factors in columns.items()
-    }
-
-
 def evaluate_columns(frame: Frame, columns: Sequence[tuple[Factor, ...]]) -> Floats:
     """Build a regression design matrix of shape (n_rows, n_columns), in which each column is a
     product of variables or category indicators.

@@ -170,19 +170,13 @@ class TracedArray(NDArrayOperatorsMixin):
         return self.graph.step("Gather", [table, self], table[self.value], axis=0)
 
     def sum(self, axis: int | None = None, keepdims: bool = False) -> TracedArray:
-        return _reduce(
-            "ReduceSum", self, self.value.sum(axis=axis, keepdims=keepdims), axis, keepdims
-        )
+        return _reduce("ReduceSum", np.sum, self, axis, keepdims)
 
     def max(self, axis: int | None = None, keepdims: bool = False) -> TracedArray:
-        return _reduce(
-            "ReduceMax", self, self.value.max(axis=axis, keepdims=keepdims), axis, keepdims
-        )
+        return _reduce("ReduceMax", np.max, self, axis, keepdims)
 
     def min(self, axis: int | None = None, keepdims: bool = False) -> TracedArray:
-        return _reduce(
-            "ReduceMin", self, self.value.min(axis=axis, keepdims=keepdims), axis, keepdims
-        )
+        return _reduce("ReduceMin", np.min, self, axis, keepdims)
 
     def argmax(self, axis: int) -> TracedArray:
         return self.graph.step(
@@ -242,10 +236,11 @@ def _cosine(graph: OnnxGraph, inputs: Sequence[Any], value: Any) -> TracedArray:
 
 
 def _reduce(
-    operation: str, x: TracedArray, value: Any, axis: int | None, keepdims: bool
+    operation: str, function: Callable[..., Any], x: TracedArray, axis: int | None, keepdims: bool
 ) -> TracedArray:
     if axis is None:
         raise NotTraceable("reduces over the rows")
+    value = function(x.value, axis=axis, keepdims=keepdims)
     return x.graph.step(
         operation, [x, np.array([axis], dtype=np.int64)], value, keepdims=int(keepdims)
     )

@@ -11,6 +11,7 @@ intercepts are not penalized. Inputs x are standardized with the task's pooled s
 from __future__ import annotations
 
 import hashlib
+import math
 from functools import cache
 from typing import Final
 
@@ -23,7 +24,7 @@ from protocol.tensors import Arrays
 from ..stats.pooled_moments import ROW_NORM, Scaling, compute_scaling
 from ..stats.sufficient_statistics import Floats
 from .losses import Loss, OutputChange
-from .solvers import ADAM_RATE, Adam, Sgd, Solver
+from .solvers import ADAM_RATE, Adam, Sgd
 
 Shapes = dict[str, tuple[int, ...]]
 
@@ -100,7 +101,7 @@ class Learner:
             for name in pair
         }
 
-    def solver(self, task: Task, decay: float) -> Solver:
+    def solver(self, task: Task, decay: float) -> Sgd | Adam:
         """Create the optimizer for one local update, with the initial learning rates divided by
         `decay`.
         """
@@ -244,8 +245,25 @@ def draw_uniform(seed: int, name: str, shape: tuple[int, ...]) -> Floats:
 
     SHAKE-256 is used because library random generators differ across implementations and versions.
     """
-    count = int(np.prod(shape))
-    stream = hashlib.shake_256(
-        b"chinwag weights\0" + seed.to_bytes(8, "big") + name.encode()
-    ).digest(8 * count)
-    return np.asarray((np.frombuffer(stream, "<u8") >> 11) * 2.0**-52 - 1.0).reshape(shape)
+    label = b"chinwag weights\0" + seed.to_bytes(8, "big") + name.encode()
+    return np.asarray(2.0 * expand_seed(label, int(np.prod(shape))) - 1.0).reshape(shape)
+
+
+def expand_seed(seed: bytes, count: int) -> Floats:
+    """Derive `count` uniform values in [0, 1) from SHAKE-256 of a seed, eight bytes each."""
+    words = np.frombuffer(hashlib.shake_256(seed).digest(8 * count), "<u8")
+    return np.asarray((words >> 11) * 2.0**-53)
+
+
+def flatten_weights(arrays: Arrays) -> Floats:
+    """Concatenate all arrays into one vector."""
+    return np.concatenate([np.ravel(a) for a in arrays.values()])
+
+
+def unflatten_weights(values: Floats, shapes: Shapes) -> dict[str, Floats]:
+    """Split a flat vector into named arrays of the given shapes."""
+    weights, start = {}, 0
+    for name, shape in shapes.items():
+        end = start + math.prod(shape)
+        weights[name], start = values[start:end].reshape(shape), end
+    return weights

@@ -1,5 +1,5 @@
 """The SGD and Adam optimizers. Neither keeps state between local updates, so there is nothing to
-persist.
+persist. Their `step` takes a gradient and returns the amount to subtract from each weight array.
 
 Adam (Kingma 2015) normalizes by gradient moments, so its displacement is not the gradient times a
 learning rate. It still uses a control variate, with the same gain as SGD. That gain depends on no
@@ -13,7 +13,7 @@ because it is steadier with very few rows per peer.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Protocol
+from typing import Final
 
 import numpy as np
 
@@ -30,17 +30,6 @@ BETA_2: Final = 0.999
 """Decay rates of Adam's moment estimates, as recommended in the paper."""
 
 EPSILON: Final = 1e-8
-
-
-class Solver(Protocol):
-    """Interface of gradient optimizers. A new instance is created for each round of local training
-    steps.
-    """
-
-    def step(self, gradient: Mapping[str, Floats]) -> dict[str, Floats]:
-        """Compute one optimizer step from a gradient, and return the amount to subtract from each
-        weight array.
-        """
 
 
 class Sgd:

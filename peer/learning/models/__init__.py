@@ -17,8 +17,7 @@ from ..learners.layers import Learner
 from ..model_plugins import find_plugin
 from ..stats.sufficient_statistics import estimate_peer_count, pooled_rows
 from ..unfamiliar_inputs import fit_regions
-from .base import Kind
-from .composite import CompositeKind
+from .base import CompositeKind, Kind
 
 
 def _load_kind(learned_by: str) -> Kind:

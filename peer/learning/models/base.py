@@ -191,3 +191,24 @@ class Kind(ABC):
         not checked.
         """
         return {"counts": 1.0, "sums": value, "squares": value**2, "second": value**2}
+
+
+class CompositeKind(Kind):
+    """A model family with one submodel for each target column and cluster of devices.
+
+    `multi_model.py` implements it.
+    """
+
+    @abstractmethod
+    def select(self, task: Task, statistics: Arrays, rows: Rows | None) -> Model:
+        """Return the trained model of the device cluster that best fits the local `rows`, or the
+        global model if there are no clusters.
+
+        With several target columns, the first that has a trained model is used.
+        """
+
+    def compute_inputs(self, task: Task, rows: Rows, given: Arrays) -> dict[str, Floats]:
+        """Compute this device's contribution to one step of an open task, from the shared arrays in
+        `given`.
+        """
+        raise NotImplementedError("secure aggregation trains submodels with `train`")

@@ -22,7 +22,13 @@ from protocol.tensors import Arrays
 
 from ..fitted_models import Bayes, Linear, classes_about
 from ..stats.pooled_moments import ZERO_TOLERANCE, counts_of, means, zero_small_variances
-from ..stats.sufficient_statistics import Floats, estimate_peer_count, nullable_columns, units
+from ..stats.sufficient_statistics import (
+    Floats,
+    estimate_peer_count,
+    nullable_columns,
+    presence_mask,
+    units,
+)
 from .base import Kind, Shapes
 from .class_moments import add_by_class, copy_classes
 
@@ -158,8 +164,7 @@ class BernoulliBayes(MultinomialBayes):
     ) -> None:
         d = len(task.columns)
         middle, half = units(task, found)
-        is_present = np.ones((len(z), d), dtype=bool)
-        is_present[:, nullable_columns(task)] = z[:, d:] > 0.0
+        is_present = presence_mask(task, z)
         # Convert the threshold with the same arithmetic as the values, so that rounding cannot make
         # 0 count as positive.
         bits = (z[:, :d] > (0.0 - middle) / half) & is_present

@@ -84,14 +84,6 @@ class BoostedClassifier(Classifier):
             -np.inf,
         )
 
-    def arrays(self) -> dict[str, Floats]:
-        return {
-            "fill": self.fill,
-            "base": self.base,
-            "splits": self.splits,
-            "is_known": self.is_known.astype(np.float64),
-        }
-
     def fine_tune(self, rows: Rows) -> BoostedClassifier:
         """Return a personalized copy of the classifier, with additional trees boosted on the given
         local rows.
@@ -110,9 +102,6 @@ class BoostedRegressor(Model):
 
     def predict(self, X: Floats) -> NDArray[Any]:
         return compute_margins(self, X)[:, 0]
-
-    def arrays(self) -> dict[str, Floats]:
-        return {"fill": self.fill, "base": self.base, "splits": self.splits}
 
     def fine_tune(self, rows: Rows) -> BoostedRegressor:
         """Return a personalized copy of the regressor: recalibrate its predictions linearly on the

@@ -8,7 +8,7 @@ PCA centres the data and truncated SVD does not.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -70,18 +70,11 @@ class Projection(Transformer):
             )
         return 1.0
 
-    def arrays(self) -> dict[str, Floats]:
-        learned = {
-            "centre": self.centre,
-            "components": self.components,
-            "variance": self.variance,
-            "share": self.share,
-        }
-        return {"fill": self.fill, **learned}
-
 
 class PrincipalComponents(Kind):
     """Principal component analysis (`pca`)."""
+
+    is_centred: ClassVar[bool] = True
 
     def shapes(self, task: Task) -> Shapes:
         e = len(task.columns) + len(nullable_columns(task))
@@ -111,30 +104,21 @@ class PrincipalComponents(Kind):
         covariance = half[:, None] * moments.covariance * half
         peers = estimate_peer_count(statistics)
         n = rows * peers if peers is not None else None
-        return self._projection(task, fill, covariance, n, size, about)
-
-    def _projection(
-        self,
-        task: Task,
-        fill: Floats,
-        covariance: Floats,
-        n: float | None,
-        size: int,
-        about: dict[str, Any],
-    ) -> Projection:
-        variance, components = top_eigenpairs(covariance, size)
+        if self.is_centred:
+            centre = fill
+            formula = "(x - centre) @ components.T"
+            variance, components = top_eigenpairs(covariance, size)
+        else:
+            centre = np.zeros(len(fill))
+            formula = "x @ components.T"
+            _, components = top_eigenpairs(covariance + np.outer(fill, fill), size)
+            variance = np.einsum("kd,de,ke->k", components, covariance, components)
         total = float(covariance.trace())
         share = variance / total if total > 0.0 else np.zeros(size)
-        about = {**about, "predicts": "gaps filled with fill, (x - centre) @ components.T"}
-        return Projection(
-            task,
-            fill,
-            about,
-            fill,
-            components,
-            variance * (n / (n - 1.0) if n is not None and n > 1.0 else 1.0),
-            share,
-        )
+        if self.is_centred and n is not None and n > 1.0:
+            variance = variance * (n / (n - 1.0))
+        about = {**about, "predicts": f"gaps filled with fill, {formula}"}
+        return Projection(task, fill, about, centre, components, variance, share)
 
     def as_sklearn(self, model: Projection) -> Any:
         from sklearn.decomposition import PCA
@@ -151,21 +135,7 @@ class PrincipalComponents(Kind):
 class TruncatedDecomposition(PrincipalComponents):
     """Truncated singular value decomposition (`truncated-svd`)."""
 
-    def _projection(
-        self,
-        task: Task,
-        fill: Floats,
-        covariance: Floats,
-        n: float | None,
-        size: int,
-        about: dict[str, Any],
-    ) -> Projection:
-        _, components = top_eigenpairs(covariance + np.outer(fill, fill), size)
-        variance = np.einsum("kd,de,ke->k", components, covariance, components)
-        total = float(covariance.trace())
-        share = variance / total if total > 0.0 else np.zeros(size)
-        about = {**about, "predicts": "gaps filled with fill, x @ components.T"}
-        return Projection(task, fill, about, np.zeros(len(fill)), components, variance, share)
+    is_centred = False
 
     def as_sklearn(self, model: Projection) -> Any:
         from sklearn.decomposition import TruncatedSVD

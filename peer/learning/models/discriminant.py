@@ -125,15 +125,6 @@ class Quadratic(Classifier):
         log = self.log_prior - 0.5 * (self.log_volume + np.concatenate(distances, axis=1))
         return np.where(self.is_known, log, -np.inf)
 
-    def arrays(self) -> dict[str, Floats]:
-        learned = {
-            "mean": self.mean,
-            "whiten": self.whiten,
-            "log_volume": self.log_volume,
-            "log_prior": self.log_prior,
-        }
-        return {"fill": self.fill, **learned, "is_known": self.is_known.astype(np.float64)}
-
 
 class QuadraticDiscriminant(Kind):
     """Quadratic discriminant analysis (`qda`)."""

@@ -48,9 +48,6 @@ class Imputer(Transformer):
     def transform(self, X: Floats) -> Floats:
         return self.filled(X)
 
-    def arrays(self) -> dict[str, Floats]:
-        return {"fill": self.fill}
-
 
 class Imputation(Kind):
     """Mean, median or mode imputation (`imputation`)."""

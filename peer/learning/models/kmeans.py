@@ -14,7 +14,6 @@ not move.
 
 from __future__ import annotations
 
-import hashlib
 from typing import Any, Final
 
 import numpy as np
@@ -25,6 +24,7 @@ from protocol.light_dataclasses import dataclass
 from protocol.tensors import Arrays
 
 from ..fitted_models import Model
+from ..learners.layers import expand_seed
 from ..stats.pooled_moments import ZERO_TOLERANCE, mean_row_count, zero_small_variances
 from ..stats.sufficient_statistics import Floats, units
 from .base import Kind, Shapes
@@ -52,9 +52,6 @@ class Clusters(Model):
             np.square(self.centres).sum(axis=1) - 2.0 * (self.filled(X) @ self.centres.T)
         ).argmin(axis=1)
         return nearest
-
-    def arrays(self) -> dict[str, Floats]:
-        return {"fill": self.fill, "centres": self.centres}
 
 
 class KMeans(Kind):
@@ -164,10 +161,6 @@ def _draw_initial_offsets(task: Task) -> Floats:
     devices agree.
     """
     k, d = cluster_count(task), len(task.columns)
-    stream = hashlib.shake_256(
-        b"chinwag centres\0" + task.setting("seed", 0).to_bytes(8, "big")
-    ).digest(8 * k * d)
-    uniform = (np.frombuffer(stream, "<u8").astype(np.uint64) >> np.uint64(11)).astype(
-        np.float64
-    ) / 2.0**52 - 1.0
+    seed = b"chinwag centres\0" + task.setting("seed", 0).to_bytes(8, "big")
+    uniform = 2.0 * expand_seed(seed, k * d) - 1.0
     return np.asarray(uniform.reshape(k, d) * np.sqrt(3.0 / d))

@@ -61,9 +61,6 @@ class Ranges(Transformer):
         scale: Floats = 1.0 / np.where(width < MIN_RANGE, 1.0, width)
         return scale
 
-    def arrays(self) -> dict[str, Floats]:
-        return {"fill": self.fill, "minimum": self.minimum, "maximum": self.maximum}
-
 
 class MinMaxScaling(Kind):
     """Scaling to the unit interval (`min-max-scaling`)."""

@@ -28,14 +28,14 @@ from ..encoded_dataset import Rows
 from ..fitted_models import Model
 from ..local_statistics import StateRefused, validate
 from ..multi_model_tasks import gossip_training
+from ..multi_model_tasks.gossip_clustering import list_input_shapes
 from ..multi_model_tasks.parameter_packing import count_values
 from ..multi_model_tasks.submodel_selection import select_models, unpack_submodels
 from ..multi_model_tasks.training import train_submodels
 from ..secagg.multi_step_algorithm import Algorithm
 from ..stats.sufficient_statistics import Floats
 from . import kind_of
-from .base import CohortInfo, Shapes, TrainedParts
-from .composite import CompositeKind
+from .base import CohortInfo, CompositeKind, Shapes, TrainedParts
 
 
 class Composite(CompositeKind):
@@ -108,7 +108,10 @@ class GossipComposite(Composite):
         return gossip_training.compute_inputs(task, rows, given)
 
     def shapes(self, task: Task) -> Shapes:
-        return super().shapes(task) | gossip_training.list_shapes(task)
+        shapes = super().shapes(task) | self.given(task)
+        if task.clusters:
+            shapes |= list_input_shapes(task)
+        return shapes
 
     def given(self, task: Task) -> Shapes:
         return gossip_training.list_parameter_shapes(task)

@@ -49,9 +49,6 @@ class HiddenLayers:
         second = first @ self.coef2 + self.intercept2
         return np.maximum(second, 0.0) @ self.coef3 + self.intercept3 if self.coef3.size else second
 
-    def layer_arrays(self) -> dict[str, Floats]:
-        return {name: getattr(self, name) for name in HiddenLayers.__dataclass_fields__}
-
 
 @dataclass(frozen=True, slots=True, eq=False)
 class NeuralClassifier(HiddenLayers, Classifier):
@@ -62,13 +59,6 @@ class NeuralClassifier(HiddenLayers, Classifier):
     def decision(self, X: Floats) -> Floats:
         return np.where(self.is_known, self.forward(self.filled(X) - self.fill), -np.inf)
 
-    def arrays(self) -> dict[str, Floats]:
-        return {
-            "fill": self.fill,
-            **self.layer_arrays(),
-            "is_known": self.is_known.astype(np.float64),
-        }
-
 
 @dataclass(frozen=True, slots=True, eq=False)
 class NeuralRegression(HiddenLayers, Model):
@@ -78,9 +68,6 @@ class NeuralRegression(HiddenLayers, Model):
 
     def predict(self, X: Floats) -> NDArray[Any]:
         return self.forward(self.filled(X) - self.fill)[:, 0]
-
-    def arrays(self) -> dict[str, Floats]:
-        return {"fill": self.fill, **self.layer_arrays()}
 
 
 class MlpClassifier(GradientTrained):

@@ -63,9 +63,6 @@ class OneHot(Transformer):
             [np.equal(X[:, j : j + 1], np.arange(float(n))) for j, n in enumerate(counts)], axis=1
         ).astype(np.float64)
 
-    def arrays(self) -> dict[str, Floats]:
-        return {"fill": self.fill, "categories": self.categories}
-
 
 class Categories(Kind):
     """Category discovery and one-hot encoding (`categories`)."""

@@ -16,7 +16,6 @@ unscaled without it. Missing values are not allowed.
 
 from __future__ import annotations
 
-import hashlib
 import math
 from functools import lru_cache
 from typing import Any, ClassVar, Final
@@ -30,18 +29,16 @@ from protocol.tensors import Arrays
 
 from ..encoded_dataset import MAX_VALUE
 from ..fitted_models import Linear, Regression, classes_about
+from ..learners.layers import expand_seed
 from ..stats.pooled_moments import PooledMoments, counts_of, mean_row_count, means
 from ..stats.sufficient_statistics import (
     Floats,
-    pack_triangle,
-    scale_target,
     target_unit,
     units,
     unpack_triangle,
     uses_moments,
 )
-from .base import Kind, Shapes
-from .class_moments import add_by_class
+from .base import Shapes
 from .ridge import Ridge, RidgeClassifier, class_cross_covariance, solve_ridge
 
 DEFAULT_SIZE: Final = 128
@@ -97,10 +94,7 @@ def _draw_features(seed: int, columns: int, size: int, gamma: float) -> FourierF
     The seed is expanded with SHAKE-256, so all devices get the same values.
     """
     count = columns * size
-    stream = hashlib.shake_256(b"chinwag features\0" + seed.to_bytes(8, "big")).digest(
-        8 * (2 * count + size)
-    )
-    u = np.asarray((np.frombuffer(stream, "<u8") >> 11) * 2.0**-53, dtype=np.float64)
+    u = expand_seed(b"chinwag features\0" + seed.to_bytes(8, "big"), 2 * count + size)
     radius, angle = np.sqrt(-2.0 * np.log1p(-u[:count])), 2.0 * np.pi * u[count : 2 * count]
     frequency = math.sqrt(2.0 * gamma) * (radius * np.cos(angle)).reshape(columns, size)
     return FourierFeatures(frequency, 2.0 * np.pi * u[2 * count :])
@@ -131,15 +125,6 @@ class FourierRegression(Regression):
             + self.intercept
         )
 
-    def arrays(self) -> dict[str, Floats]:
-        return {
-            "fill": self.fill,
-            "coef": self.coef,
-            "intercept": self.intercept,
-            "frequency": self.frequency,
-            "phase": self.phase,
-        }
-
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FourierClassifier(Linear):
@@ -154,17 +139,8 @@ class FourierClassifier(Linear):
         features = FourierFeatures(self.frequency, self.phase).transform(self.filled(X))
         return np.where(self.is_known, features @ self.coef.T + self.intercept, -np.inf)
 
-    def arrays(self) -> dict[str, Floats]:
-        learned = {
-            "coef": self.coef,
-            "intercept": self.intercept,
-            "frequency": self.frequency,
-            "phase": self.phase,
-        }
-        return {"fill": self.fill, **learned, "is_known": self.is_known.astype(np.float64)}
 
-
-class FourierRidge(Kind):
+class FourierRidge(Ridge):
     """Ridge regression on random Fourier features (`rff-ridge`)."""
 
     def shapes(self, task: Task) -> Shapes:
@@ -178,12 +154,7 @@ class FourierRidge(Kind):
     def add(
         self, task: Task, found: dict[str, Floats], z: Floats, y: NDArray[Any], weight: Floats
     ) -> None:
-        both = np.column_stack(
-            [fourier_features(task, found).transform(z), scale_target(task, y, found)]
-        )
-        weighted = both * weight[:, None]
-        found["sums"] += weighted.sum(0)
-        found["second"] += pack_triangle(weighted.T @ both)
+        super().add(task, found, fourier_features(task, found).transform(z), y, weight)
         found["values"] += weight @ z
 
     def bounds(self, task: Task, value: float) -> dict[str, float]:
@@ -215,11 +186,11 @@ class FourierRidge(Kind):
             features.phase,
         )
 
-    def as_sklearn(self, model: FourierRegression) -> Any:
-        return _build_pipeline(model, Ridge().as_sklearn(model))
+    def as_sklearn(self, model: Any) -> Any:
+        return _build_pipeline(model, super().as_sklearn(model))
 
 
-class FourierRidgeClassifier(Kind):
+class FourierRidgeClassifier(RidgeClassifier):
     """Ridge classification on random Fourier features (`rff-ridge-classifier`)."""
 
     def shapes(self, task: Task) -> Shapes:
@@ -234,9 +205,7 @@ class FourierRidgeClassifier(Kind):
     def add(
         self, task: Task, found: dict[str, Floats], z: Floats, y: NDArray[Any], weight: Floats
     ) -> None:
-        x = fourier_features(task, found).transform(z)
-        add_by_class(found, x, y, weight)
-        found["second"] += pack_triangle((x * weight[:, None]).T @ x)
+        super().add(task, found, fourier_features(task, found).transform(z), y, weight)
         found["values"] += weight @ z
 
     def bounds(self, task: Task, value: float) -> dict[str, float]:
@@ -264,8 +233,8 @@ class FourierRidgeClassifier(Kind):
             task, fill, about, is_known, coef, intercept, features.frequency, features.phase
         )
 
-    def as_sklearn(self, model: FourierClassifier) -> Any:
-        return _build_pipeline(model, RidgeClassifier().as_sklearn(model))
+    def as_sklearn(self, model: Any) -> Any:
+        return _build_pipeline(model, super().as_sklearn(model))
 
 
 _FEATURES: Final = "sqrt(2/D) cos(x @ frequency + phase)"

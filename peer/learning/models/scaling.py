@@ -36,9 +36,6 @@ class Scaled(Transformer):
         """
         return transformed * self.scale + self.centre
 
-    def arrays(self) -> dict[str, Floats]:
-        return {"fill": self.fill, "centre": self.centre, "scale": self.scale}
-
 
 class StandardScaling(Kind):
     """Scaling to zero mean and unit variance (`standard-scaling`)."""

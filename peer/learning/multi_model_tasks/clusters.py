@@ -20,12 +20,12 @@ from ..fitted_models import Model
 from ..learners.layers import draw_uniform
 from ..models.base import CohortInfo
 from ..secagg.lockstep import gather
-from ..secagg.multi_step_algorithm import Algorithm, sum_arrays
+from ..secagg.multi_step_algorithm import Algorithm, StepFailed, sum_arrays
 from ..secagg.wide_range_sums import pool_moments
 from ..stats.sufficient_statistics import Floats
 from . import cluster_criteria as criteria
 from .device_partition import DevicePartition
-from .device_subset_training import check_counts, count_devices
+from .device_subset_training import count_devices
 from .multi_target import fit_targets, train_targets
 from .parameter_packing import Submodel
 from .ward_clustering import Cluster, build_hierarchy
@@ -131,7 +131,8 @@ def _locate_devices(signature: Floats, cohort: CohortInfo) -> Algorithm[tuple[in
         )
     )
     counts = yield from count_devices([index == cell for index in range(math.prod(GRID))])
-    check_counts(counts, cohort)
+    if min(counts) < 0 or sum(counts) != cohort.size:
+        raise StepFailed("the device counts do not add up to the cohort")
     occupied = ((index, count) for index, count in enumerate(counts) if count)
     return cell, [
         Cluster(frozenset([k]), count, tuple((widths * np.unravel_index(k, GRID)).tolist()))

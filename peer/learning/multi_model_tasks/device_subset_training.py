@@ -12,7 +12,7 @@ from protocol.cards.tasks import Task
 
 from ..encoded_dataset import Rows
 from ..models.base import CohortInfo
-from ..secagg.multi_step_algorithm import Algorithm, Step, StepFailed
+from ..secagg.multi_step_algorithm import Algorithm, Step
 from ..secagg.training import train
 from .parameter_packing import Submodel
 
@@ -41,11 +41,3 @@ def train_subset(task: Task, rows: Rows, cohort: CohortInfo, devices: int) -> Al
     if devices < get_quorum(task, cohort):
         return Submodel(devices, None)
     return Submodel(devices, (yield from train(task, rows, cohort)))
-
-
-def check_counts(counts: Sequence[int], cohort: CohortInfo) -> None:
-    """Raise StepFailed unless the histogram `counts` is non-negative and sums to the number of
-    participating devices.
-    """
-    if min(counts) < 0 or sum(counts) != cohort.size:
-        raise StepFailed("the device counts do not add up to the cohort")

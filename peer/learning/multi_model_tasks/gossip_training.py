@@ -55,15 +55,6 @@ def list_parameter_shapes(task: Task) -> Shapes:
     return shapes | (gossip_clustering.list_parameter_shapes(task) if task.clusters else {})
 
 
-def list_shapes(task: Task) -> Shapes:
-    """Return the shapes of the training and clustering state that devices average by gossip along
-    with their models.
-    """
-    return list_parameter_shapes(task) | (
-        gossip_clustering.list_input_shapes(task) if task.clusters else {}
-    )
-
-
 def compute_inputs(task: Task, rows: Rows, given: Arrays) -> dict[str, Floats]:
     """Compute the statistics and weights that this device contributes to the global models and to
     those of its cluster.

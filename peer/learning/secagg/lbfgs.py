@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -26,7 +26,7 @@ from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
-from ..learners.layers import layer_names, standardize
+from ..learners.layers import flatten_weights, layer_names, standardize, unflatten_weights
 from ..models import learner_of
 from ..stats.pooled_moments import Scaling, compute_scaling, counts_of, mean_row_count
 from ..stats.sufficient_statistics import BLOCK_ROWS, Floats
@@ -167,13 +167,13 @@ class FederatedLBFGS:
 
     def __init__(self, task: Task, start: Arrays) -> None:
         self._task, self._shapes = task, learner_of(task).shapes(task)
-        self._penalty = _flatten(
+        self._penalty = flatten_weights(
             {
                 name: np.full(shape, task.alpha * name.startswith("coef"))
                 for name, shape in self._shapes.items()
             }
         )
-        self._weights = _flatten({name: start[name] for name in self._shapes})
+        self._weights = flatten_weights({name: start[name] for name in self._shapes})
         self._loss, self._gradient = math.inf, np.zeros(len(self._weights))
         self._step = np.zeros(len(self._weights))
         """The trial step from the accepted weights to the current iterate."""
@@ -188,12 +188,12 @@ class FederatedLBFGS:
     @property
     def point(self) -> dict[str, Floats]:
         """The iterate at which the next loss and gradient must be evaluated."""
-        return _unflatten(self._weights + self._step, self._shapes)
+        return unflatten_weights(self._weights + self._step, self._shapes)
 
     @property
     def best(self) -> dict[str, Floats]:
         """The best weights so far, which are the ones to predict with."""
-        return _unflatten(self._weights, self._shapes)
+        return unflatten_weights(self._weights, self._shapes)
 
     def update(self, aggregate: Arrays) -> bool:
         """Take one L-BFGS step with the loss and gradient summed over all devices. Return True if
@@ -209,7 +209,8 @@ class FederatedLBFGS:
         self._rows = rows
         point = self._weights + self._step
         gradient = (
-            _flatten({name: aggregate[f"slope/{name}"] for name in self._shapes}) / self._rows
+            flatten_weights({name: aggregate[f"slope/{name}"] for name in self._shapes})
+            / self._rows
             + self._penalty * point
         )
         loss = float(aggregate["loss"]) / self._rows + _dot(self._penalty * point, point) / 2.0
@@ -273,17 +274,3 @@ def _dot(a: Floats, b: Floats) -> float:
 
 def _norm(a: Floats) -> float:
     return math.sqrt(_dot(a, a))
-
-
-def _flatten(arrays: Arrays) -> Floats:
-    """Concatenate all arrays into one vector."""
-    return np.concatenate([np.ravel(a) for a in arrays.values()])
-
-
-def _unflatten(values: Floats, shapes: Mapping[str, tuple[int, ...]]) -> dict[str, Floats]:
-    """Split a flat vector into named arrays of the given shapes."""
-    weights, start = {}, 0
-    for name, shape in shapes.items():
-        end = start + math.prod(shape)
-        weights[name], start = values[start:end].reshape(shape), end
-    return weights

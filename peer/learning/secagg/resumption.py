@@ -81,7 +81,7 @@ def resume(
     `arrays[TOTALS]` holds this device's totals.
     """
     joined = np.asarray(arrays[TOTALS], np.int64)
-    compressed = _compress(joined)
+    compressed = zlib.compress(joined.astype("<i8").tobytes())
     own = _Claim(point.since, point.began, len(split_totals(joined)), len(compressed))
     slots = np.zeros((cohort.size, len(own)), np.int64)
     slots[cohort.position] = own
@@ -138,10 +138,6 @@ def _replay(algorithm: Algorithm[R], joined: FixedPointVector) -> Step:
             raise StepFailed("the totals of the interrupted run do not fit this one")
         step = algorithm.send(total.copy())
     return step
-
-
-def _compress(joined: FixedPointVector) -> bytes:
-    return zlib.compress(joined.astype("<i8").tobytes())
 
 
 def _distribute(compressed: bytes, size_bytes: int) -> Algorithm[FixedPointVector]:

@@ -20,9 +20,9 @@ from ..stats.sufficient_statistics import (
     MOMENTS,
     Floats,
     list_standardized,
+    sum_squares,
     target_unit,
     units,
-    unpack_triangle,
 )
 
 CHECKED_MODELS: Final = frozenset(
@@ -122,13 +122,9 @@ def _get_sums(task: Task, statistics: Arrays) -> Floats:
 
 def _get_squares(task: Task, statistics: Arrays) -> Floats | None:
     """Return the sums of squares in the layout of `_get_sums`, or None if the model has none."""
-    if "squares" in statistics:
-        squares = np.atleast_2d(statistics["squares"]).sum(axis=0)
-    elif "second" in statistics:
-        triangle = np.atleast_2d(statistics["second"]).sum(axis=0)
-        squares = unpack_triangle(triangle).diagonal()
-    else:
+    if "squares" not in statistics and "second" not in statistics:
         return None
+    squares = sum_squares(statistics)
     target = statistics["target"][1] if "target" in statistics else squares[-1]
     return np.append(squares[: len(task.columns)], target)
 

@@ -72,7 +72,8 @@ def decode_column_sums(task: Task, total: FixedPointVector) -> tuple[float, Floa
 
 def _compute_local_sums(task: Task, rows: Rows) -> list[Fraction]:
     sums: list[Fraction] = []
-    names, weights = _list_names(task), rows.weights
+    names = [*(column.origin for column in task.columns), task.target.name]
+    weights = rows.weights
     for k in list_standardized(task):
         values = rows.X[:, k] if k < len(task.columns) else rows.y
         sums += compute_power_sums(check_magnitude(names[k], values), weights)
@@ -93,10 +94,6 @@ def _arrange(task: Task, power_sums: list[Fraction]) -> Floats:
     moments = np.zeros((3, len(task.columns) + 1))
     moments[:, list_standardized(task)] = derive_moments(power_sums)
     return moments
-
-
-def _list_names(task: Task) -> list[str]:
-    return [*(column.origin for column in task.columns), task.target.name]
 
 
 def _merge_moments(parts: Sequence[Floats]) -> Floats:

@@ -216,6 +216,15 @@ def unpack_triangle(triangle: Floats) -> Floats:
     return square + np.triu(square, 1).T
 
 
+def sum_squares(statistics: Arrays) -> Floats:
+    """Return the sum of squares of each normalized column over all classes, from the array
+    `squares` or else `second`.
+    """
+    if "squares" in statistics:
+        return np.asarray(np.atleast_2d(statistics["squares"]).sum(axis=0))
+    return unpack_triangle(np.atleast_2d(statistics["second"]).sum(axis=0)).diagonal()
+
+
 @lru_cache(maxsize=4)
 def _triangle(size: int) -> tuple[NDArray[np.intp], NDArray[np.intp]]:
     return np.triu_indices(size)

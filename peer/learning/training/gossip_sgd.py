@@ -34,7 +34,6 @@ from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
 from ..learners.layers import standardize
-from ..learners.losses import softmax
 from ..models import LEARNERS, learner_of
 from ..stats.pooled_moments import ROW_NORM, compute_scaling
 from ..stats.sufficient_statistics import Floats
@@ -232,28 +231,3 @@ def rescale_control(task: Task, control: Arrays, old: Arrays, new: Arrays) -> di
     The conversion is linear, so the peers' control variates still sum to zero.
     """
     return learner_of(task).rescale_gradient(task, control, old, new)
-
-
-__all__ = [
-    "BATCH",
-    "DECAY_UPDATES",
-    "GAIN",
-    "RATE",
-    "SMOOTHING",
-    "STEPS",
-    "apply_exchange",
-    "clip_gradient",
-    "compensate_decay",
-    "compute_averaging_weight",
-    "compute_norm",
-    "gains",
-    "initial_weights",
-    "rescale_control",
-    "rescale_weights",
-    "sample_batches",
-    "softmax",
-    "standardize",
-    "train",
-    "update_average",
-    "zero_control_variate",
-]

@@ -8,7 +8,6 @@ federated model differ only in their data. Networks would overfit that way (test
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
 from typing import Final
 
 import numpy as np
@@ -17,7 +16,7 @@ from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
-from ..learners.layers import standardize
+from ..learners.layers import flatten_weights, standardize, unflatten_weights
 from ..models import learner_of
 from ..stats.pooled_moments import compute_scaling
 from ..stats.sufficient_statistics import Floats
@@ -68,11 +67,11 @@ def fit_local_baseline(task: Task, rows: Rows, statistics: Arrays) -> dict[str, 
 
     def loss(w: Floats) -> tuple[float, Floats]:
         value, gradient = learner.value_and_gradient(
-            task, _unflatten(w, shapes), x, target, row_weights
+            task, unflatten_weights(w, shapes), x, target, row_weights
         )
-        return value, _flatten(gradient)
+        return value, flatten_weights(gradient)
 
-    w = _flatten(learner.initial(task))
+    w = flatten_weights(learner.initial(task))
     value, gradient = loss(w)
     pairs: deque[tuple[Floats, Floats]] = deque(maxlen=MEMORY)
     for _ in range(MAX_ITERATIONS):
@@ -91,7 +90,7 @@ def fit_local_baseline(task: Task, rows: Rows, statistics: Arrays) -> dict[str, 
         if displacement @ gradient_change > 1e-12 * (displacement @ displacement):
             pairs.append((displacement, gradient_change))
         w, value, gradient = w + displacement, new, new_gradient
-    return _unflatten(w, shapes)
+    return unflatten_weights(w, shapes)
 
 
 def _fit_by_sgd(task: Task, rows: Rows, statistics: Arrays) -> dict[str, Floats]:
@@ -123,20 +122,6 @@ def _count_updates(rows_per_update: int, rows: int, n_parameters: int) -> int:
             min(max(round(PASSES * rows / rows_per_update), MIN_UPDATES), MAX_UPDATES, affordable),
         )
     )
-
-
-def _flatten(arrays: Arrays) -> Floats:
-    """Concatenate all arrays into one vector."""
-    return np.concatenate([np.ravel(a) for a in arrays.values()])
-
-
-def _unflatten(w: Floats, shapes: Mapping[str, tuple[int, ...]]) -> dict[str, Floats]:
-    """Split a flat vector into named arrays of the given shapes."""
-    ends = np.cumsum([int(np.prod(shape)) for shape in shapes.values()])
-    return {
-        name: part.reshape(shape)
-        for (name, shape), part in zip(shapes.items(), np.split(w, ends[:-1]), strict=True)
-    }
 
 
 def _apply_inverse_hessian(pairs: deque[tuple[Floats, Floats]], gradient: Floats) -> Floats:

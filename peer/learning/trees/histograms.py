@@ -4,7 +4,6 @@ in the aggregated histograms.
 
 from __future__ import annotations
 
-import hashlib
 import math
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
@@ -14,6 +13,7 @@ from numpy.typing import NDArray
 
 from protocol.cards.tree_settings import SPLITS_PER_LEVEL, TreeSettings
 
+from ..learners.layers import expand_seed
 from .binning import BinnedRows, Ints
 from .forest import NO_THRESHOLD
 from .gradient_packing import Packing
@@ -52,10 +52,7 @@ def draw_uniform(label: str, count: int) -> NDArray[np.float64]:
     """Return `count` pseudorandom numbers in [0, 1), seeded by `label` and identical on all devices
     and NumPy versions.
     """
-    words = np.frombuffer(
-        hashlib.shake_256(b"chinwag trees\0" + label.encode()).digest(8 * count), "<u8"
-    )
-    return np.asarray((words >> 11) * 2.0**-53)
+    return expand_seed(b"chinwag trees\0" + label.encode(), count)
 
 
 def sample_features(sizes: Ints, settings: TreeSettings, label: str) -> Ints:

@@ -57,10 +57,6 @@ def find_tree_alternative(model: str) -> str | None:
     )
 
 
-def _sums_histograms(task: Task) -> bool:
-    return KINDS[task.model].is_boosted and task.epsilon is None
-
-
 def describe_bins(task: Task) -> str:
     """Describe the number of bins that a task's trees use per column."""
     if task.setting("auto_bins", False):
@@ -89,7 +85,7 @@ def check_tree_limits(task: Task, limits: TreeLimits) -> None:
     """Raise DataError if a boosted-tree task uses smaller leaves, more bins or deeper trees than
     this device's privacy limits allow.
     """
-    if not _sums_histograms(task):
+    if not KINDS[task.model].is_boosted or task.epsilon is not None:
         return
     settings = resolve_tree_settings(task)
     if task.setting("auto_bins", False):  # The devices agree on a number within all their limits.

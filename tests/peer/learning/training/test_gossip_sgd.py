@@ -16,6 +16,8 @@ from sklearn.preprocessing import StandardScaler
 from peer.demo.digits import build_logistic_regression
 from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Classifier
+from peer.learning.learners.layers import standardize
+from peer.learning.learners.losses import softmax
 from peer.learning.local_statistics import compute_statistics, layout
 from peer.learning.models import fit, learner_of
 from peer.learning.stats.pooled_moments import compute_scaling
@@ -174,7 +176,7 @@ def test_every_learner_approaches_pooled_loss_on_non_iid_data(
     )
     statistics = compute_statistics(task, Rows(X, y))
     x, target = (
-        gossip_sgd.standardize(compute_scaling(task, statistics), X),
+        standardize(compute_scaling(task, statistics), X),
         learner_of(task).loss.target(task, statistics, y),
     )
 
@@ -272,7 +274,7 @@ def test_local_baseline_matches_sklearn(make_task, name):
     rows = Rows(X, y)
     statistics = compute_statistics(task, rows)
     model = fit(task, statistics, fit_local_baseline(task, rows, statistics))
-    x = gossip_sgd.standardize(compute_scaling(task, statistics), X)
+    x = standardize(compute_scaling(task, statistics), X)
     columns = 1 if len(task.target.classes) > 2 else 2
     reference = build_logistic_regression(
         task.alpha * len(y) / columns, max_iter=10_000, tol=1e-8
@@ -292,7 +294,7 @@ def test_scaling_matches_pooled_imputed_data(make_task):
     np.testing.assert_allclose(found.mean, filled.mean(0))
     np.testing.assert_allclose(found.deviation[:4], filled.std(0)[:4])
     assert found.deviation[4] == found.factor[4] == 0.0
-    x = gossip_sgd.standardize(found, X)
+    x = standardize(found, X)
     assert np.square(x).sum(1).mean() == pytest.approx(16.0)
 
 
@@ -327,8 +329,8 @@ def test_rescaled_control_variate_matches_recomputed_gradient(make_task):
     weights = {"coef": np.random.default_rng(1).normal(size=(4, 3)), "intercept": np.zeros(3)}
 
     def gradient(statistics: Mapping[str, Any], w: Mapping[str, Any]) -> dict[str, Any]:
-        x = gossip_sgd.standardize(compute_scaling(task, statistics), X)
-        error = gossip_sgd.softmax(x @ w["coef"] + w["intercept"]) - np.eye(3)[y]
+        x = standardize(compute_scaling(task, statistics), X)
+        error = softmax(x @ w["coef"] + w["intercept"]) - np.eye(3)[y]
         return {"coef": x.T @ error, "intercept": error.sum(0)}
 
     changed = gossip_sgd.rescale_control(task, gradient(old, weights), old, new)
