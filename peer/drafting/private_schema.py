@@ -52,7 +52,16 @@ def declare_public_values(request: NewTask, options: TaskOptions) -> NewTask:
         for column in categorical
         if options.categories.get(column.origin) or not column.has_single_category
     ]
-    _check_declarations(request, categorical, options)
+    classes: Sequence[str] = ()
+    if not set(request.target.classes) <= set(options.classes):
+        classes = request.target.classes
+    undeclared = {
+        column.origin: sorted(filter(None, column.texts or ()))
+        for column in categorical
+        if not options.categories.get(column.origin)
+    }
+    if classes or undeclared:
+        raise UndeclaredValues(request.target.name, classes, dict(sorted(undeclared.items())))
 
     columns = [column for column in request.columns if not column.texts]
     for column in categorical:
@@ -61,21 +70,6 @@ def declare_public_values(request: NewTask, options: TaskOptions) -> NewTask:
         columns += [NewColumn(**asdict(feature)) for feature in features]
     target = replace(request.target, classes=tuple(sorted(set(options.classes))))
     return replace(request, columns=tuple(columns), target=target)
-
-
-def _check_declarations(
-    request: NewTask, categorical: Sequence[NewColumn], options: TaskOptions
-) -> None:
-    classes: Sequence[str] = ()
-    if not set(request.target.classes) <= set(options.classes):
-        classes = request.target.classes
-    categories = {
-        column.origin: sorted(filter(None, column.texts or ()))
-        for column in categorical
-        if not options.categories.get(column.origin)
-    }
-    if classes or categories:
-        raise UndeclaredValues(request.target.name, classes, dict(sorted(categories.items())))
 
 
 def declare_public_definitions(request: NewTask, options: TaskOptions) -> NewTask:

@@ -305,16 +305,10 @@ def _apply_implications(chosen: TaskOptions, names: Mapping[str, str]) -> Resolv
         if getattr(options, rule.option) not in (None, rule.value):
             other = implied_by.get(rule.option) or _find_feature(options, rule.option)
             if not rule.overrides:
-                raise DraftError(
-                    _format_sentence(
-                        f"{names[rule.feature]} cannot be combined with {names[other]}: {rule.reason}"
-                    )
-                )
-            warnings.append(
-                _format_sentence(
-                    f"{names[other]} has no effect with {names[rule.feature]}: {rule.reason}"
-                )
-            )
+                problem = f"{names[rule.feature]} cannot be combined with {names[other]}"
+                raise DraftError(_format_sentence(problem, rule.reason))
+            problem = f"{names[other]} has no effect with {names[rule.feature]}"
+            warnings.append(_format_sentence(problem, rule.reason))
         implied_by.setdefault(rule.option, rule.feature)
         options = replace(options, **{rule.option: rule.value})
     return ResolvedOptions(options, tuple(warnings))
@@ -335,16 +329,10 @@ def _check_conflicts(options: TaskOptions, names: Mapping[str, str]) -> list[str
         if not (FEATURES[rule.feature].is_used(options) and FEATURES[rule.other].is_used(options)):
             continue
         if rule.is_refused:
-            raise DraftError(
-                _format_sentence(
-                    f"{names[rule.feature]} cannot be combined with {names[rule.other]}: {rule.reason}"
-                )
-            )
-        warnings.append(
-            _format_sentence(
-                f"{names[rule.other]} is not covered by {names[rule.feature]}: {rule.reason}"
-            )
-        )
+            problem = f"{names[rule.feature]} cannot be combined with {names[rule.other]}"
+            raise DraftError(_format_sentence(problem, rule.reason))
+        problem = f"{names[rule.other]} is not covered by {names[rule.feature]}"
+        warnings.append(_format_sentence(problem, rule.reason))
     return warnings
 
 
@@ -353,15 +341,13 @@ def _check_model(model: str, options: TaskOptions, names: Mapping[str, str]) -> 
         raise DraftError(f"There is no model {model[:64]!r}.")
     for rule in REQUIREMENTS:
         if FEATURES[rule.feature].is_used(options) and not rule.is_supported(model):
-            raise DraftError(
-                _format_sentence(
-                    f"the model {model} cannot be used with {names[rule.feature]}: {rule.reason}"
-                )
-            )
+            problem = f"the model {model} cannot be used with {names[rule.feature]}"
+            raise DraftError(_format_sentence(problem, rule.reason))
 
 
-def _format_sentence(text: str) -> str:
-    """End `text` with a period, and capitalize it unless it starts with the name of a parameter."""
+def _format_sentence(problem: str, reason: str) -> str:
+    """Return a sentence, which is capitalized unless it starts with the name of a parameter."""
+    text = f"{problem}: {reason}"
     if text.startswith((*TITLES.values(), "the model", "a second")):
         text = text[0].upper() + text[1:]
     return text.rstrip(".") + "."

@@ -129,15 +129,11 @@ def choose_candidate(losses: list[Floats]) -> int:
     `losses` holds each candidate's per-row losses, in order of preference.
     """
     lowest = min(losses, key=lambda loss: np.nan_to_num(loss.mean(), nan=np.inf))
-    excesses = (loss - lowest for loss in losses)
-    return next(
-        (
-            k
-            for k, excess in enumerate(excesses)
-            if excess.mean() <= STANDARD_ERRORS * excess.std() / len(excess) ** 0.5
-        ),
-        0,
-    )
+    for index, loss in enumerate(losses):
+        excess = loss - lowest
+        if excess.mean() <= STANDARD_ERRORS * excess.std() / len(excess) ** 0.5:
+            return index
+    return 0
 
 
 def find_seen_classes(

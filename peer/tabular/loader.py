@@ -19,7 +19,7 @@ from protocol.cards.tasks import DEFAULT_MAX_ROWS, Column, Task
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.errors import DataError
 from ..text.user_messages import add_hint
-from .dates.date_formats import DateFormatDetector
+from .dates.date_formats import detect_date_format
 from .encoding.clipping import clip_to_range
 from .encoding.derived_table import derive_table
 from .encoding.feature_builder import FeatureBuilder
@@ -108,7 +108,8 @@ def read_rows_and_table(
     """
 
     def load(table: Table) -> tuple[Rows, Table, NDArray[np.bool_]]:
-        rows, table, is_kept = _load_rows(
+        load_rows = _load_several_targets if task.extra_targets else _load_rows
+        rows, table, is_kept = load_rows(
             task,
             table,
             mapping,
@@ -216,15 +217,7 @@ def _load_rows(
     allow_missing: bool,
     keep_outliers: bool,
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
-    if task.extra_targets:
-        return _load_several_targets(
-            task,
-            table,
-            mapping,
-            on_progress,
-            allow_missing=allow_missing,
-            keep_outliers=keep_outliers,
-        )
+
     inferring, reading = split_progress(on_progress)
     prepared = prepare_table(
         task, table, mapping, inferring, purpose="scoring" if allow_missing else "training"
@@ -252,7 +245,8 @@ def _load_rows(
         if not is_known.all():
             notes.append(target.describe_missing(is_known))
     if mapped.is_noisy:
-        is_complete = _mark_complete_rows(task, X)
+        required = [index for index, column in enumerate(task.columns) if not column.is_gappy]
+        is_complete = ~np.isnan(X[:, required]).any(axis=1)
         if not is_complete.all():
             notes.append(
                 f"The task does not allow missing values, so {np.count_nonzero(~is_complete):,} of the rows are left out."
@@ -279,12 +273,6 @@ def _load_rows(
         prepared.source,
         prepared.expand(is_known),
     )
-
-
-def _mark_complete_rows(task: Task, X: NDArray[np.float64]) -> NDArray[np.bool_]:
-    """Return a mask of the rows that have a value in every column that requires one."""
-    required = [index for index, column in enumerate(task.columns) if not column.is_gappy]
-    return np.asarray(~np.isnan(X[:, required]).any(axis=1))
 
 
 def _load_several_targets(
@@ -457,9 +445,7 @@ def read_manual_row(
     for name in names:
         value = values.get(name)
         cells[name] = ("" if value is None else str(value).strip(),)
-        detector = DateFormatDetector(allow_unix=True)
-        detector.add(cells[name])
-        date_formats[name] = detector.form
+        date_formats[name] = detect_date_format(cells[name], allow_unix=True)
     # One row is too few to infer formats from, so its numbers are read as plain ones.
     table = MemorySource("the entered values", columns=cells).open()
     locations = {name: place for place, name in enumerate(names)}

@@ -28,18 +28,11 @@ count.
 """
 
 
-def propose_card(
-    fields: CardFields,
-    *,
-    units: Mapping[str, str] | None = None,
-    ranges: Mapping[str, tuple[float, float]] | None = None,
-    has_gaps: bool | None = None,
-) -> dict[str, Any]:
+def propose_card(fields: CardFields, *, units: Mapping[str, str] | None = None) -> dict[str, Any]:
     """Build the JSON definition of a new task from the features, target and model inferred from a
     data file.
 
-    `units` and `ranges` are per-column overrides. `has_gaps` overrides whether features may have
-    missing values.
+    `units` are per-column overrides.
     """
     # Columns with a single category may be removed again when the task is planned, so they do not
     # affect the others.
@@ -53,14 +46,13 @@ def propose_card(
     )
     columns = []
     for column in fields.columns:
-        low, high = (ranges or {}).get(column.name, (None, None))
-        is_gappy = has_gaps if has_gaps is not None else column.is_gappy or is_nullable_by_default
+        is_gappy = column.is_gappy or is_nullable_by_default
         entry = {
             "name": column.name,
             "is_gappy": is_gappy and column.texts is None,
             "unit": (units or {}).get(column.name, column.unit),
-            "low": low,
-            "high": high,
+            "low": None,
+            "high": None,
         }
         columns.append(
             entry

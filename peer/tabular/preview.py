@@ -22,7 +22,7 @@ from ..learning.errors import DataError
 from ..learning.trees.privacy_limits import find_tree_alternative
 from ..text.cell_text import MISSING, parse_float
 from ..text.user_messages import UserMessage, get_cause
-from .dates.date_formats import DateFormatDetector
+from .dates.date_formats import detect_date_format
 from .dates.split_timestamps import find_clock_column, find_date_column, lacks_time_of_day
 from .encoding.row_display import EMPTY_PREVIEW, decode_row
 from .io.file_validation import source_id, source_label
@@ -90,8 +90,6 @@ def inspect_source(
     try:
         if chosen is not None and obstacle is None:
             card = propose_card(derive_card_fields(profile))
-        else:
-            card = None
     except DataError as error:
         obstacle = error.sentence
     if card and KINDS[card["model"]].is_summed:
@@ -220,9 +218,9 @@ def _is_target_candidate(cells: Sequence[str]) -> bool:
         return False
     if all(parse_float(cell.replace(",", ".")) is not None for cell in distinct):
         return True
-    detector = DateFormatDetector()
-    detector.add(present)
-    return detector.form is None and len(distinct) <= min(MAX_CLASSES, len(present) // 2)
+    return detect_date_format(present) is None and len(distinct) <= min(
+        MAX_CLASSES, len(present) // 2
+    )
 
 
 def preview(
@@ -333,13 +331,8 @@ def _find_newest_rows(
 def _has_descending_dates(rows: Sequence[Sequence[str]]) -> bool:
     """Return True if the first date column is in descending order."""
     for cells in zip(*rows, strict=True):
-        detector = DateFormatDetector()
-        detector.add(cells)
-        if (
-            (form := detector.form) is not None
-            and form.has_date
-            and not all(map(parse_float, cells))
-        ):
+        form = detect_date_format(cells)
+        if form is not None and form.has_date and not all(map(parse_float, cells)):
             moments = form.parse(cells)
             return bool(moments[0] > moments[-1])
     return False

@@ -24,7 +24,7 @@ from ..learning.holdout import Hashes, distinguish_duplicates, mix_bits
 from ..learning.stats.sufficient_statistics import Floats
 from ..text.cell_text import MISSING, find_similar_name
 from ..text.user_messages import add_hint
-from .dates.date_formats import DateFormatDetector
+from .dates.date_formats import detect_date_format
 from .io.table import Table
 from .mapping.column_mapping import resolve_task_mapping
 
@@ -162,8 +162,11 @@ def read_split_columns(
         start = span.stop
     groups = _hash_groups(cells[by])[is_kept] if by else None
     times = _parse_times(table, places[time], cells[time])[is_kept] if time else None
-    if by and groups is not None:
-        _check_groups(by, groups)
+    if groups is not None and len(np.unique(groups)) < 2:
+        raise DataError(
+            f"{by} has the same value in every row, so it cannot split them.",
+            "choose another column for --split-by",
+        )
     if times is not None and len(np.unique(times[np.isfinite(times)])) < 2:
         raise DataError(
             f"{time} does not hold two different dates or numbers.",
@@ -199,14 +202,6 @@ def read_groups(table: Table, is_kept: NDArray[np.bool_], by: str, row_hashes: H
     is_missing = _mark_missing(cells)[is_kept]
     groups[is_missing] = distinguish_duplicates(row_hashes[is_missing])
     return groups
-
-
-def _check_groups(by: str, groups: Hashes) -> None:
-    if len(np.unique(groups)) < 2:
-        raise DataError(
-            f"{by} has the same value in every row, so it cannot split them.",
-            "choose another column for --split-by",
-        )
 
 
 def _mark_missing(cells: Sequence[str]) -> NDArray[np.bool_]:
@@ -264,12 +259,11 @@ def _parse_times(table: Table, place: int, cells: Sequence[str]) -> Floats:
 
     A missing time becomes minus infinity, which places its row in the training set.
     """
-    detector = DateFormatDetector()
-    detector.add(cells)
-    if detector.form is None:
+    form = detect_date_format(cells)
+    if form is None:
         numbers = table.parse_numbers(place, cells)[0]
         return np.where(np.isnan(numbers), -np.inf, numbers)
-    moments = detector.form.parse(cells)
+    moments = form.parse(cells)
     return np.where(np.isnat(moments), -np.inf, moments.astype(np.int64))
 
 
@@ -277,15 +271,12 @@ def _is_candidate(name: str, cells: Sequence[str]) -> bool:
     """Return True if a column's name or first values suggest a subject identifier or a timestamp by
     which to split training and test rows.
     """
-    detector = DateFormatDetector()
-    detector.add(
-        [cell for cell in cells[:MIN_DISTINCT] if not cell.replace(".", "", 1).isdigit()] or [""]
-    )
+    texts = [cell for cell in cells[:MIN_DISTINCT] if not cell.replace(".", "", 1).isdigit()]
     return bool(
         IDENTIFIER_NAME.fullmatch(name)
         or may_identify_subjects(name, cells)
         or TIME_NAME.fullmatch(name)
-        or detector.form
+        or detect_date_format(texts or [""])
     )
 
 

@@ -232,11 +232,8 @@ class Partner(Party):
             self.task.has_too_few_columns(self._count_columns())
             and not self.task.terms.disclose_values
         ):
-            message = "Predictions are withheld: so few columns are in use that scores would reveal their approximate values."
-            raise StepError(
-                "no-predictions",
-                message,
-                f"chinwag task accept {quote(self.card.name)} --disclose-values",
+            raise self._build_refusal(
+                "so few columns are in use that scores would reveal their approximate values"
             )
 
     def _check_determined_columns(self, batch: int) -> None:
@@ -246,12 +243,13 @@ class Partner(Party):
         determined = self._find_determined_columns(batch)
         self.report["determined_columns"] = determined
         if determined and not self.task.terms.disclose_values:
-            message = f"Predictions are withheld: for many rows, the score would reveal the value of {', '.join(determined)}."
-            raise StepError(
-                "no-predictions",
-                message,
-                f"chinwag task accept {quote(self.card.name)} --disclose-values",
+            raise self._build_refusal(
+                f"for many rows, the score would reveal the value of {', '.join(determined)}"
             )
+
+    def _build_refusal(self, reason: str) -> StepError:
+        remedy = f"chinwag task accept {quote(self.card.name)} --disclose-values"
+        return StepError("no-predictions", f"Predictions are withheld: {reason}.", remedy)
 
     def _find_determined_columns(self, batch: int) -> list[str]:
         if batch not in self._determined_columns:

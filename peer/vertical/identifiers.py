@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from protocol.vertical import JoinRule
 
 from ..learning.errors import DataError
-from ..tabular.dates.date_formats import DateFormatDetector
+from ..tabular.dates.date_formats import detect_date_format
 from ..tabular.io.table import quote_cell
 from ..text.user_messages import add_hint, suggest_options
 
@@ -104,9 +104,8 @@ def _parse_times(
     texts: Sequence[str], timezone: str | None, locate: Callable[[int], str]
 ) -> list[int | None]:
     """Convert timestamps to Unix time. A date without a time of day denotes that day in UTC."""
-    zone, detector = _load_timezone(timezone), DateFormatDetector()
-    detector.add(texts)
-    form = detector.form
+    zone = _load_timezone(timezone)
+    form = detect_date_format(texts)
     moments = (
         form.parse(texts).tolist() if form is not None and form.has_date else [None] * len(texts)
     )

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from protocol.cards.tasks import Column, Settings, Target, Task, Thresholds
 from protocol.vertical import VerticalCard
 
+from ..learning.learners.losses import softmax
 from ..learning.models import fit
 from ..learning.stats.sufficient_statistics import Floats, pack_triangle
 
@@ -105,8 +106,7 @@ def compute_probabilities(scores: Floats, calibration: Floats | None) -> Floats:
         scores if calibration is None else calibration[0] * scores + calibration[1:],
         ((0, 0), (1, 0)),
     )
-    odds = np.exp(logits - logits.max(axis=1, keepdims=True))
-    return np.asarray(odds / odds.sum(axis=1, keepdims=True))
+    return softmax(logits)
 
 
 def fit_calibration(scores: Floats, targets: Floats) -> Floats:

@@ -206,7 +206,7 @@ def _value(x: Any) -> Any:
     return x.value if isinstance(x, TracedArray) else x
 
 
-def _promote_types(graph: OnnxGraph, inputs: Sequence[Any]) -> list[Any]:
+def _promote_types(inputs: Sequence[Any]) -> list[Any]:
     """Cast all inputs to float64 if any of them is float64, because ONNX does not promote types."""
     is_float = any(np.asarray(_value(x)).dtype == np.float64 for x in inputs)
     if not is_float:
@@ -221,7 +221,7 @@ def _promote_types(graph: OnnxGraph, inputs: Sequence[Any]) -> list[Any]:
 
 
 def _map_operation(operation: str) -> Callable[[OnnxGraph, Sequence[Any], Any], TracedArray]:
-    return lambda graph, inputs, value: graph.step(operation, _promote_types(graph, inputs), value)
+    return lambda graph, inputs, value: graph.step(operation, _promote_types(inputs), value)
 
 
 def _square(graph: OnnxGraph, inputs: Sequence[Any], value: Any) -> TracedArray:
@@ -249,7 +249,7 @@ def _reduce(
 def _where(graph: OnnxGraph, args: Any, options: Any) -> TracedArray:
     condition, yes, no = args
     return graph.step(
-        "Where", [condition, *_promote_types(graph, [yes, no])], np.where(*map(_value, args))
+        "Where", [condition, *_promote_types([yes, no])], np.where(*map(_value, args))
     )
 
 
@@ -259,7 +259,7 @@ def _concatenate(graph: OnnxGraph, args: Any, options: Any) -> TracedArray:
         raise NotTraceable("concatenates rows")
     return graph.step(
         "Concat",
-        _promote_types(graph, pieces),
+        _promote_types(pieces),
         np.concatenate([_value(p) for p in pieces], axis=axis),
         axis=axis,
     )

@@ -143,17 +143,10 @@ def _arrays(weights: Arrays) -> list[Floats]:
     """List an MLP's coefficient and intercept arrays in layer order, padded with empty arrays to
     three layers.
     """
-    return [
-        np.array(weights.get(name, np.zeros(shape)))
-        for name, shape in (
-            ("coef", ()),
-            ("intercept", ()),
-            ("coef2", ()),
-            ("intercept2", ()),
-            ("coef3", (0, 0)),
-            ("intercept3", (0,)),
-        )
-    ]
+    arrays = [np.array(weights[name]) for layer in layer_names(len(weights) // 2) for name in layer]
+    if "coef3" not in weights:
+        arrays += [np.zeros((0, 0)), np.zeros(0)]
+    return arrays
 
 
 def _list_layers(model: NeuralClassifier | NeuralRegression) -> tuple[list[Floats], list[Floats]]:

@@ -47,14 +47,10 @@ def find_tree_alternative(model: str) -> str | None:
     """Return the boosted model that solves the same kind of problem as `model`, or None if there is
     no other one.
     """
-    return next(
-        (
-            name
-            for name, kind in KINDS.items()
-            if kind.is_boosted and kind.does == KINDS[model].does and name != model
-        ),
-        None,
-    )
+    for name, kind in KINDS.items():
+        if kind.is_boosted and kind.does == KINDS[model].does and name != model:
+            return name
+    return None
 
 
 def describe_bins(task: Task) -> str:

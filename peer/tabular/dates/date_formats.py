@@ -428,3 +428,10 @@ class DateFormatDetector:
         if self._chronologies[DAY_FIRST].is_better_sorted(self._chronologies[MONTH_FIRST]):
             return DAY_FIRST, None
         return DAY_FIRST, MONTH_FIRST
+
+
+def detect_date_format(cells: Sequence[str], *, allow_unix: bool = False) -> DateFormat | None:
+    """Return the format of a whole column, or None if it holds no dates or times."""
+    detector = DateFormatDetector(allow_unix=allow_unix)
+    detector.add(cells)
+    return detector.form

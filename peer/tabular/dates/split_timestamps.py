@@ -16,7 +16,7 @@ from protocol.cards.forecasts import DAY_S, HOUR_S
 
 from ...learning.stats.sufficient_statistics import Floats
 from ..io.table import Table
-from .date_formats import TIME_NAME, DateFormat, DateFormatDetector
+from .date_formats import TIME_NAME, DateFormat, detect_date_format
 
 SAMPLE_ROWS: Final = 500
 """Number of leading rows from which the columns are recognized."""
@@ -126,6 +126,4 @@ def _read_samples(table: Table) -> dict[str, Sequence[str]]:
 
 
 def _detect_format(cells: Sequence[str]) -> DateFormat | None:
-    detector = DateFormatDetector()
-    detector.add([cell for cell in cells if not cell.startswith("24:00")])
-    return detector.form
+    return detect_date_format([cell for cell in cells if not cell.startswith("24:00")])

@@ -24,7 +24,7 @@ from ...expressions.task_definitions import evaluate_definitions, list_compared_
 from ...learning.errors import DataError
 from ...text.cell_text import category_key
 from ...text.user_messages import add_hint
-from ..dates.date_formats import DateFormatDetector
+from ..dates.date_formats import detect_date_format
 from ..io.fast_numbers import NumberCells
 from ..io.growing_file_reader import ProgressCallback
 from ..io.non_data_row_filter import IrregularLines
@@ -131,9 +131,7 @@ def derive_table(
     date_formats = dict(mapped.date_formats)
     for name in names:
         if frame.schema[name].is_date:
-            detector = DateFormatDetector()
-            detector.add(["2000-01-31"])
-            date_formats[name] = detector.form
+            date_formats[name] = detect_date_format(["2000-01-31"])
     return replace(
         mapped,
         table=derived,

@@ -129,7 +129,12 @@ class FeatureBuilder:
             elif column.source is None:
                 self._values[k].append(self._parse_numbers(block, column))
         for column in self._undated:
-            self._check_undated(block, column)
+            for row, cell in enumerate(self._mapped.get_cells(block, column.origin)):
+                if cell.lower() not in NUMERIC_MISSING:
+                    message = (
+                        f"{column.origin} is {quote_cell(cell)} where a date or time is needed"
+                    )
+                    raise self._build_row_error(block, row, column, message)
         for outputs, encoder in self._encoders:
             cells = self._mapped.get_cells(block, self._task.columns[outputs[0]].origin)
             for k, values in zip(outputs, encoder.encode(cells).T, strict=True):
@@ -178,16 +183,6 @@ class FeatureBuilder:
         values = np.array([codes[cell] for cell in cells], dtype=np.float64)
         self._check_missing(block, column, values)
         return values
-
-    def _check_undated(self, block: Block, column: Column) -> None:
-        for row, cell in enumerate(self._mapped.get_cells(block, column.origin)):
-            if cell.lower() not in NUMERIC_MISSING:
-                raise self._build_row_error(
-                    block,
-                    row,
-                    column,
-                    f"{column.origin} is {quote_cell(cell)} where a date or time is needed",
-                )
 
     def _check_range(self, block: Block, column: Column, values: Floats) -> None:
         is_clipped = self._task.has_private_sums  # `clip_to_range` handles these values later.

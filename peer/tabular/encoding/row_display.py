@@ -79,14 +79,10 @@ def _decode_category(columns: Sequence[Column], values: Sequence[float]) -> str:
     for column, value in zip(columns, values, strict=True):
         if value == 1.0:
             return "other" if column.is_other else (column.texts or ("",))[0] or MISSING_TEXT
-    return next(
-        (
-            text
-            for text in listed
-            if all(column.is_other or text not in (column.texts or ()) for column in columns)
-        ),
-        MISSING_TEXT,
-    )
+    for text in listed:
+        if all(column.is_other or text not in (column.texts or ()) for column in columns):
+            return text
+    return MISSING_TEXT
 
 
 def _decode_date(parts: Mapping[str, float]) -> str:

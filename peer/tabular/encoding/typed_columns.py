@@ -74,15 +74,9 @@ def _scan_table(
         for name, arrays in parts.items():
             if name in distinct:
                 indices = distinct[name]
-                arrays.append(
-                    np.array(
-                        [
-                            indices.setdefault(cell, len(indices))
-                            for cell in mapped.get_cells(block, name)
-                        ],
-                        float,
-                    )
-                )
+                cells = mapped.get_cells(block, name)
+                codes = [indices.setdefault(cell, len(indices)) for cell in cells]
+                arrays.append(np.array(codes, float))
                 continue
             numbers, invalid = mapped.parse_numbers(block, name)
             invalid = invalid or np.flatnonzero(np.abs(numbers) > NUMBER.high).tolist()

@@ -43,16 +43,13 @@ class _Column:
     low: float | None
     high: float | None
 
-    def may_continue(self, cell: str) -> bool:
-        return self._is_within(cell, WIDE_MARGIN)
-
     def is_typical(self, cell: str) -> bool:
         form = _get_form(cell)
         if form[0] == CellKind.MISSING or not self.forms:
             return True
-        return form in self.forms and self._is_within(cell, NARROW_MARGIN)
+        return form in self.forms and self.may_continue(cell, NARROW_MARGIN)
 
-    def _is_within(self, cell: str, margin: float) -> bool:
+    def may_continue(self, cell: str, margin: float = WIDE_MARGIN) -> bool:
         number = _parse_number(cell)
         if number is None or self.low is None or self.high is None:
             return True

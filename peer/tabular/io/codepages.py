@@ -97,14 +97,10 @@ def detect_code_page(sample: bytes, blocks: Callable[[], Iterable[bytes]]) -> st
     letters = [letter for letter in sample.decode("utf-8", "replace") if letter > "\x7f"]
     if letters.count("\ufffd") <= MAX_NON_UTF8_FRACTION * len(letters):
         return MIXED
-    return next(
-        (
-            page
-            for page in (*_rank_code_pages(sample), DEFAULT_CODE_PAGE)
-            if _is_readable(blocks(), page)
-        ),
-        "latin-1",
-    )
+    for page in (*_rank_code_pages(sample), DEFAULT_CODE_PAGE):
+        if _is_readable(blocks(), page):
+            return page
+    return "latin-1"
 
 
 def _rank_code_pages(sample: bytes) -> tuple[str, ...]:

@@ -27,6 +27,7 @@ from protocol.wire import WireError
 from ...learning.embeddings import find_embedding, parse_embedding
 from ...learning.errors import DataError
 from ...text.cell_text import MISSING, parse_float
+from ..encoding.encoders import select_overrides
 from ..io.label_text import find_spelling
 from ..io.table import process_table
 from ..loader import prepare_table, read_rows
@@ -168,12 +169,9 @@ def _group_cells(
     mapping: Mapping[str, str],
     has_decimal_comma: bool,
 ) -> dict[str, int]:
-    prefix, listed = f"{name}:", {card_key(text) for text in known}
-    meanings = {
-        card_key(key.removeprefix(prefix), has_decimal_comma): text
-        for key, text in mapping.items()
-        if key.startswith(prefix)
-    }
+    listed = {card_key(text) for text in known}
+    overrides = select_overrides(mapping, name)
+    meanings = {card_key(cell, has_decimal_comma): text for cell, text in overrides.items()}
     counts: Counter[str] = Counter()
     for cell, rows in cells.items():
         text = meanings.get(card_key(cell, has_decimal_comma), class_key(cell, has_decimal_comma))
@@ -200,7 +198,9 @@ def _are_doubtful(
     local = {card_key(text): rows for text, rows in counts.items()}
     listed = {card_key(text) for text in classes}
     is_respelled = any(_is_respelled(card_key(label), local, listed) for label in unknown)
-    return is_respelled or _is_recoded(local.keys(), listed) or _is_quantity({*local, *listed})
+    labels = {*local, *listed}
+    is_quantity = len(labels) > MAX_INTEGER_CLASSES and None not in map(parse_float, labels)
+    return is_respelled or _is_recoded(local.keys(), listed) or is_quantity
 
 
 def _is_recoded(local: Collection[str], listed: Collection[str]) -> bool:
@@ -216,12 +216,6 @@ def _is_recoded(local: Collection[str], listed: Collection[str]) -> bool:
         and None not in ours
         and any(theirs == values for values in shifted)
         and 0 in ours | theirs
-    )
-
-
-def _is_quantity(labels: Collection[str]) -> bool:
-    return len(labels) > MAX_INTEGER_CLASSES and all(
-        parse_float(label) is not None for label in labels
     )
 
 

@@ -164,9 +164,11 @@ class LabelMapper:
             suggestion = "."
         message = f"{capitalize_first(self._unknown[first])}: the target {target} is {quote_cell(first)}, which is none of the task's classes"
         if self._is_amount():
+            command = ["chinwag", "task", "new", f"{target}-number", "--target", target]
+            command += ["--kind", f"{target}=number", "--data", str(self._table.source)]
             raise DataError(
                 f"{message} ({format_list(classes)}). The task treats {target} as class labels; to predict a number, create a new task.",
-                shlex.join(["chinwag", *self._regression_command()]),
+                shlex.join(command),
             )
         if self._is_media and accepts_classes(self._task):
             # The owner does not know the table of vectors, and `status` shows only the sentence.
@@ -224,21 +226,6 @@ class LabelMapper:
         return len(classes) > 2 and all(
             parse_float(class_key(text)) is not None for text in (*classes, *self._unknown)
         )
-
-    def _regression_command(self) -> list[str]:
-        """Return the command arguments that create a regression task for this file."""
-        target = self._task.target.name
-        return [
-            "task",
-            "new",
-            f"{target}-number",
-            "--target",
-            target,
-            "--kind",
-            f"{target}=number",
-            "--data",
-            str(self._table.source),
-        ]
 
     def _suggest_mapping(self) -> str:
         """Return a `chinwag data map` command for the unknown labels."""

@@ -11,7 +11,7 @@ from typing import Literal
 
 from protocol.cards.task_definitions import TaskDefinitions
 from protocol.cards.task_record import list_derived_names
-from protocol.cards.tasks import Column, Target, Task
+from protocol.cards.tasks import Column, Task
 from protocol.studies.queries import StudyColumn
 from protocol.wire import WireError
 
@@ -139,11 +139,11 @@ def request_task_columns(
     """
     used = list_feature_columns(task)
     if needs_target:
-        used += [
-            _request_target(target)
-            for target in (task.target, *(task.extra_targets or ()))
-            if target.name not in absent_targets
-        ]
+        for target in (task.target, *(task.extra_targets or ())):
+            if target.name not in absent_targets:
+                kind: ColumnKind = "category" if target.classes else "number"
+                column = RequestedColumn(target.name, kind, categories=target.classes)
+                used.append(replace(column, allows_missing=False, is_required=True))
     derived = list_derived_names(task)
     columns = {(column.name, column.kind): column for column in used if column.name not in derived}
     definitions = None
@@ -184,10 +184,3 @@ def _get_kind(column: Column) -> ColumnKind:
     if column.part is not None:
         return "timestamp"
     return "category" if column.texts is not None or column.is_category else "number"
-
-
-def _request_target(target: Target) -> RequestedColumn:
-    kind: ColumnKind = "category" if target.classes else "number"
-    return RequestedColumn(
-        target.name, kind, categories=target.classes, allows_missing=False, is_required=True
-    )

@@ -461,7 +461,12 @@ class FormatDetector:
                 inferred_example = f"{digits}={taken}"
         codes = self._select_codes(file, notes)
         outliers = self._find_outliers(file, 1000.0 if thousands else 1.0)
-        notes += self._describe_outliers(outliers)
+        for value in outliers:
+            text = f"{value:.15g}"
+            start = f"{self.name}: {text} stands apart from all other values"
+            notes.append(
+                self._offer(f"{start} but was read as a number.", "means missing", text, "NA")
+            )
         notes += [
             UserMessage(note, column=self.card_name or self.name) for note in self._describe_words()
         ]
@@ -497,14 +502,6 @@ class FormatDetector:
         outliers = extremes.find_outliers({*missing, *doubtful, *self._find_declared_codes()})
         return tuple(value for value in outliers if value not in self.overrides.values())
 
-    def _describe_outliers(self, outliers: Sequence[float]) -> Iterator[str]:
-        for value in outliers:
-            text = f"{value:.15g}"
-            start = (
-                f"{self.name}: {text} stands apart from all other values but was read as a number."
-            )
-            yield self._offer(start, "means missing", text, "NA")
-
     def _select_codes(self, file: FileConventions, notes: list[str]) -> list[float]:
         """Return the numeric codes, such as -999, to treat as missing automatically, and append
         messages about them to `notes`.
@@ -523,22 +520,14 @@ class FormatDetector:
         """
         for code in (*missing, *doubtful):
             text = f"{code:.12g}"
-            count = self.values.codes[code] or self.ambiguous_values.codes.total()
+            cells = plural(self.values.codes[code] or self.ambiguous_values.codes.total(), "cell")
             start = f"{self.name}: {text} stands apart from all other values"
             if code in missing:
-                yield self._offer(
-                    f"{start} and counts as missing ({plural(count, 'cell')}).",
-                    "was measured",
-                    text,
-                    text,
-                )
+                statement = f"{start} and counts as missing ({cells})."
+                yield self._offer(statement, "was measured", text, text)
             else:
-                yield self._offer(
-                    f"{start} but was read as a number ({plural(count, 'cell')}).",
-                    "means missing",
-                    text,
-                    "NA",
-                )
+                statement = f"{start} but was read as a number ({cells})."
+                yield self._offer(statement, "means missing", text, "NA")
 
     def _describe_words(self) -> Iterator[str]:
         """Yield notes on the cells of a numeric column that are not plain numbers."""

@@ -41,9 +41,9 @@ from .column_types import (
     NUMERIC_TYPES,
     TEXT,
     YES_NO,
+    count_frequent_categories,
     group_spellings,
     infer_text_type,
-    is_valid_category,
 )
 from .high_cardinality_categories import select_tree_categories
 from .override_notes import offer_kind
@@ -427,7 +427,8 @@ class ColumnProfiler:
             bars = ()
         distinct = len(self.spellings) if self.is_complete else MAX_CLASSES + 1
         if self.column_type in CATEGORICAL_TYPES and not self.is_target:
-            texts = self._frequent_categories()
+            frequent = count_frequent_categories(self.category_counts, self.n_empty)
+            texts = tuple(sorted(frequent, key=category_sort_key))
         else:
             texts = ()
         missing = self.dates.n_missing if self.column_type == DATE else self.missing
@@ -463,28 +464,8 @@ class ColumnProfiler:
         is_text = self.column_type == TEXT and (self.is_code or self.numbers < self.n_invalid)
         if not is_text or self.declared_type or self.is_target or not self.is_complete:
             return ()
-        return tuple(
-            sorted(
-                select_tree_categories(self.name, self.category_counts, self.n_empty),
-                key=category_sort_key,
-            )
-        )
-
-    def _frequent_categories(self) -> tuple[str, ...]:
-        """Return the sorted categories that have a valid name and at least MIN_CATEGORY_ROWS rows,
-        with "" for missing values.
-        """
-        rows = self.category_counts | {"": self.n_empty}
-        return tuple(
-            sorted(
-                (
-                    text
-                    for text, count in rows.items()
-                    if count >= MIN_CATEGORY_ROWS and is_valid_category(text)
-                ),
-                key=category_sort_key,
-            )
-        )
+        selected = select_tree_categories(self.name, self.category_counts, self.n_empty)
+        return tuple(sorted(selected, key=category_sort_key))
 
     def classes(self, rows: int) -> dict[str, int]:
         """Return the row count per label, or {} if the column does not look like a classification

@@ -112,6 +112,17 @@ def is_valid_category(text: str) -> bool:
     return True
 
 
+def count_frequent_categories(counts: Mapping[str, int], n_missing: int) -> dict[str, int]:
+    """Return the rows of the categories that have a valid name and at least MIN_CATEGORY_ROWS rows,
+    with "" for missing values.
+    """
+    return {
+        text: rows
+        for text, rows in {**counts, "": n_missing}.items()
+        if rows >= MIN_CATEGORY_ROWS and is_valid_category(text)
+    }
+
+
 def make_one_hot_columns(
     source: str, texts: Sequence[str], taken: Collection[str]
 ) -> tuple[Column, ...]:

@@ -187,18 +187,14 @@ def _profile_table(
             profiler.index_starts = ()
     columns = tuple(recode_column(t.report(), overrides) for t in profilers)
     target_column = next((t for t in profilers if t.name == target), None)
+    classes = {}
+    suggested = None
     if target_column is not None:
         classes = recode_classes(target_column.classes(rows), target_column.name, overrides)
-    else:
-        classes = {}
-    if target_column is None:
-        suggested = None
-    elif classes:
-        suggested = "lda"
-    elif target_column.kind == "number":
-        suggested = "ridge"
-    else:
-        suggested = None
+        if classes:
+            suggested = "lda"
+        elif target_column.kind == "number":
+            suggested = "ridge"
     problems = (
         *propose_reshaping(profilers, first_block),
         *describe_excluded_columns(profilers),
@@ -340,13 +336,9 @@ def derive_card_fields(
     columns: list[Column] = []
     for column in found:
         taken = {c.name for c in report.columns} | {c.name for c in columns}
+        more = (more_texts or {}).get(column.name, ())
         features = _build_features(
-            name,
-            column,
-            chosen,
-            taken,
-            (more_texts or {}).get(column.name, ()),
-            (parts or {}).get(column.name),
+            name, column, chosen, taken, more, (parts or {}).get(column.name)
         )
         for feature in features:
             if feature.source is None and not feature.is_category:

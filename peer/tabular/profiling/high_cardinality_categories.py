@@ -10,7 +10,10 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from .column_types import IDENTIFIER_NAME, MIN_CATEGORY_ROWS, is_valid_category
+from .column_types import (
+    IDENTIFIER_NAME,
+    count_frequent_categories,
+)
 
 MAX_TREE_CATEGORIES: Final = 63
 """Most categories that a task's author lists for one column. With "other", they fill as many
@@ -39,11 +42,7 @@ def select_tree_categories(name: str, counts: Mapping[str, int], n_missing: int)
     """
     if IDENTIFIER_NAME.search(name) or PERSONAL_NAME.search(name):
         return []
-    frequent = {
-        text: rows
-        for text, rows in {**counts, "": n_missing}.items()
-        if rows >= MIN_CATEGORY_ROWS and is_valid_category(text)
-    }
+    frequent = count_frequent_categories(counts, n_missing)
     selected = sorted(frequent, key=lambda text: (-frequent[text], text))[:MAX_TREE_CATEGORIES]
     is_covered = sum(counts.get(text, 0) for text in selected) >= MIN_COVERAGE * sum(
         counts.values()
