@@ -251,37 +251,19 @@ def format_table(report: ValidationReport, *, is_for_journal: bool = False) -> l
     """Return the report as rows of text, of which the first is the header. A journal's intervals
     look like those of its other tables.
     """
-    table = [
-        [
-            "Site",
-            "n" if is_for_journal else "Rows",
-            "Events",
-            *(measure.label for measure in MEASURES.values()),
-        ]
-    ]
+    labels = [measure.label for measure in MEASURES.values()]
+    table = [["Site", "n" if is_for_journal else "Rows", "Events", *labels]]
     template = "{} ({} to {})" if is_for_journal else "{} [{}, {}]"
     for row in report.list_rows():
         intervals = [
             _format_interval(getattr(row, key), measure, template)
             for key, measure in MEASURES.items()
         ]
-        table.append(
-            [
-                "Pooled" if row is report.pooled else row.name,
-                f"{row.rows:,}",
-                f"{row.events:,}",
-                *intervals,
-            ]
-        )
+        name = "Pooled" if row is report.pooled else row.name
+        table.append([name, f"{row.rows:,}", f"{row.events:,}", *intervals])
     if report.i2:
-        table.append(
-            [
-                "I²",
-                "",
-                "",
-                *(f"{report.i2[key]:.0f} %" if key in report.i2 else "–" for key in MEASURES),
-            ]
-        )
+        shares = [f"{report.i2[key]:.0f} %" if key in report.i2 else "–" for key in MEASURES]
+        table.append(["I²", "", "", *shares])
     return table
 
 
@@ -332,14 +314,8 @@ def build_forest_plot(
                 )
         if series:
             measure = MEASURES[key]
-            panels.append(
-                Plot(
-                    "intervals",
-                    f"{measure.label} with 95% confidence interval",
-                    series,
-                    reference=measure.reference,
-                )
-            )
+            label = f"{measure.label} with 95% confidence interval"
+            panels.append(Plot("intervals", label, series, reference=measure.reference))
     if not panels:
         return None
     return msgspec.structs.replace(panels[0], panels=panels[1:])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -78,7 +78,10 @@ class NetworkView:
         default_updates: str | None = None,
     ) -> NetworkView:
         """Build the view from the daemon's responses to `GET /status` and `GET /tasks`."""
-        columns = {card["id"]: _list_source_columns(card["columns"]) for card in cards}
+        columns = {}
+        for card in cards:
+            sources = [column.get("source") or column["name"] for column in card["columns"]]
+            columns[card["id"]] = frozenset(sources)
         earlier_tasks = tuple(
             EarlierTask(task["name"], frozenset(task["contributors"]), columns.get(task["id"]))
             for task in status["tasks"]
@@ -98,7 +101,3 @@ class NetworkView:
             default_privacy,
             default_updates,
         )
-
-
-def _list_source_columns(columns: Iterable[Mapping[str, Any]]) -> frozenset[str]:
-    return frozenset(column.get("source") or column["name"] for column in columns)

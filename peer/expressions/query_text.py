@@ -195,6 +195,8 @@ def format_query(query: Query) -> str:
         for definition in list_named_definitions(query)
     ]
     identifier = format_identifier(query)
+    cluster = query.cluster and identifier
+    methods = [query.family, query.effect, query.cov_type, cluster, query.pooling]
     clauses = {
         "{}": subject,
         "competing with {}": query.competing and format_comparison(query.competing),
@@ -204,18 +206,7 @@ def format_query(query: Query) -> str:
         "in up to {} bins": query.bins,
         "entering at {}": query.entry and format_variable(query.entry),
         "weighted by {}": query.weights and format_variable(query.weights),
-        "({})": ", ".join(
-            filter(
-                None,
-                [
-                    query.family,
-                    query.effect,
-                    query.cov_type,
-                    query.cluster and identifier,
-                    query.pooling,
-                ],
-            )
-        ),
+        "({})": ", ".join(filter(None, methods)),
         "with {} numbered on each device": query.has_local_identifiers and identifier,
         "(common baseline)": query.has_common_baseline,
         "testing {}": "; ".join(tests),

@@ -48,7 +48,7 @@ def split(task: Task, rows: Rows, holdout: float, seed: int) -> tuple[Rows, Rows
     held_out = _apportion([len(g) for g in groups], holdout)
     test = np.sort(np.concatenate([g[:n] for g, n in zip(groups, held_out, strict=True)]))
     train = np.sort(np.concatenate([g[n:] for g, n in zip(groups, held_out, strict=True)]))
-    return rows.take(_as_indices(train)), rows.take(_as_indices(test))
+    return rows.take(train.astype(np.intp)), rows.take(test.astype(np.intp))
 
 
 def _apportion(sizes: list[int], holdout: float) -> list[int]:
@@ -69,10 +69,6 @@ def _apportion(sizes: list[int], holdout: float) -> list[int]:
         if sum(counts) < total and counts[k] < limits[k]:
             counts[k] += 1
     return counts
-
-
-def _as_indices(indices: NDArray[np.intp]) -> NDArray[np.intp]:
-    return indices.astype(np.intp)
 
 
 def mix_bits(values: Hashes) -> Hashes:

@@ -175,12 +175,8 @@ def load_prediction_rows(settings: TableSettings, join: JoinRule) -> KeyedTable:
             {},
         )
     else:
-        rows = process_table(
-            settings.source,
-            lambda table: _read_rows(
-                table, replace(settings, target=None, duplicates="first"), join
-            ),
-        )
+        settings = replace(settings, target=None, duplicates="first")
+        rows = process_table(settings.source, lambda table: _read_rows(table, settings, join))
     if not 0 < len(rows.identifiers) <= MAX_ROWS:
         raise DataError(
             f"A joint prediction takes 1 to {MAX_ROWS:,} rows, not {len(rows.identifiers):,}.",
@@ -212,15 +208,8 @@ def _locate_column(table: Table, name: str, *, ignores_case: bool = True) -> int
     """
     if name in table.names:
         return table.names.index(name)
-    if (
-        ignores_case
-        and len(
-            places := [
-                k for k, other in enumerate(table.names) if other.casefold() == name.casefold()
-            ]
-        )
-        == 1
-    ):
+    places = [k for k, other in enumerate(table.names) if other.casefold() == name.casefold()]
+    if ignores_case and len(places) == 1:
         return places[0]
     if similar := suggest([name], table.names).get(name):
         hint = f" Did you mean {quote_cell(similar)}?"

@@ -120,46 +120,25 @@ class LifeTable(NamedTuple):
 
 
 def find_intervals(
-    samples: Sequence[FollowUp], bins: int, suppressor: Suppressor
+    samples: Sequence[FollowUp], bins: int, suppressor: Suppressor, *, has_own_grids: bool = False
 ) -> Algorithm[list[Floats]]:
     """Divide follow-up time into intervals that each hold enough events to be disclosed, and return
     the cut points for each group.
 
     `samples` holds each group's local survival data. The first group must include the rows of all
-    the others.
+    the others. `has_own_grids` resolves a group whose events all happen early, which the pooled
+    grid would put in a few bins.
     """
     times = [np.sort(sample.time[sample.event]) for sample in samples]
-    (high,) = yield from _find_upper_bounds(times[:1], suppressor)
-    return (
-        yield from _merge_grids(times, [make_bin_edges(0.0, high, bins)] * len(times), suppressor)
-    )
+    measured = times if has_own_grids else times[:1]
+    sizes = yield from sum_counts(list(map(len, measured)))
+    moments = yield from compute_moments(measured, sizes)
+    _, highs = yield from find_ranges(measured, moments, suppressor)
+    grids = [make_bin_edges(0.0, highs[0], bins)] * len(times)
+    for group, high in enumerate(highs):
+        if high < SHORT_RANGE * highs[0]:
+            grids[group] = make_bin_edges(0.0, high, bins)
 
-
-def find_group_intervals(
-    samples: Sequence[FollowUp], bins: int, suppressor: Suppressor
-) -> Algorithm[list[Floats]]:
-    """Work like `find_intervals`, but resolve a group whose events all happen early, which the
-    pooled grid would put in a few bins.
-    """
-    times = [np.sort(sample.time[sample.event]) for sample in samples]
-    highs = yield from _find_upper_bounds(times, suppressor)
-    grids = [
-        make_bin_edges(0.0, high if high < SHORT_RANGE * highs[0] else highs[0], bins)
-        for high in highs
-    ]
-    return (yield from _merge_grids(times, grids, suppressor))
-
-
-def _find_upper_bounds(times: Sequence[Floats], suppressor: Suppressor) -> Algorithm[Floats]:
-    sizes = yield from sum_counts(list(map(len, times)))
-    moments = yield from compute_moments(times, sizes)
-    _, highs = yield from find_ranges(times, moments, suppressor)
-    return highs
-
-
-def _merge_grids(
-    times: Sequence[Floats], grids: Sequence[Floats], suppressor: Suppressor
-) -> Algorithm[list[Floats]]:
     size = max(map(len, grids)) - 1
     counts = [
         count_cells(np.searchsorted(grid[1:-1], own), size)

@@ -170,14 +170,8 @@ def _profile(total: Floats, ratio: float, df: int, names: Sequence[str]) -> _Pro
         df * squares_slope / squares + total[-2] + math.fsum((inverse * slope[:-1, :-1]).ravel())
     )
     residual_variance = squares / df
-    return _Profile(
-        MixedFit(
-            Fit(beta, residual_variance * inverse, math.nan),
-            ratio * residual_variance,
-            residual_variance,
-        ),
-        derivative,
-    )
+    fixed = Fit(beta, residual_variance * inverse, math.nan)
+    return _Profile(MixedFit(fixed, ratio * residual_variance, residual_variance), derivative)
 
 
 def fit_generalized_mixed(

@@ -43,20 +43,13 @@ def correlate(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[A
     """Compute pairwise Pearson correlations over all devices, using the rows that have every
     variable.
     """
-    design = yield from build_design(
-        frame.drop_missing(query.values),
-        [Term((variable,)) for variable in query.values],
-        (),
-        suppressor,
-    )
+    terms = [Term((variable,)) for variable in query.values]
+    design = yield from build_design(frame.drop_missing(query.values), terms, (), suppressor)
     n = design.n
     products = yield from sum_reals((design.Z.T @ design.Z)[np.triu_indices(len(design.names), 1)])
     rows, series = [], []
-    for pair, r in zip(
-        combinations(design.names, 2),
-        np.clip(products / (n - 1), -1 + 1e-16, 1 - 1e-16),
-        strict=True,
-    ):
+    correlations = np.clip(products / (n - 1), -1 + 1e-16, 1 - 1e-16)
+    for pair, r in zip(combinations(design.names, 2), correlations, strict=True):
         interval = [math.tanh(math.atanh(r) + sign * Z_95 / math.sqrt(n - 3)) for sign in (-1, 1)]
         rows.append([*pair, r, *interval, compute_t_p(r * math.sqrt((n - 2) / (1 - r * r)), n - 2)])
         series.append(Series(", ".join(pair), [[r, *interval]]))
@@ -143,24 +136,15 @@ def prepare_model(frame: Frame, query: Query, suppressor: Suppressor) -> Algorit
     else:
         Z = np.column_stack([np.ones(len(y)), design.Z])
         names = [INTERCEPT, *design.names]
-        shift = {"gaussian": mean[0], "binomial": 0.0, "poisson": approximate_log(mean[0])}[
-            family
-        ] - mean[1]
+        starts = {"gaussian": mean[0], "binomial": 0.0, "poisson": approximate_log(mean[0])}
+        shift = starts[family] - mean[1]
     offset = offset + shift
-    if family != "gaussian":
-        return Model(family, design, Z, names, y, offset, shift, 1.0, event, mean[0])
-    return Model(
-        family,
-        design,
-        Z,
-        names,
-        (y - offset) / sd[0],
-        np.zeros(len(y)),
-        shift,
-        sd[0],
-        event,
-        mean[0],
-    )
+    scale = 1.0
+    if family == "gaussian":
+        scale = sd[0]
+        y = (y - offset) / scale
+        offset = np.zeros(len(y))
+    return Model(family, design, Z, names, y, offset, shift, scale, event, mean[0])
 
 
 def fit_glm(frame: Frame, query: Query, suppressor: Suppressor) -> Algorithm[Answer]:

@@ -84,15 +84,8 @@ def fit_by_group(
         else:
             fits[groups[index][0]] = outcome
     if len(fits) < 2:
-        raise StudyError(
-            " ".join(
-                [
-                    "The model can be fitted in fewer than two groups.",
-                    *frame.withholding_reasons,
-                    *reasons[:4],
-                ]
-            )
-        )
+        problem = "The model can be fitted in fewer than two groups."
+        raise StudyError(" ".join([problem, *frame.withholding_reasons, *reasons[:4]]))
     has_interactions = any(len(term.variables) > 1 for term in query.terms)
     results = _collect_results(fits, terms, reasons, has_interactions=has_interactions)
     answer = _tabulate_results(query, next(iter(fits.values())), results)
@@ -197,27 +190,12 @@ def _tabulate_results(query: Query, example: Answer, results: dict[str, list[Res
         for group, n, value, se, _ in estimates:
             interval = _compute_interval(value, se)
             p = math.erfc(abs(value / se) / math.sqrt(2))
-            rows.append(
-                [
-                    name,
-                    group,
-                    n,
-                    value,
-                    se,
-                    *interval[1:],
-                    p,
-                    *(_exponentiate(interval) if ratio else []),
-                ]
-            )
-    columns = [
-        "n",
-        "coef",
-        "se",
-        "ci_low",
-        "ci_high",
-        "p",
-        *([ratio, "ratio_low", "ratio_high"] if ratio else []),
-    ]
+            ratios = _exponentiate(interval) if ratio else []
+            rows.append([name, group, n, value, se, *interval[1:], p, *ratios])
+
+    columns = ["n", "coef", "se", "ci_low", "ci_high", "p"]
+    if ratio:
+        columns += [ratio, "ratio_low", "ratio_high"]
     estimator = "DerSimonian-Laird" if query.pooling == "dl" else "REML"
     method = f"{example.method}, by {list_group_names(query)[0]}; inverse-variance pooling with fixed and random ({estimator}) effects"
     answer = build_answer(method, ["term", *list_group_names(query)], columns, rows)
@@ -251,18 +229,10 @@ def _plot_forest(name: str, estimates: Sequence[Result], ratio: str | None) -> P
     series = []
     for estimate in estimates:
         point = _compute_interval(estimate.value, estimate.se)
-        series.append(
-            Series(
-                estimate.group,
-                [_exponentiate(point) if ratio else point],
-                estimate.group in (FIXED, RANDOM),
-                estimate.weight,
-            )
-        )
+        if ratio:
+            point = _exponentiate(point)
+        is_pooled = estimate.group in (FIXED, RANDOM)
+        series.append(Series(estimate.group, [point], is_pooled, estimate.weight))
     quantity = (ratio or "coefficient").replace("_", " ")
-    return Plot(
-        "intervals",
-        f"{quantity} of {name} with 95% confidence interval",
-        series,
-        is_log=ratio is not None,
-    )
+    label = f"{quantity} of {name} with 95% confidence interval"
+    return Plot("intervals", label, series, is_log=ratio is not None)

@@ -173,11 +173,9 @@ def _tabulate_intervals(
     """Build each group's life table without exact times, and return the tables with the approximate
     log-rank statistic.
     """
-    find_intervals = (
-        life_tables.find_group_intervals if frame.revision >= 2 else life_tables.find_intervals
-    )
-    common, *edges = yield from find_intervals(
-        [pooled, *samples], query.bins or DEFAULT_INTERVALS, suppressor
+    bins = query.bins or DEFAULT_INTERVALS
+    common, *edges = yield from life_tables.find_intervals(
+        [pooled, *samples], bins, suppressor, has_own_grids=frame.revision >= 2
     )
     if query.times:
         edges = yield from life_tables.insert_times(

@@ -54,17 +54,10 @@ def descend(
     ends = np.cumsum([array.size for array in weights.values()])[:-1]
 
     def contribute(block: slice) -> Floats:
-        layers = learner.backpropagate_rows(weights, x[block], target[block])
-        return (
-            np.hstack(
-                [
-                    part
-                    for inputs, errors in layers
-                    for part in (multiply_rowwise(inputs, errors), errors)
-                ]
-            )
-            / clip
-        )
+        parts: list[Floats] = []
+        for inputs, errors in learner.backpropagate_rows(weights, x[block], target[block]):
+            parts += [multiply_rowwise(inputs, errors), errors]
+        return np.hstack(parts) / clip
 
     for _ in range(STEPS):
         total = yield from allowance.take(1 / STEPS).sum_rows(len(rows), contribute)

@@ -111,15 +111,14 @@ class Features:
             history.summarize(_average_deviations, history.smooth, cycle, n_recent)
         )
 
+        def average_recent(sizes: Floats) -> Floats:
+            return self._drop_rounding_errors(history.average(sizes, recent_periods))
+
         # The regularity is 1 if the profile has predicted the readings exactly, and 0 if it was no
         # closer than a constant.
         profile_errors = np.abs(history.smooth - shift(self._median_profile, cycle))
-        mean_profile_error = self._drop_rounding_errors(
-            history.average(profile_errors, recent_periods)
-        )
-        mean_deviation = self._drop_rounding_errors(
-            history.average(history.deviation, recent_periods)
-        )
+        mean_profile_error = average_recent(profile_errors)
+        mean_deviation = average_recent(history.deviation)
         self._regularity = _contrast(mean_deviation, mean_profile_error)
 
         self._weekly_profile = np.full(len(history), np.nan)
@@ -131,12 +130,8 @@ class Features:
             )
             weekly_errors = np.abs(history.smooth - shift(self._weekly_profile, 7 * cycle))
             daily_errors = np.where(np.isnan(weekly_errors), np.nan, profile_errors)
-            mean_weekly_error = self._drop_rounding_errors(
-                history.average(weekly_errors, recent_periods)
-            )
-            mean_daily_error = self._drop_rounding_errors(
-                history.average(daily_errors, recent_periods)
-            )
+            mean_weekly_error = average_recent(weekly_errors)
+            mean_daily_error = average_recent(daily_errors)
             self._weekly_advantage = _contrast(mean_daily_error, mean_weekly_error)
 
     def build(self, origins: Integers, leads: Integers) -> Floats:

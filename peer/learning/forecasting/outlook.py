@@ -114,9 +114,10 @@ def build_predictor(series: Series, settings: Forecast, model: FleetModel | None
     last = int(series.periods[-1])
     recent = series.between(last - count_needed_periods(settings) + 1, last)
     glitches = _find_glitches(recent)
-    return Predictor(
-        History(recent, glitches), settings, model, _find_floor(np.delete(recent.values, glitches))
-    )
+    values = np.delete(recent.values, glitches)
+    # Readings that look like an amount cannot be negative.
+    floor = 0.0 if values.min() >= 0.0 and crowds_towards_zero(values) else None
+    return Predictor(History(recent, glitches), settings, model, floor)
 
 
 def build_mixture_predictor(
@@ -218,12 +219,3 @@ def _find_glitches(series: Series) -> Integers:
         np.diff(series.periods) <= count_bridged_periods(series.step_s)
     )
     return np.flatnonzero(is_extreme[1:] & has_substitute) + 1
-
-
-def _find_floor(values: Floats) -> float | None:
-    """Return zero if the readings look like an amount that cannot be negative, and otherwise
-    None.
-    """
-    if values.min() >= 0.0 and crowds_towards_zero(values):
-        return 0.0
-    return None

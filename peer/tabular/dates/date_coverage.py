@@ -382,13 +382,6 @@ def format_rows(count: int) -> str:
     return "1 row" if count == 1 else f"{count:,} rows"
 
 
-def add_training_dates(mapping: Mapping[str, str], ranges: Mapping[str, str]) -> dict[str, str]:
-    """Return a column mapping that also states the range of the training dates in each column of
-    `ranges`.
-    """
-    return {name + RANGE_KEY_SUFFIX: text for name, text in ranges.items()} | dict(mapping)
-
-
 def _is_annual(days: Ints) -> bool:
     """Return True if all days have the same month and day of the month."""
     return len({format_day(day)[-5:] for day in days.tolist()}) == 1

@@ -24,7 +24,6 @@ from ..dates.date_coverage import (
     RANGE_KEY_SUFFIX,
     DateRange,
     DayCounts,
-    add_training_dates,
     describe_placeholders,
     format_rows,
     list_confirmed_days,
@@ -111,9 +110,8 @@ def add_conventions(
     """
     if conventions is None:
         return dict(mapping)
-    return add_training_dates(
-        add_time_zones(mapping, conventions.time_zones), conventions.date_ranges
-    )
+    ranges = {name + RANGE_KEY_SUFFIX: text for name, text in conventions.date_ranges.items()}
+    return ranges | add_time_zones(mapping, conventions.time_zones)
 
 
 def select_overrides(mapping: Mapping[str, str], column: str) -> dict[str, str]:

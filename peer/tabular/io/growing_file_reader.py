@@ -87,21 +87,14 @@ def last_line_end(path: Path, size: int) -> int:
     """
     with path.open("rb") as file:
         start = file.read(2) or b""
-        ends = ("\n", "\r")
         encoding = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}.get(
             start, "ascii"
         )
         begin = max(size - MAX_TAIL_BYTES, 0) & ~1
         file.seek(begin)
         tail = file.read(size - begin) or b""
-    return max(
-        (
-            _after_last(tail, end.encode(encoding)) + begin
-            for end in ends
-            if _after_last(tail, end.encode(encoding))
-        ),
-        default=size,
-    )
+    end = max(_after_last(tail, newline.encode(encoding)) for newline in "\n\r")
+    return begin + end if end else size
 
 
 def has_unterminated_line(source: Source) -> bool:

@@ -24,18 +24,13 @@ class MemorySource(Source):
 
     def open(self) -> Table:
         """Return the table of these cells."""
-        return Table(self, tuple(self.columns), (), False, None, derived=_MemoryRows(self))
-
-
-@dataclass(frozen=True, slots=True)
-class _MemoryRows:
-    source: MemorySource
+        return Table(self, tuple(self.columns), (), False, None, derived=self)
 
     def blocks(
         self, on_progress: ProgressCallback | None, irregular: IrregularLines
     ) -> Iterator[Block]:
-        columns = tuple(self.source.columns.values())
+        columns = tuple(self.columns.values())
         yield Block(range(1, len(columns[0]) + 1), columns)
 
     def describe_line(self, line: int) -> str:
-        return f"row {line} of {self.source}"
+        return f"row {line} of {self}"

@@ -336,12 +336,8 @@ class RowFilter:
             and len(self._pending[0][1]) > self._width
         ):
             raise self._second_table_error(self._pending[0][0])
-        if (
-            len(
-                lines := [line for line, cells in self._pending if self._has_other_delimiter(cells)]
-            )
-            > 1
-        ):
+        lines = [line for line, cells in self._pending if self._has_other_delimiter(cells)]
+        if len(lines) > 1:
             raise DataError(
                 f"{self._file} uses another delimiter from line {lines[0]} on.",
                 "save each part in a file of its own",
@@ -410,13 +406,8 @@ class RowFilter:
         )
         if len(columns) == 2:
             # One missing value leaves a lone cell here, so only phrases are reported.
-            is_suspect[
-                [
-                    k
-                    for k in np.flatnonzero(is_suspect).tolist()
-                    if " " not in columns[0][k] + columns[1][k]
-                ]
-            ] = False
+            for k in np.flatnonzero(is_suspect).tolist():
+                is_suspect[k] = " " in columns[0][k] + columns[1][k]
         is_lone = (~is_empty).sum(axis=0) == 1
         # A lone category that complete rows have too is a record whose measurements are missing.
         for k, cells in enumerate(columns):

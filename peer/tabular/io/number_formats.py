@@ -196,10 +196,8 @@ def parse_formatted_number(cell: str) -> ParsedNumber | None:
     elif grouped := GROUPED.fullmatch(digits):
         groups = grouped[1] or ","
         digits = digits.replace(groups, "")
-    if len(marks := [sign for sign in digits if not sign.isdigit()]) > 1 or not set(marks) <= {
-        ".",
-        ",",
-    }:
+    marks = [sign for sign in digits if not sign.isdigit()]
+    if len(marks) > 1 or not set(marks) <= {".", ","}:
         return None
     if marks and not ambiguous:
         decimal = marks[0]

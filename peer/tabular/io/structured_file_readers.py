@@ -82,12 +82,8 @@ def read_json(name: str, content: bytes) -> ConvertedText:
         notes = (
             f"Damaged lines of {name} were skipped: {len(damaged):,}, starting at line {damaged[0]}.",
         )
-    return _convert(
-        name,
-        list(names),
-        (map((record or {}).get, names) for record in _iter_json_records(content)),
-        notes=notes,
-    )
+    rows = (map((record or {}).get, names) for record in _iter_json_records(content))
+    return _convert(name, list(names), rows, notes=notes)
 
 
 def _iter_json_records(content: bytes) -> Iterator[dict[str, Any] | None]:
@@ -302,13 +298,8 @@ def _check_parquet_metadata(name: str, metadata: Any) -> None:
     groups = map(metadata.row_group, range(metadata.num_row_groups))
     chunks = [group.column(k) for group in groups for k in range(group.num_columns)]
     check_text_size(name, sum(chunk.num_values for chunk in chunks))
-    check_text_size(
-        name,
-        sum(
-            chunk.total_uncompressed_size for chunk in chunks if chunk.physical_type == "BYTE_ARRAY"
-        )
-        // 2,
-    )
+    texts = [chunk for chunk in chunks if chunk.physical_type == "BYTE_ARRAY"]
+    check_text_size(name, sum(chunk.total_uncompressed_size for chunk in texts) // 2)
 
 
 def _estimate_text_size(arrow: Any, column: Any) -> int:

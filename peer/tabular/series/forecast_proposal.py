@@ -17,7 +17,7 @@ from protocol.cards.forecasts import (
     format_span,
 )
 from protocol.cards.task_drafts import NO_TARGET, draft_task
-from protocol.cards.tasks import Column
+from protocol.cards.tasks import Column, Task
 from protocol.model_registry import KINDS
 
 from ...learning.errors import DataError
@@ -134,11 +134,8 @@ def build_proposal(
     if timed.combined_columns:
         notes = [describe_combination(*timed.combined_columns)]
     elif rivals:
-        notes = [
-            _describe_choice(
-                f"The times are in the column {time_name}, not in {', '.join(rivals)}", "--time"
-            )
-        ]
+        statement = f"The times are in the column {time_name}, not in {', '.join(rivals)}"
+        notes = [_describe_choice(statement, "--time")]
     notes.append(_describe_step(timed, settings))
     # The card lacks a unit that only a pivot supplies, so the devices cannot judge by it either.
     column = Column(choices.column, True, unit)
@@ -152,6 +149,10 @@ def build_proposal(
 
 def _build_fields(columns: tuple[Column, ...], notes: list[str]) -> CardFields:
     return CardFields(columns, NO_TARGET, FORECAST_MODEL, KINDS[FORECAST_MODEL].alpha, tuple(notes))
+
+
+def _draft_probe(columns: tuple[Column, ...]) -> Task:
+    return draft_task(columns, NO_TARGET, FORECAST_MODEL, name="NAME", forecast=Forecast(DAY_S, 1))
 
 
 def _list_questions(
@@ -185,7 +186,7 @@ def _propose_several(
         name = LONG_SELECTION_NAME
     time_name = _list_time_columns(profile, choices)[0]
     columns = build_columns(time_name, name)
-    probe = draft_task(columns, NO_TARGET, FORECAST_MODEL, name="NAME", forecast=Forecast(DAY_S, 1))
+    probe = _draft_probe(columns)
     logs = {
         series: order_log(log)
         for series, log in parse_series(
@@ -307,7 +308,7 @@ def _describe_step(timed: TimedValues, settings: Forecast) -> str:
     sentence = f"The forecast looks {horizon} ahead in steps of {format_span(settings.step)}"
     if interval_s is not None:
         sentence += f", for readings about every {format_span(interval_s)}"
-    return UserMessage(f"{sentence}. Change this with --horizon and --step.", f"{sentence}.")
+    return _describe_choice(sentence, "--horizon and --step")
 
 
 def _describe_choice(statement: str, option: str) -> str:
@@ -335,13 +336,7 @@ def _read_with_first_usable(
     """
     errors = []
     for name in time_names:
-        probe = draft_task(
-            build_columns(name, value_name, unit),
-            NO_TARGET,
-            FORECAST_MODEL,
-            name="NAME",
-            forecast=Forecast(DAY_S, 1),
-        )
+        probe = _draft_probe(build_columns(name, value_name, unit))
         try:
             return name, read_timed_values(probe, source, mapping)
         except MixedSeries:

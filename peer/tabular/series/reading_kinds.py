@@ -139,7 +139,11 @@ def find_stated_kind(mapping: Mapping[str, str], *names: str) -> SeriesKind | No
 
     An entry for the name takes precedence over a pattern. Raises DataError for an unknown kind.
     """
-    stated = list_stated_kinds(mapping)
+    stated = {
+        key.removesuffix(KIND_KEY_SUFFIX): kind
+        for key, kind in mapping.items()
+        if key.endswith(KIND_KEY_SUFFIX) and kind
+    }
     keys = [name for name in names if name in stated]
     keys += [key for key in reversed(stated) if any(matches(key, name) for name in names)]
     if not keys:
@@ -151,15 +155,6 @@ def find_stated_kind(mapping: Mapping[str, str], *names: str) -> SeriesKind | No
             f"choose one of {', '.join(SERIES_KINDS)}",
         )
     return kind
-
-
-def list_stated_kinds(mapping: Mapping[str, str]) -> dict[str, str]:
-    """Return the kinds in a mapping, by the name or pattern of their series."""
-    return {
-        key.removesuffix(KIND_KEY_SUFFIX): kind
-        for key, kind in mapping.items()
-        if key.endswith(KIND_KEY_SUFFIX) and kind
-    }
 
 
 def _normalize(text: str, name: str) -> str:
