@@ -188,12 +188,8 @@ def _check_mapping(
 
 
 def encode_frame(frame: Frame) -> bytes:
-    return msgspec.msgpack.encode(
-        [
-            {name: values.astype("<f8").tobytes() for name, values in frame.values.items()},
-            frame.labels,
-        ]
-    )
+    columns = {name: values.astype("<f8").tobytes() for name, values in frame.values.items()}
+    return msgspec.msgpack.encode([columns, frame.labels])
 
 
 def decode_frame(content: bytes) -> Frame:

@@ -218,13 +218,9 @@ def _summarize_schema(rows: list[list[str]]) -> list[list[str]]:
             rest = f" and {len(levels) - MAX_LISTED_LEVELS} more"
         else:
             rest = ""
-        table.append(
-            [
-                name,
-                ", ".join(levels[:MAX_LISTED_LEVELS]) + rest
-                or (BLANK if low == BLANK else f"{low} to {high}"),
-            ]
-        )
+        listed = ", ".join(levels[:MAX_LISTED_LEVELS]) + rest
+        extent = BLANK if low == BLANK else f"{low} to {high}"
+        table.append([name, listed or extent])
     return table
 
 

@@ -81,12 +81,8 @@ class LocalStudy:
     def describe(self) -> dict[str, Any]:
         """Return the parts of the REST API's description of a study that a report needs."""
         card = self.card
-        about = " ".join(
-            filter(
-                None,
-                [card.about, "This is a rehearsal, in which one computer simulated all sites."],
-            )
-        )
+        remark = "This is a rehearsal, in which one computer simulated all sites."
+        about = " ".join(filter(None, [card.about, remark]))
         columns = [
             {
                 "name": column.name,

@@ -310,12 +310,8 @@ class Evaluation:
     def _compute(self, operation: str, operands: Sequence[Operand]) -> Operand:
         arrays = [operand.values for operand in operands]
         if operation in CATEGORY_COMPARISONS:
-            return Operand(
-                _apply(
-                    CATEGORY_COMPARISONS[operation],
-                    [self._identify_categories(codes) for codes in arrays],
-                )
-            )
+            categories = [self._identify_categories(codes) for codes in arrays]
+            return Operand(_apply(CATEGORY_COMPARISONS[operation], categories))
         result = _apply(operation, arrays)
         if operation in COMPARISONS or not any(operand.is_measured for operand in operands):
             return Operand(result)

@@ -143,13 +143,8 @@ class Frame:
             problem = f"{format_variable(variable)} is categorical, but a number is needed here."
             advice = f'{problem} Use count or crosstab, a comparison such as "{variable.column} == a", or'
             plain = f"{advice} the binomial family for an outcome."
-            raise StudyError(
-                UserMessage(
-                    f"{advice} --family binomial for an outcome.",
-                    plain,
-                    options={"family": "binomial"},
-                )
-            )
+            command = f"{advice} --family binomial for an outcome."
+            raise StudyError(UserMessage(command, plain, options={"family": "binomial"}))
         values = self.values[variable.column]
         if variable.test is not None:
             return self.evaluate_test(variable.test)

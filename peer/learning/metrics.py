@@ -181,11 +181,8 @@ def compute_diagnostics(
         "residuals": [],
     }
     if probabilities is None:
-        return result | {
-            "residuals": _thin(
-                np.column_stack([predicted, truth - predicted])[np.argsort(predicted)]
-            )
-        }
+        residuals = np.column_stack([predicted, truth - predicted])
+        return result | {"residuals": _thin(residuals[np.argsort(predicted)])}
     k = probabilities.shape[1]
     confusion: NDArray[Any] = np.bincount(truth * k + predicted, minlength=k * k)
     result["confusion"] = confusion.reshape(k, k).tolist()
@@ -209,10 +206,5 @@ def _thin(points: Floats) -> list[list[float]]:
     the first and the last.
     """
     points = points[np.isfinite(points).all(axis=1)]
-    return list(
-        points[
-            np.linspace(0, len(points) - 1, min(len(points), MAX_PLOT_POINTS))
-            .round()
-            .astype(np.intp)
-        ].tolist()
-    )
+    positions = np.linspace(0, len(points) - 1, min(len(points), MAX_PLOT_POINTS))
+    return list(points[positions.round().astype(np.intp)].tolist())

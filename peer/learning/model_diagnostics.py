@@ -75,12 +75,8 @@ def list_coefficients(model: Model, train: Rows) -> list[Coefficient]:
     else:
         return []
     effects = coef * model.filled(train.X).std(axis=0)
-    order = zip(
-        *np.unravel_index(
-            np.argsort(-np.abs(effects), axis=None, kind="stable")[:MAX_COEFFICIENTS], coef.shape
-        ),
-        strict=True,
-    )
+    largest = np.argsort(-np.abs(effects), axis=None, kind="stable")[:MAX_COEFFICIENTS]
+    order = zip(*np.unravel_index(largest, coef.shape), strict=True)
     return [
         {
             "feature": model.task.columns[j].name,

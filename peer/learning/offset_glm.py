@@ -69,12 +69,8 @@ class OffsetGlm:
         """
         coef = np.zeros((self.design.shape[1], self.target.shape[1])) if start is None else start
         variance = 1.0 / self.target.shape[1]
-        scale = (
-            1.0
-            / (variance * np.einsum("i,ij,ij->j", self.weight, self.design, self.design) + penalty)[
-                :, None
-            ]
-        )
+        squares = np.einsum("i,ij,ij->j", self.weight, self.design, self.design)
+        scale = 1.0 / (variance * squares + penalty)[:, None]
         loss, gradient = self._differentiate(coef, penalty)
         pairs: deque[_Update] = deque(maxlen=MEMORY)
         for _ in range(MAX_ITERATIONS):

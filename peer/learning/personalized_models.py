@@ -38,13 +38,8 @@ class Correction:
     is_corrected: NDArray[np.bool_]
 
     def arrays(self) -> dict[str, Floats]:
-        return dict(
-            zip(
-                ARRAY_NAMES,
-                (self.coef, self.intercept, self.is_corrected.astype(np.float64)),
-                strict=True,
-            )
-        )
+        values = (self.coef, self.intercept, self.is_corrected.astype(np.float64))
+        return dict(zip(ARRAY_NAMES, values, strict=True))
 
     def apply(self, shared: Model) -> Model:
         """Return a personalized copy of the federated model `shared`, with this linear correction

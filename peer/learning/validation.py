@@ -162,11 +162,6 @@ def list_odds_ratios(model: Model, positive: int) -> list[dict[str, object]]:
                     basis = f"versus {feature.categories[0] or 'missing'}"
                 else:
                     basis = f"per {column.unit or 'unit'}"
-                ratios.append(
-                    {
-                        "name": column.name,
-                        "basis": basis,
-                        "odds_ratio": float(np.exp(log_ratios[k])),
-                    }
-                )
+                odds_ratio = float(np.exp(log_ratios[k]))
+                ratios.append({"name": column.name, "basis": basis, "odds_ratio": odds_ratio})
     return ratios

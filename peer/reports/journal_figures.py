@@ -218,14 +218,8 @@ def _draw_panel(
 
     def draw_cells(y: float, label: str, size: str, estimate: str, weight: str) -> str:
         indent = GAP // 2 if label.startswith(INDENT) else 0
-        cells = [
-            draw_text(
-                MARGIN + indent,
-                y,
-                plots.shorten(label.removeprefix(INDENT), MAX_LABEL_CHARS),
-                "start",
-            )
-        ]
+        short_label = plots.shorten(label.removeprefix(INDENT), MAX_LABEL_CHARS)
+        cells = [draw_text(MARGIN + indent, y, short_label, "start")]
         for end, text in ((size_end, size), (estimate_end, estimate), (weight_end, weight)):
             if text:
                 cells.append(draw_text(end, y, plots.shorten(text, MAX_LABEL_CHARS), "end"))
@@ -239,17 +233,11 @@ def _draw_panel(
     )
     size_heading = panel.size_heading if any(row.size for row in panel.rows) else ""
     weight_heading = "Weight, %" if any(row.weight for row in panel.rows) else ""
-    marks = [
-        _embolden(
-            draw_cells(
-                top - MARGIN,
-                panel.subject,
-                size_heading,
-                _format_estimate_heading(panel),
-                weight_heading,
-            )
-        )
-    ]
+    estimate_heading = _format_estimate_heading(panel)
+    headings = draw_cells(
+        top - MARGIN, panel.subject, size_heading, estimate_heading, weight_heading
+    )
+    marks = [_embolden(headings)]
     marks.append(f'<path d="M{MARGIN} {top}H{weight_end}" stroke="{INK}"/>')
     reference = plots.find_reference(panel.plot)
     if reference is not None:

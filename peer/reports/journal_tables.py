@@ -212,20 +212,12 @@ def _format_table_one(answer: Answer, labels: Labels) -> Table:
             table += [[label, *[""] * len(columns)], *_format_measurement(by_level[""])]
         else:
             table.append([f"{label}, n (%)", *[""] * len(columns)])
-            table += [
-                [
-                    INDENT + labels.name_level(variable, level),
-                    *map(_format_frequency, by_level[level]),
-                ]
-                for level in levels
-            ]
+            for level in levels:
+                heading = INDENT + labels.name_level(variable, level)
+                table.append([heading, *map(_format_frequency, by_level[level])])
         if variable in missing:
-            table.append(
-                [
-                    INDENT + "Missing, n",
-                    *(format_count(missing[variable].get(name)) for name in columns),
-                ]
-            )
+            counts = [format_count(missing[variable].get(name)) for name in columns]
+            table.append([INDENT + "Missing, n", *counts])
     return table
 
 
@@ -322,15 +314,8 @@ def list_model_rows(answer: Answer, labels: Labels) -> list[ModelRow]:
         (variable, level), *others = split_term(term)
         p = format_p(record.get("p"))
         if others or level is None or variable not in answer.references or "[T." not in term:
-            rows.append(
-                ModelRow(
-                    labels.name_term(term, {}),
-                    estimate,
-                    p,
-                    term,
-                    describe_term_events(answer, term),
-                )
-            )
+            term_events = describe_term_events(answer, term)
+            rows.append(ModelRow(labels.name_term(term, {}), estimate, p, term, term_events))
             continue
         events = list_event_captions(answer, variable)
         if variable != previous:
@@ -341,15 +326,8 @@ def list_model_rows(answer: Answer, labels: Labels) -> list[ModelRow]:
                 ModelRow(label, f"{no_effect} (reference)", events=events.get(reference, ""))
             )
         previous = variable
-        rows.append(
-            ModelRow(
-                INDENT + labels.name_level(variable, level),
-                estimate,
-                p,
-                term,
-                events.get(level, ""),
-            )
-        )
+        level_label = INDENT + labels.name_level(variable, level)
+        rows.append(ModelRow(level_label, estimate, p, term, events.get(level, "")))
     return rows
 
 
@@ -395,14 +373,8 @@ def _format_meta_analysis(answer: Answer, labels: Labels) -> Table:
             table.append([labels.name_term(term, answer.references), "", "", ""])
             events.append("")
         previous = term
-        table.append(
-            [
-                INDENT + labels.name_level(grouping, group),
-                format_count(record["n"]),
-                estimate,
-                format_p(record["p"]),
-            ]
-        )
+        label = INDENT + labels.name_level(grouping, group)
+        table.append([label, format_count(record["n"]), estimate, format_p(record["p"])])
         events.append(describe_term_events(answer, term, group))
     return _add_rate_column(answer, table, events)
 

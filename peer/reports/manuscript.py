@@ -103,12 +103,8 @@ def list_items(run: PlanRun, *, is_rounded: bool = False) -> list[Item]:
             title = f"Population: {run.plan.labels.name_variable(title)}"
         if outcome.entry is None:
             # The reason for a refusal depends on the rows, so a report for publication omits it.
-            items.append(
-                Item(
-                    title,
-                    notes=["This has no answer.", *([] if is_rounded else [str(outcome.error)])],
-                )
-            )
+            reasons = [] if is_rounded else [str(outcome.error)]
+            items.append(Item(title, notes=["This has no answer.", *reasons]))
             continue
         if outcome.item.kind == "define":
             continue

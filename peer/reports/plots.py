@@ -453,10 +453,6 @@ def _write_bars(plot: Plot, positions: list[float], lines: int = 4) -> list[tupl
     for series in plot.series:
         eighths = [round(y(height)) for height in _sample_heights(series, positions)]
         for line in reversed(range(lines)):
-            rows.append(
-                (
-                    "" if line else shorten(series.name),
-                    "".join(" ▁▂▃▄▅▆▇█"[min(max(n - 8 * line, 0), 8)] for n in eighths),
-                )
-            )
+            bars = "".join(" ▁▂▃▄▅▆▇█"[min(max(n - 8 * line, 0), 8)] for n in eighths)
+            rows.append(("" if line else shorten(series.name), bars))
     return rows

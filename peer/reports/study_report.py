@@ -182,14 +182,8 @@ def _render_snapshots(entries: Iterable[_Result]) -> str:
     table = [["snapshot", "taken", "sites", "rows"]]
     for entry in entries:
         rows = entry.answer.rows
-        table.append(
-            [
-                str(entry.number),
-                format_time(entry.at),
-                ", ".join(entry.devices),
-                f"{rows:,}" if rows else "–",
-            ]
-        )
+        size = f"{rows:,}" if rows else "–"
+        table.append([str(entry.number), format_time(entry.at), ", ".join(entry.devices), size])
     explanation = tag(
         "p",
         "A snapshot is the set of rows that the sites froze when the study was started or refreshed.",
@@ -236,15 +230,8 @@ def _render_methods(results: Sequence[_Result], epsilon: float | None, min_cell:
     for entry in results:
         methods.setdefault(entry.answer.method, []).append(str(entry.number))
     if methods:
-        parts.append(
-            render_table(
-                [
-                    ["method", "results"],
-                    *([text, ", ".join(used)] for text, used in methods.items()),
-                ],
-                "Methods",
-            )
-        )
+        uses = [[text, ", ".join(used)] for text, used in methods.items()]
+        parts.append(render_table([["method", "results"], *uses], "Methods"))
     parts += [tag("h3", "Disclosure control"), render_disclosure_control(epsilon, min_cell)]
     if epsilon is None:
         affected = (

@@ -54,14 +54,10 @@ def propose_card(fields: CardFields, *, units: Mapping[str, str] | None = None) 
             "low": None,
             "high": None,
         }
-        columns.append(
-            entry
-            | {
-                name: value
-                for name in ENCODING_FIELDS
-                if (value := getattr(column, name)) is not None
-            }
-        )
+        for field in ENCODING_FIELDS:
+            if getattr(column, field) is not None:
+                entry[field] = getattr(column, field)
+        columns.append(entry)
     target = {"name": fields.target.name, "classes": list(fields.target.classes)}
     return {"columns": columns, "target": target, "model": fields.model, "alpha": fields.alpha}
 

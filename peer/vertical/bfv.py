@@ -152,11 +152,8 @@ class KeyHolder:
         """Encrypt block `index` of consecutive rows of this party's matrix, and return the
         serialized ciphertext.
         """
-        return self._scheme.serialize(
-            self._scheme.encrypt(
-                self._public_key, _get_block(self._matrix, self._matrix.shape[1], index)
-            )
-        )
+        block = _get_block(self._matrix, self._matrix.shape[1], index)
+        return self._scheme.serialize(self._scheme.encrypt(self._public_key, block))
 
     def decrypt_share(self, product: bytes) -> Integers:
         """Decrypt one masked column of the two parties' matrix product, and return this party's

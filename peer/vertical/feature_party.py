@@ -109,12 +109,9 @@ class Partner(Party):
                 self._check_prediction_grant()
                 self._check_determined_columns(batch)
                 model = self.files.read(f"weights-{batch}", PartialModel)
-                return _encode_scores(
-                    model,
-                    privacy_checks.quantize_scores(
-                        self.read_holdout(batch) @ model.weights, model.grid
-                    ).tobytes(),
-                )
+                scores = self.read_holdout(batch) @ model.weights
+                quantized = privacy_checks.quantize_scores(scores, model.grid)
+                return _encode_scores(model, quantized.tobytes())
             case "score":
                 return self._score(batch, self._look_up(self._strip_session(payload)))
             case _:
@@ -293,12 +290,8 @@ class Partner(Party):
             self.files.write("answers", answers)
         self.report["answered_rows"] = len(answers)
         withheld = today, bytes([WITHHELD_LEVEL]) * self.card.outputs
-        return _encode_scores(
-            model,
-            b"".join(
-                answers.get(f"{batch}:{identifier}", withheld)[1] for identifier in identifiers
-            ),
-        )
+        encoded = [answers.get(f"{batch}:{identifier}", withheld)[1] for identifier in identifiers]
+        return _encode_scores(model, b"".join(encoded))
 
     def _check_approval(self, batch: int, identifiers: list[str]) -> None:
         """Raise StepError unless the device owner has approved another party's request for

@@ -81,13 +81,8 @@ def propose_features(columns: Columns, names: Iterable[str], splines: bool) -> l
                 for category, _ in Counter(values).most_common(MAX_FEATURES + 2)[1:]
             ]
         elif len(present := values[~np.isnan(values)]):
-            knots = np.unique(
-                np.quantile(
-                    present,
-                    np.linspace(0, 1, SPLINE_SEGMENTS + 1 if splines else 2),
-                    method="nearest",
-                )
-            )
+            probabilities = np.linspace(0, 1, SPLINE_SEGMENTS + 1 if splines else 2)
+            knots = np.unique(np.quantile(present, probabilities, method="nearest"))
             median = float(np.quantile(present, 0.5, method="nearest"))
             features += [Ramp(name, low, high, median) for low, high in pairwise(knots.tolist())]
             if len(present) < len(values):

@@ -261,11 +261,8 @@ class Lead(Party):
             payload = (
                 session + digest + b"".join(sorted(tokens[identifier] for identifier in shared))
             )
-            widths.append(
-                decode_matrix(
-                    (yield from self._call(party, "match", batch, widths[0], payload)), "<i8", 1, 1
-                ).item()
-            )
+            reply = yield from self._call(party, "match", batch, widths[0], payload)
+            widths.append(decode_matrix(reply, "<i8", 1, 1).item())
         if not all(0 < width <= MAX_FEATURES for width in widths[1:]) or (
             batch and widths != self.files.read("aligned-0", AlignedBatch).widths
         ):
@@ -356,14 +353,9 @@ class Lead(Party):
         marks = np.linspace(ALIGNMENT_SHARE, 0.95, len(pairs) + 1).tolist()
         for index, (first, second) in enumerate(pairs):
             if (name := f"product-{batch}-{first}-{second}") not in self.files:
-                self.files.write(
-                    name,
-                    (
-                        yield from self._multiply(
-                            batch, aligned, first, second, marks[index : index + 2]
-                        )
-                    ),
-                )
+                progress = marks[index : index + 2]
+                product = yield from self._multiply(batch, aligned, first, second, progress)
+                self.files.write(name, product)
             block = (
                 decode_matrix(self.files.read(name, bytes), "<i8", widths[first], widths[second])
                 / scale**2

@@ -182,11 +182,8 @@ def compute_score(scores: Floats, targets: Floats) -> tuple[str, float]:
             negatives, positives, "right"
         )
         return "auc", float(below.mean() / 2 / len(negatives))
-    return "accuracy", float(
-        (
-            cross_validate_calibration(scores, targets).argmax(axis=1) == targets.argmax(axis=1)
-        ).mean()
-    )
+    predicted = cross_validate_calibration(scores, targets).argmax(axis=1)
+    return "accuracy", float((predicted == targets.argmax(axis=1)).mean())
 
 
 def compute_explained_variance(model: LinearModel, gram: Floats) -> float:

@@ -127,13 +127,8 @@ class Party:
                 kept := privacy_checks.find_supported(matrix[:, len(targets) :], minimum)
             ) == len(features):
                 break
-        self.files.write(
-            "encoding",
-            Encoding(
-                targets + features,
-                [feature.label for feature in proposed if feature not in features],
-            ),
-        )
+        omitted = [feature.label for feature in proposed if feature not in features]
+        self.files.write("encoding", Encoding(targets + features, omitted))
         return targets + features, matrix, replaced
 
     def _encode_later_batch(

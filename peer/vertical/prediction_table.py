@@ -33,13 +33,8 @@ def append_predictions(
     style = choose_output_format(
         table, target, form, *{row[0] for row in result["rows"] if isinstance(row[0], str)}
     )
-    header = [
-        style.text(name)
-        for name in (
-            *table.names,
-            *(make_unique_name(name, table.names) for name in result["columns"]),
-        )
-    ]
+    added_names = [make_unique_name(name, table.names) for name in result["columns"]]
+    header = [style.text(name) for name in (*table.names, *added_names)]
     rows = (
         [
             style.text(value) if isinstance(value, str) else style.number(repr(value))

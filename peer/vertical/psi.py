@@ -52,12 +52,8 @@ class BlindingKey:
         """
         for counter in range(256):
             try:
-                return _multiply(
-                    self._key,
-                    sha256(
-                        b"chinwag/1 psi\0" + self.session + bytes([counter]) + identifier.encode()
-                    ).digest(),
-                )
+                message = b"chinwag/1 psi\0" + self.session + bytes([counter]) + identifier.encode()
+                return _multiply(self._key, sha256(message).digest())
             except WireError:
                 continue
         raise AssertionError("half of all hashes are on the curve")

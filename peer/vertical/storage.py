@@ -134,12 +134,10 @@ class IdentifierLedger:
         if batch not in self:
             self.check(identifiers)
             hashes = frozenset(map(hash_canonical, identifiers))
-            self._folder.write(
-                self._name_entry(batch),
-                LedgerEntry(
-                    self._task.id, self._task.card.name, self._source, self._columns, hashes
-                ),
+            entry = LedgerEntry(
+                self._task.id, self._task.card.name, self._source, self._columns, hashes
             )
+            self._folder.write(self._name_entry(batch), entry)
 
     def _name_entry(self, batch: int) -> str:
         return f"{self._task.id.hex()}-{batch}.entry"

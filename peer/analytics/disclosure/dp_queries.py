@@ -228,28 +228,17 @@ def _estimate_moments(
     (low, high) = get_bounds(frame, variable)
     (cells, groups) = frame.group(query.by)
     values = np.column_stack([np.ones(len(z)), z, z**2 - 0.5]) / MOMENT_NORM
-    counts, first, second = (
-        MOMENT_NORM
-        * (
-            yield from allowance.sum_cells(
-                frame, np.where(np.isnan(z), -1, cells), len(groups), values
-            )
-        ).T
-    )
+    known_cells = np.where(np.isnan(z), -1, cells)
+    totals = yield from allowance.sum_cells(frame, known_cells, len(groups), values)
+    counts, first, second = MOMENT_NORM * totals.T
     noise, half = MOMENT_NORM * allowance.deviation, (high - low) / 2
     n = np.where(counts > MIN_SIGNAL * noise, counts, np.nan)
     mean = np.clip(first / n, -1.0, 1.0)
     variance = np.minimum(second / n + 0.5 - mean**2, 1.0)
     sd = half * np.sqrt(np.where(variance > 0, variance, np.nan))
-    return list(
-        zip(
-            _round_counts(counts),
-            low + half * (mean + 1),
-            sd,
-            half * noise * np.hypot(1, mean) / n,
-            strict=True,
-        )
-    )
+    means = low + half * (mean + 1)
+    noise_sds = half * noise * np.hypot(1, mean) / n
+    return list(zip(_round_counts(counts), means, sd, noise_sds, strict=True))
 
 
 def estimate_means(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Answer]:
@@ -262,18 +251,8 @@ def estimate_means(frame: Frame, query: Query, allowance: Allowance) -> Algorith
             product(*map(frame.list_levels, query.by)), moments, strict=True
         ):
             margin = Z_95 * math.hypot(np.nan_to_num(sd) / math.sqrt(max(n, 1)), noise)
-            rows.append(
-                [
-                    format_variable(variable),
-                    *group,
-                    n,
-                    mean,
-                    sd,
-                    mean - margin,
-                    mean + margin,
-                    noise,
-                ]
-            )
+            interval = [mean - margin, mean + margin]
+            rows.append([format_variable(variable), *group, n, mean, sd, *interval, noise])
             series.append(Series(", ".join(group), [[mean, mean - margin, mean + margin]]))
     method = "Noisy means with 95% intervals that include the noise"
     columns = ["n", "mean", "sd", "ci_low", "ci_high", "noise_sd"]
@@ -404,13 +383,9 @@ def correlate(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Ans
         _, mx, my, xx, yy, xy = total / max(total[0], 1.0)
         vx, vy, noise = xx + 0.5 - mx**2, yy + 0.5 - my**2, part.deviation / max(total[0], 1.0)
         scale = math.sqrt(vx * vy) if min(vx, vy) > MIN_SIGNAL * noise else math.nan
-        rows.append(
-            [
-                *map(format_variable, pair),
-                np.clip((xy - mx * my) / scale, -1, 1),
-                noise * math.hypot(1, mx, my) / scale,
-            ]
-        )
+        r = np.clip((xy - mx * my) / scale, -1, 1)
+        noise_sd = noise * math.hypot(1, mx, my) / scale
+        rows.append([*map(format_variable, pair), r, noise_sd])
     answer = build_answer(
         "Pearson correlations from noisy moments", ["x", "y"], ["r", "noise_sd"], rows
     )
@@ -439,14 +414,9 @@ def estimate_survival(frame: Frame, query: Query, allowance: Allowance) -> Algor
         size = np.cumprod(exposed > MIN_SIGNAL * allowance.deviation * math.sqrt(2 * bins))[
             :-1
         ].sum()
-        tables.append(
-            LifeTable(
-                ends[:size],
-                _round_counts(at_risk[:size]),
-                np.rint(events[:size]).astype(np.int64),
-                exposed[:size],
-            )
-        )
+        n_at_risk = _round_counts(at_risk[:size])
+        n_events = np.rint(events[:size]).astype(np.int64)
+        tables.append(LifeTable(ends[:size], n_at_risk, n_events, exposed[:size]))
     answer = tabulate_curves(
         "Life table from noisy counts", query, groups, tables, has_intervals=False
     )

@@ -133,14 +133,9 @@ class _QueryWriter:
         if population not in self._populations:
             return criteria
         assert population is not None
-        return [
-            population,
-            *(
-                criterion
-                for criterion in criteria
-                if criterion not in self._populations[population]
-            ),
-        ]
+        implied = self._populations[population]
+        further = [criterion for criterion in criteria if criterion not in implied]
+        return [population, *further]
 
     def write_formula(self) -> str:
         query = self._query

@@ -205,11 +205,8 @@ class _PlanReader:
         titles = set()
         for item in filter(None, items):
             if item.title in titles:
-                self.mistakes.append(
-                    Mistake(
-                        min(item.lines), f"Another question already has the title {item.title!r}."
-                    )
-                )
+                problem = f"Another question already has the title {item.title!r}."
+                self.mistakes.append(Mistake(min(item.lines), problem))
             titles.add(item.title)
         labels = self._read_labels()
         # The label of a population's criterion needs no further check against the study.

@@ -199,11 +199,8 @@ def build_study_frame(
 
 def _add_site(card: StudyCard, frame: Frame, sites: tuple[Site, ...], peer: bytes) -> Frame:
     if not card.is_per_site:
-        raise StudyError(
-            require_per_site(
-                "The owners have not agreed to answers by site. That needs a study with"
-            )
-        )
+        problem = "The owners have not agreed to answers by site. That needs a study with"
+        raise StudyError(require_per_site(problem))
     if SITE in frame.schema:
         # The study's own column takes precedence, and the names serve only for warnings.
         return frame
@@ -312,13 +309,8 @@ def _check_options(query: Query) -> None:
     if query.effect and (query.family != "binomial" or query.cov_type is None):
         raise StudyError("Risk ratios and differences need the binomial family and robust errors.")
     if query.pooling and not query.by:
-        raise StudyError(
-            add_hint(
-                "Pooling applies to a model that is fitted by group.",
-                "Add --by site.",
-                options={"by": "site"},
-            )
-        )
+        problem = "Pooling applies to a model that is fitted by group."
+        raise StudyError(add_hint(problem, "Add --by site.", options={"by": "site"}))
     if (
         query.name
         and query.kind == "glm"
@@ -331,11 +323,8 @@ def _check_options(query: Query) -> None:
 
 def _check_study_terms(card: StudyCard, query: Query) -> None:
     if query.random_intercept and not card.is_per_site:
-        raise StudyError(
-            require_per_site(
-                "A random intercept reveals sums of single sites, so it needs an exact study with"
-            )
-        )
+        problem = "A random intercept reveals sums of single sites, so it needs an exact study with"
+        raise StudyError(require_per_site(problem))
     if query.ph_test == "km" and not card.has_exact_times:
         template = "The Kaplan-Meier scale needs a study {}. Test on the identity or log scale."
         raise StudyError(

@@ -69,15 +69,11 @@ def is_tabulated(frame: Frame, variable: Variable) -> bool:
 
 
 def plot_counts(groups: Sequence[tuple[str, ...]], counts: Ints) -> Plot:
-    return Plot(
-        "counts",
-        "rows",
-        [
-            Series(", ".join(group), [[n]])
-            for group, n in zip(groups, counts, strict=True)
-            if group and n > 0
-        ],
-    )
+    series = []
+    for group, n in zip(groups, counts, strict=True):
+        if group and n > 0:
+            series.append(Series(", ".join(group), [[n]]))
+    return Plot("counts", "rows", series)
 
 
 def release_group_sizes(
@@ -272,13 +268,9 @@ def describe_variables(frame: Frame, query: Query, suppressor: Suppressor) -> Al
             (yield from _count_missing(frame, query, body, sizes > 0, suppressor))
         )
         if query.by:
-            answer.sections.append(
-                (
-                    yield from _describe_overall(
-                        frame, query, body, sizes[sizes > 0].sum(), suppressor
-                    )
-                )
-            )
+            n_shown = sizes[sizes > 0].sum()
+            overall = yield from _describe_overall(frame, query, body, n_shown, suppressor)
+            answer.sections.append(overall)
     return answer
 
 
@@ -430,11 +422,8 @@ def build_histogram(frame: Frame, query: Query, suppressor: Suppressor) -> Algor
         ]
     )
     inner = yield from merge_bins(fine, suppressor)
-    totals = yield from sum_counts(
-        np.concatenate(
-            [np.add.reduceat(own, [0, *cuts]) for own, cuts in zip(fine, inner, strict=True)]
-        )
-    )
+    merged = [np.add.reduceat(own, [0, *cuts]) for own, cuts in zip(fine, inner, strict=True)]
+    totals = yield from sum_counts(np.concatenate(merged))
     groups = list(product(*map(frame.list_levels, query.by)))
     counts = np.split(totals, np.cumsum([len(cuts) + 1 for cuts in inner])[:-1])
     method = f"Histogram with bins merged to at least {suppressor.min_cell} rows"
@@ -467,12 +456,8 @@ def tabulate_histograms(
     rows, series = [], []
     for group, bounds, heights in zip(groups, edges, counts, strict=True):
         cuts = bounds[1:-1].tolist()
-        rows += [
-            [*group, *row]
-            for row in zip(
-                label_intervals(cuts), [None, *cuts], [*cuts, None], heights, strict=True
-            )
-        ]
+        intervals = zip(label_intervals(cuts), [None, *cuts], [*cuts, None], heights, strict=True)
+        rows += [[*group, *row] for row in intervals]
         density = heights / np.diff(bounds) / max(heights.sum(), 1)
         series.append(
             Series(", ".join(group), np.column_stack([bounds[:-1], bounds[1:], density]).tolist())

@@ -80,14 +80,9 @@ def list_codings(
     for term in terms:
         categorical = [variable for variable in term.variables if frame.is_categorical(variable)]
         if frame.revision < 2:
-            result.append(
-                [
-                    {
-                        variable: frozenset(term.variables) - {variable} not in margins
-                        for variable in categorical
-                    }
-                ]
-            )
+            members = frozenset(term.variables)
+            coding = {variable: members - {variable} not in margins for variable in categorical}
+            result.append([coding])
             continue
         numeric = frozenset(term.variables).difference(categorical)
         subsets = [

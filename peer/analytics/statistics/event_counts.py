@@ -58,14 +58,8 @@ def add_event_counts(
         categories, markers, totals.tolist(), strict=True
     ):
         if n_rows > 0:
-            rows.append(
-                [
-                    *labels,
-                    round(n_rows),
-                    suppressor.format_count(marker or round(n_events)),
-                    *person_time,
-                ]
-            )
+            event_cell = suppressor.format_count(marker or round(n_events))
+            rows.append([*labels, round(n_rows), event_cell, *person_time])
     answer.sections.append(build_section(EVENTS, ["variable", "level"], list(columns), rows))
     if query.weights is not None:
         answer.notes.append("The numbers of rows and events are not weighted.")

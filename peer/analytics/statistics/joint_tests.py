@@ -36,11 +36,8 @@ def add_joint_tests(
         label = " + ".join(format_term(query.terms[index]) for index in test.terms)
         is_tested = np.isin(design.terms, test.terms)
         df = int(is_tested.sum())
-        statistics = {
-            "Wald": compute_wald_statistic(
-                beta[is_tested], covariance[np.ix_(is_tested, is_tested)]
-            )
-        }
+        tested_covariance = covariance[np.ix_(is_tested, is_tested)]
+        statistics = {"Wald": compute_wald_statistic(beta[is_tested], tested_covariance)}
         if compare is not None:
             statistics["likelihood ratio"] = yield from compare(~is_tested)
         rows += [

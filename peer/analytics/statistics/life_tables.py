@@ -305,12 +305,8 @@ def approximate_log_rank(
             for sample in samples
         ]
     )
-    events, total = yield from sum_reals(
-        [
-            count_cells(np.searchsorted(ends, pooled.time[pooled.event]), len(ends) + 1),
-            exposure.sum(0),
-        ]
-    )
+    own_events = count_cells(np.searchsorted(ends, pooled.time[pooled.event]), len(ends) + 1)
+    events, total = yield from sum_reals([own_events, exposure.sum(0)])
     observed, expected = yield from sum_reals(
         [[sample.event.sum() for sample in samples], exposure @ (events / np.maximum(total, 1e-30))]
     )

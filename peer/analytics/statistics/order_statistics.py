@@ -168,12 +168,8 @@ def make_bin_edges(low: float, high: float, bins: int) -> Floats:
     digit = next(digit for digit in (1, 2, 5, 10) if digit >= float(mantissa))
     width = float(f"{digit}e{exponent}")
     first = math.floor(low / width)
-    return np.array(
-        [
-            float(f"{k * digit}e{exponent}")
-            for k in range(first, max(math.ceil(high / width), first + 1) + 1)
-        ]
-    )
+    last = max(math.ceil(high / width), first + 1)
+    return np.array([float(f"{k * digit}e{exponent}") for k in range(first, last + 1)])
 
 
 def merge_bins(counts: Ints, suppressor: Suppressor) -> Algorithm[list[list[int]]]:

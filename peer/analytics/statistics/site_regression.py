@@ -63,12 +63,8 @@ def fit_by_group(
     yield from require_rows(frame, suppressor)
     frame, notes = yield from add_basis_columns(frame, query.terms, suppressor)
     present = yield from find_present_levels(frame, query.terms, suppressor)
-    terms = [
-        list(columns)
-        for columns in list_columns(
-            frame, query.terms, present, has_intercept=not query.has_no_intercept
-        )
-    ]
+    by_term = list_columns(frame, query.terms, present, has_intercept=not query.has_no_intercept)
+    terms = [list(columns) for columns in by_term]
     cells, groups = frame.group(query.by)
     is_withheld = frame.get_withheld(None, len(groups))
     shown = np.flatnonzero(~is_withheld)

@@ -327,13 +327,8 @@ def tabulate_curves(
             for row in zip(times, at_risk, np.maximum(events, 0), estimates, *bounds, strict=True)
         ]
         points = [[0.0, start], *np.column_stack([times, estimates]).tolist()]
-        series.append(
-            Series(
-                ", ".join(group),
-                points,
-                band=[(start, start), *map(tuple, band)] if has_intervals else [],
-            )
-        )
+        limits = [(start, start), *map(tuple, band)] if has_intervals else []
+        series.append(Series(", ".join(group), points, band=limits))
         if not is_incidence and (estimates <= 0.5 + ROUNDING_ERROR).any():
             medians[f"median[{', '.join(group)}]" if group else "median"] = _find_median(
                 table, estimates, is_exact

@@ -75,15 +75,12 @@ def find_departures(
         history.usable[positions]
     )
     positions = positions[is_departure]
-    return [
-        UnusualReading(
-            history.first + int(position),
-            "departure",
-            float(history.usable[position]),
-            float(usual),
-        )
-        for position, usual in zip(positions, _find_usual_values(predictor, positions), strict=True)
-    ]
+    readings = []
+    for position, usual in zip(positions, _find_usual_values(predictor, positions), strict=True):
+        period = history.first + int(position)
+        value = float(history.usable[position])
+        readings.append(UnusualReading(period, "departure", value, float(usual)))
+    return readings
 
 
 def _find_negligible_distance(history: History, position: int) -> float:

@@ -225,11 +225,8 @@ def _difference_totals(times_s: Integers, totals: Floats, step_s: int, events: E
     parts = []
     for run_s in np.split(times_s, np.flatnonzero(is_outage) + 1):
         boundaries = np.arange(-(-run_s[0] // step_s), run_s[-1] // step_s + 1)
-        parts.append(
-            Series(
-                step_s, boundaries[1:], np.diff(np.interp(boundaries * step_s, knots_s, heights))
-            )
-        )
+        changes = np.diff(np.interp(boundaries * step_s, knots_s, heights))
+        parts.append(Series(step_s, boundaries[1:], changes))
     return _merge(parts)
 
 

@@ -117,12 +117,8 @@ class BoostedRegressor(Model):
         )
         splits = self.splits.copy()
         splits[:, [LEFT_VALUE, RIGHT_VALUE]] *= factor
-        return _add_local_trees(
-            replace(
-                self, base=target_mean + factor * (self.base - weights @ predicted), splits=splits
-            ),
-            rows,
-        )
+        base = target_mean + factor * (self.base - weights @ predicted)
+        return _add_local_trees(replace(self, base=base, splits=splits), rows)
 
 
 BoostedModel = BoostedClassifier | BoostedRegressor

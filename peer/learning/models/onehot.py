@@ -68,13 +68,8 @@ class Categories(Kind):
     """Category discovery and one-hot encoding (`categories`)."""
 
     def shapes(self, task: Task) -> Shapes:
-        return {
-            "categories": (
-                len(task.columns),
-                task.setting("size", DEFAULT_CATEGORIES),
-                FLOATS_PER_CATEGORY,
-            )
-        }
+        size = task.setting("size", DEFAULT_CATEGORIES)
+        return {"categories": (len(task.columns), size, FLOATS_PER_CATEGORY)}
 
     def rules(self, task: Task) -> dict[str, str]:
         return {"categories": "union"}

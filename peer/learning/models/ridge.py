@@ -78,14 +78,8 @@ class Ridge(Kind):
         moments = compute_pooled_moments(task, sums[:e], second[:e, :e], rows)
         (middle, half) = units(task, statistics)
         (target_middle, target_half) = target_unit(task, statistics)
-        cross_covariance = (
-            target_half
-            * half
-            * (
-                filling(task, moments.mean)
-                @ (second[:e, e] / rows - sums[:e] / rows * sums[e] / rows)
-            )
-        )
+        centred = second[:e, e] / rows - sums[:e] / rows * sums[e] / rows
+        cross_covariance = target_half * half * (filling(task, moments.mean) @ centred)
         alpha = task.alpha
         if chooses_penalty(task):
             variance = target_half**2 * (second[e, e] / rows - (sums[e] / rows) ** 2)

@@ -125,11 +125,8 @@ def _locate_devices(signature: Floats, cohort: CohortInfo) -> Algorithm[tuple[in
     position, bins = centred @ axes, np.array(GRID)
     variances = yield from _average(position**2, cohort)
     widths = np.sqrt(np.maximum(variances, 1.0 / FIXED_POINT_ONE)) * GRID_DEVIATIONS / bins
-    cell = int(
-        np.ravel_multi_index(
-            tuple(np.rint(position / widths + bins / 2).astype(np.intp)), GRID, mode="clip"
-        )
-    )
+    coordinates = np.rint(position / widths + bins / 2).astype(np.intp)
+    cell = int(np.ravel_multi_index(tuple(coordinates), GRID, mode="clip"))
     counts = yield from count_devices([index == cell for index in range(math.prod(GRID))])
     if min(counts) < 0 or sum(counts) != cohort.size:
         raise StepFailed("the device counts do not add up to the cohort")

@@ -115,15 +115,9 @@ def compute_search_inputs(task: Task, rows: Rows, given: Arrays) -> dict[str, Fl
             > 0.0
         )
         inputs["buckets"][sides @ 2 ** np.arange(HASH_BITS)] = [1.0, *position]
-        leaf = int(
-            np.argmin(
-                np.where(
-                    given["levels"][0] > 0.0,
-                    np.square(given["centres"] - position).sum(axis=1),
-                    np.inf,
-                )
-            )
-        )
+        distances = np.square(given["centres"] - position).sum(axis=1)
+        is_occupied = given["levels"][0] > 0.0
+        leaf = int(np.argmin(np.where(is_occupied, distances, np.inf)))
         if validation and given["step"] == SEARCH_STEPS - 1:
             summaries = [(level == level[leaf]) @ given["candidates"] for level in given["levels"]]
             losses = np.stack(
@@ -174,12 +168,10 @@ def _propose_partitions(task: Task, buckets: Floats) -> dict[str, Floats]:
         for k in np.argsort(-buckets[:, 0].round(), kind="stable")[:MAX_BUCKETS].tolist()
         if buckets[k, 0] > 0.5
     ]
-    cells = [
-        Cluster(
-            frozenset([k]), round(buckets[k, 0]), tuple((buckets[k, 1:] / buckets[k, 0]).tolist())
-        )
-        for k in fullest
-    ]
+    cells = []
+    for k in fullest:
+        centre = buckets[k, 1:] / buckets[k, 0]
+        cells.append(Cluster(frozenset([k]), round(buckets[k, 0]), tuple(centre.tolist())))
     if sum(cell.devices for cell in cells) >= get_min_cluster_size(task):
         levels = build_hierarchy(cells, task.clusters or 1, get_min_cluster_size(task))
         for k, leaf in enumerate(levels[-1]):

@@ -158,11 +158,10 @@ def _train_locally(task: Task, rows: Rows, start: TrainedParts, step: int) -> di
     control = gossip_sgd.zero_control_variate(task)
     iterates = []
     for update in range(step * LOCAL_UPDATES, (step + 1) * LOCAL_UPDATES):
-        iterates.append(
-            weights := gossip_sgd.train(
-                task, rows, start["statistics"], weights, control, update, update
-            )
+        weights = gossip_sgd.train(
+            task, rows, start["statistics"], weights, control, update, update
         )
+        iterates.append(weights)
     return {
         name: rows.weights.sum()
         * np.mean([each[name] for each in iterates[LOCAL_UPDATES // 2 :]], axis=0)

@@ -34,13 +34,8 @@ def find_observed_columns(task: Task, rows: Rows) -> NDArray[np.bool_]:
 
 def list_sources(task: Task, mask: Collection[bool]) -> list[str]:
     """Return the names of the source columns of the selected features."""
-    return list(
-        dict.fromkeys(
-            column.origin
-            for column, is_selected in zip(task.columns, mask, strict=True)
-            if is_selected
-        )
-    )
+    origins = [column.origin for column, keep in zip(task.columns, mask, strict=True) if keep]
+    return list(dict.fromkeys(origins))
 
 
 def admit_columns(

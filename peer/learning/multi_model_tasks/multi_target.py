@@ -139,14 +139,10 @@ def train_targets(task: Task, rows: Rows, cohort: CohortInfo) -> Algorithm[list[
     counts = yield from count_devices([len(each) > 0 for each in labelled])
     shared = [k for k, count in enumerate(counts) if count >= get_quorum(task, cohort)]
     if learner is None or not learner.has_hidden or len(shared) < 2:
-        return (
-            yield from gather(
-                [
-                    train_subset(tasks[k], labelled[k], cohort, count)
-                    for k, count in enumerate(counts)
-                ]
-            )
-        )
+        trainings = [
+            train_subset(tasks[k], labelled[k], cohort, count) for k, count in enumerate(counts)
+        ]
+        return (yield from gather(trainings))
     heads = yield from gather([_prepare_head(tasks[k], labelled[k], cohort) for k in shared])
     trained = dict(zip(shared, (yield from _train_network(tasks[0], heads, cohort)), strict=True))
     return [Submodel(count, trained.get(k)) for k, count in enumerate(counts)]

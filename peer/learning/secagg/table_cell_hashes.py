@@ -246,13 +246,8 @@ def _name_feature(column: Column) -> str:
     """
     if column.source is None:
         return f"{column.name}\0{column.unit}" if column.unit else column.name
-    return "\0".join(
-        (
-            column.source,
-            column.part or ("other" if column.is_other else "in"),
-            *sorted(column.texts or ()),
-        )
-    )
+    role = column.part or ("other" if column.is_other else "in")
+    return "\0".join((column.source, role, *sorted(column.texts or ())))
 
 
 def hash_numbers(values: NDArray[Any]) -> NDArray[np.uint32]:

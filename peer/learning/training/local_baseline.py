@@ -100,11 +100,8 @@ def _fit_by_sgd(task: Task, rows: Rows, statistics: Arrays) -> dict[str, Floats]
     learner, control = learner_of(task), gossip_sgd.zero_control_variate(task)
     weights = learner.initial(task)
     average = dict(weights)
-    for update in range(
-        _count_updates(
-            learner.steps * gossip_sgd.BATCH, len(rows), sum(map(np.size, weights.values()))
-        )
-    ):
+    n_weights = sum(map(np.size, weights.values()))
+    for update in range(_count_updates(learner.steps * gossip_sgd.BATCH, len(rows), n_weights)):
         weights = gossip_sgd.train(task, rows, statistics, weights, control, update, update)
         average = gossip_sgd.update_average(average, weights)
     return average
@@ -116,12 +113,8 @@ def _count_updates(rows_per_update: int, rows: int, n_parameters: int) -> int:
     """
     # One forward and two backward products per weight.
     affordable = MAX_MULTIPLICATIONS // (3 * rows_per_update * n_parameters)
-    return int(
-        max(
-            1,
-            min(max(round(PASSES * rows / rows_per_update), MIN_UPDATES), MAX_UPDATES, affordable),
-        )
-    )
+    wanted = max(round(PASSES * rows / rows_per_update), MIN_UPDATES)
+    return int(max(1, min(wanted, MAX_UPDATES, affordable)))
 
 
 def _apply_inverse_hessian(pairs: deque[tuple[Floats, Floats]], gradient: Floats) -> Floats:

@@ -140,15 +140,10 @@ def bin_rows(
     has_missing = np.array(
         [j in numeric and moments[0, numeric[j]] < total_rows for j in range(len(features))]
     )
-    sizes = (
-        np.array(
-            [
-                feature.n_codes or len(cuts) + 1
-                for feature, cuts in zip(features, thresholds, strict=True)
-            ]
-        )
-        + has_missing
-    )
+    n_values = [
+        feature.n_codes or len(cuts) + 1 for feature, cuts in zip(features, thresholds, strict=True)
+    ]
+    sizes = np.array(n_values) + has_missing
     if (codes.max(axis=1, initial=0) >= sizes).any():
         raise StepFailed("the summed counts are inconsistent")
     return BinnedRows(
@@ -172,11 +167,8 @@ class _QuantileSketch:
         self._centre = (
             round_to_scale(mean, deviation) if abs(mean) > MAX_OFFSET * deviation else 0.0
         )
-        self._keys = np.sort(
-            _order_bits(
-                (values[~np.isnan(values)] - self._centre + 0.0).astype(np.float32).view(np.int32)
-            )
-        )
+        offsets = values[~np.isnan(values)] - self._centre + 0.0
+        self._keys = np.sort(_order_bits(offsets.astype(np.float32).view(np.int32)))
         self._starts = np.arange(-128, 128, dtype=np.int64) << SHIFTS[0]
         self._open_rows = self._rows
         self._cells: list[tuple[int, int, int]] = []

@@ -246,18 +246,9 @@ class _Booster:
         else:
             codes = 0
         rule = candidate.feature, candidate.threshold, candidate.is_missing_right, candidate.gain
-        self._splits.append(
-            Split(
-                parent.slot,
-                tree.output,
-                *rule,
-                left.value * unit,
-                right.value * unit,
-                counts[0],
-                counts[1],
-                codes,
-            )
-        )
+        leaf_values = (left.value * unit, right.value * unit)
+        split = Split(parent.slot, tree.output, *rule, *leaf_values, counts[0], counts[1], codes)
+        self._splits.append(split)
         self._history.update(
             np.array([parent.slot, candidate.feature, left.value, right.value], "<i8").tobytes()
         )

@@ -155,12 +155,8 @@ def _assign_leaves(
     for rule in rules:
         column, n_codes = values[rule.feature], features[rule.feature].n_codes
         if n_codes:
-            leaves = (
-                2 * leaves
-                + np.array([rule.right_codes >> code & 1 for code in range(n_codes)])[
-                    column.astype(np.intp)
-                ]
-            )
+            goes_right = np.array([rule.right_codes >> code & 1 for code in range(n_codes)])
+            leaves = 2 * leaves + goes_right[column.astype(np.intp)]
         else:
             leaves = 2 * leaves + np.where(
                 np.isnan(column), rule.is_missing_right, column > rule.threshold
@@ -215,12 +211,8 @@ def _list_splits(
     weights = np.rint(hessians).clip(1, 2**20).astype(np.int64)
     for level, (feature, threshold, is_missing_right, codes) in enumerate(rules):
         sizes = weights.reshape(2 << level, -1).sum(axis=1).tolist()
-        means = [
-            math.fsum(row) / size
-            for row, size in zip(
-                (values * weights).reshape(2 << level, -1).tolist(), sizes, strict=True
-            )
-        ]
+        weighted = (values * weights).reshape(2 << level, -1).tolist()
+        means = [math.fsum(row) / size for row, size in zip(weighted, sizes, strict=True)]
         for node in range(1 << level):
             (left, right) = means[2 * node : 2 * node + 2]
             (n_left, n_right) = sizes[2 * node : 2 * node + 2]

@@ -64,11 +64,8 @@ def sample_features(sizes: Ints, settings: TreeSettings, label: str) -> Ints:
     order = usable[draw_uniform(f"{settings.seed}/{label}", len(usable)).argsort(kind="stable")]
     if settings.column_fraction is not None:
         return np.sort(order[: math.ceil(settings.column_fraction * len(order))])
-    affordable = int(
-        (
-            sizes[order].cumsum() <= (settings.bins + 1) * FULL_FEATURES * max(len(order), 30) // 30
-        ).sum()
-    )
+    max_bins = (settings.bins + 1) * FULL_FEATURES * max(len(order), 30) // 30
+    affordable = int((sizes[order].cumsum() <= max_bins).sum())
     return np.sort(order[: max(min(math.ceil(len(order) / 4), affordable), MIN_FEATURES)])
 
 

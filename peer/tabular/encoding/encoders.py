@@ -240,10 +240,9 @@ class CategoryEncoder:
                 f"know ({self._unknown})"
             )
             condition = f"If {first} is another name for one"
+            entry = f"{source}:{first}=TEXT"
             messages.append(
-                _suggest_mapping(
-                    f"{message}: it counts as other.", condition, task, f"{source}:{first}=TEXT"
-                )
+                _suggest_mapping(f"{message}: it counts as other.", condition, task, entry)
             )
         return messages
 
@@ -346,11 +345,8 @@ class DateEncoder:
         if self._example is not None:
             written, taken, other = self._example
             statement = f"{source}: {written} was read as {taken}."
-            messages.append(
-                _suggest_mapping(
-                    statement, f"If it is {other}", task, f"{source}:{written}={other}"
-                )
-            )
+            entry = f"{source}:{written}={other}"
+            messages.append(_suggest_mapping(statement, f"If it is {other}", task, entry))
         if self._serial is not None and self._serial[0]:
             messages.append(
                 f"{source}: {self._serial[0]} was read as {self._serial[1]} (a spreadsheet date)."
@@ -406,11 +402,8 @@ class DateEncoder:
             problem = f"{source} is in UTC, so the time of day is that of UTC."
         else:
             return []
-        return [
-            _suggest_mapping(
-                problem, "To convert it to local time", task, f"{source}: zone=REGION/CITY"
-            )
-        ]
+        entry = f"{source}: zone=REGION/CITY"
+        return [_suggest_mapping(problem, "To convert it to local time", task, entry)]
 
 
 def compute_date_feature(

@@ -90,12 +90,8 @@ def _decode_date(parts: Mapping[str, float]) -> str:
     words = []
     clock = _cycle_fraction(parts["day-sin"], parts["day-cos"]) if "day-sin" in parts else 0.0
     if "monday" in parts:
-        words.append(
-            next(
-                (name for name, value in parts.items() if name.endswith("day") and value == 1.0),
-                "sunday",
-            ).capitalize()
-        )
+        weekdays = (name for name, value in parts.items() if name.endswith("day") and value == 1.0)
+        words.append(next(weekdays, "sunday").capitalize())
     if "years" in parts:
         day = date(2000, 1, 1) + timedelta(days=int(YEAR_DAYS * parts["years"] + 1e-6))
         words.append(f"{day.day} {MONTHS[day.month - 1]} {day.year}")

@@ -170,13 +170,10 @@ def parse_date_cells(cells: Sequence[str], *, allow_unix: bool = True) -> NDArra
             pass
     cells = list(map(unwrap_cell, cells))
     if allow_unix and _are_unix_times(cells):
-        seconds = np.array(
-            [
-                int(cell[:10]) if UNIX_TIME.fullmatch(cell) else _parse_cell(cell)[0]
-                for cell in cells
-            ],
-            dtype=np.int64,
-        )
+        times = [
+            int(cell[:10]) if UNIX_TIME.fullmatch(cell) else _parse_cell(cell)[0] for cell in cells
+        ]
+        seconds = np.array(times, dtype=np.int64)
         return np.stack([seconds, seconds, seconds, np.full(len(cells), NAT)])
     return np.array([_parse_cell(cell) for cell in cells], dtype=np.int64).reshape(-1, 4).T
 

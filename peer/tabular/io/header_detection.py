@@ -514,13 +514,9 @@ def detect_header(sample: Sample, body: TableBody, at: int, *, is_declared: bool
             notes.append(f"The line under the header holds units, not values: {shown}.")
         else:
             line = sample.lines[end]
-            notes.append(
-                add_hint(
-                    f"Line {line} describes the columns and was skipped.",
-                    f"If it holds their names, add --header {line}.",
-                    options={"header": str(line)},
-                )
-            )
+            note = f"Line {line} describes the columns and was skipped."
+            hint = f"If it holds their names, add --header {line}."
+            notes.append(add_hint(note, hint, options={"header": str(line)}))
         end += 1
     if (
         first
@@ -576,13 +572,9 @@ def _describe_preamble(sample: Sample, body: TableBody, count: int) -> list[str]
         if at and body.n_used <= len(cells) <= body.width and fits_kinds(cells, body.kinds)
     ]:
         line, above = sample.lines[like_data[0]], sample.lines[like_data[0] - 1]
-        notes.append(
-            add_hint(
-                f"Line {line} looks like data but was skipped.",
-                f"If the table starts there, add --header {above}.",
-                options={"header": str(above)},
-            )
-        )
+        statement = f"Line {line} looks like data but was skipped."
+        hint = f"If the table starts there, add --header {above}."
+        notes.append(add_hint(statement, hint, options={"header": str(above)}))
     return notes
 
 

@@ -579,14 +579,9 @@ class RowFilter:
             yield line, cells + [""] * (self._width - len(cells))
         else:
             sentence = f"Line {line} of {self._file} has {len(cells)} values, the header names {self._width} columns."
-            raise DataError(
-                sentence,
-                suggest_options(
-                    "correct the line, or select another header with --header LINE",
-                    "correct the line, or select another header",
-                    "header",
-                ),
-            )
+            advice = "correct the line, or select another header"
+            remedy = suggest_options(f"{advice} with --header LINE", advice, "header")
+            raise DataError(sentence, remedy)
 
     def _trim(self, line: int, cells: list[str]) -> Record:
         self.recent.add(cells)

@@ -158,14 +158,11 @@ def _group_by_key(
         (line, name), key = conflicts[0], " and ".join(table.names[k] for k in keys)
         problem = f"{capitalize_first(table.describe_line(line))} has a second value of {quote_cell(name)} for the same {key}"
         if len(conflicts) > MAX_CONFLICT_FRACTION * len(rows):
-            raise DataError(
-                f"{problem}.",
-                suggest_options(
-                    "name all columns that identify a row: --pivot ENTITY,PATIENT,TIME,VALUE",
-                    "name all columns that identify a row",
-                    "pivot",
-                ),
+            advice = "name all columns that identify a row"
+            remedy = suggest_options(
+                f"{advice}: --pivot ENTITY,PATIENT,TIME,VALUE", advice, "pivot"
             )
+            raise DataError(f"{problem}.", remedy)
         notes.append(f"{problem}. The first value is used ({len(conflicts):,} in all).")
     return list(groups.values()), [*keys, *constant]
 

@@ -121,12 +121,8 @@ class UnitMismatch(DataError):
     def __init__(
         self, sentence: str, request: ColumnRequest, questions: Sequence[UnitQuestion]
     ) -> None:
-        super().__init__(
-            sentence,
-            request.command.format(
-                {}, {question.column: question.declaration for question in questions}
-            ),
-        )
+        declarations = {question.column: question.declaration for question in questions}
+        super().__init__(sentence, request.command.format({}, declarations))
         self.questions = tuple(questions)
 
 

@@ -449,11 +449,8 @@ class FormatDetector:
             as_decimal = digits.replace(mark, ".")
             taken, other = (as_integer, as_decimal) if is_thousands else (as_decimal, as_integer)
             if not is_certain:
-                notes.append(
-                    self._offer(
-                        f"{self.name}: {digits} was read as {taken}.", f"is {other}", digits, other
-                    )
-                )
+                statement = f"{self.name}: {digits} was read as {taken}."
+                notes.append(self._offer(statement, f"is {other}", digits, other))
             if (
                 is_thousands != (mark == "," and not self.has_semicolons)
                 and mark not in self.stated_marks

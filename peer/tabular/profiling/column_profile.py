@@ -500,14 +500,8 @@ class ColumnProfiler:
         ):
             return []
         taken, other = ("class labels", "number") if classes else ("numbers to predict", "category")
-        return [
-            offer_kind(
-                f"{self.name} has {count} distinct integers, treated as {taken}.",
-                "If not",
-                self.name,
-                other,
-            )
-        ]
+        statement = f"{self.name} has {count} distinct integers, treated as {taken}."
+        return [offer_kind(statement, "If not", self.name, other)]
 
     def problems(self, rows: int) -> list[str]:
         """Return warnings about missing targets and empty, constant or badly conditioned

@@ -187,12 +187,8 @@ def _propose_several(
     time_name = _list_time_columns(profile, choices)[0]
     columns = build_columns(time_name, name)
     probe = _draft_probe(columns)
-    logs = {
-        series: order_log(log)
-        for series, log in parse_series(
-            probe, profile.source, {**mapping, name: choices.column}
-        ).items()
-    }
+    parsed = parse_series(probe, profile.source, {**mapping, name: choices.column})
+    logs = {series: order_log(log) for series, log in parsed.items()}
 
     timed = [log for log in logs.values() if measure_interval(log.times_s)] or list(logs.values())
     timed.sort(key=lambda log: measure_interval(log.times_s) or 0.0)

@@ -130,11 +130,8 @@ def _read_labels(
             ]
         for place in places:
             index = indices[place]
-            codes[place].append(
-                np.array(
-                    [index.setdefault(cell, len(index)) for cell in block.columns[place]], np.int32
-                )
-            )
+            block_codes = [index.setdefault(cell, len(index)) for cell in block.columns[place]]
+            codes[place].append(np.array(block_codes, np.int32))
         places = [place for place in places if len(indices[place]) <= MAX_LABELS]
         if not places:
             break
