@@ -109,12 +109,9 @@ class Partner(Party):
                 self._check_prediction_grant()
                 self._check_determined_columns(batch)
                 model = self.files.read(f"weights-{batch}", PartialModel)
-                return _encode_scores(
-                    model,
-                    privacy_checks.quantize_scores(
-                        self.read_holdout(batch) @ model.weights, model.grid
-                    ).tobytes(),
-                )
+                scores = self.read_holdout(batch) @ model.weights
+                quantized = privacy_checks.quantize_scores(scores, model.grid)
+                return _encode_scores(model, quantized.tobytes())
             case "score":
                 return self._score(batch, self._look_up(self._strip_session(payload)))
             case _:
@@ -232,11 +229,8 @@ class Partner(Party):
             self.task.has_too_few_columns(self._count_columns())
             and not self.task.terms.disclose_values
         ):
-            message = "Predictions are withheld: so few columns are in use that scores would reveal their approximate values."
-            raise StepError(
-                "no-predictions",
-                message,
-                f"chinwag task accept {quote(self.card.name)} --disclose-values",
+            raise self._build_refusal(
+                "so few columns are in use that scores would reveal their approximate values"
             )
 
     def _check_determined_columns(self, batch: int) -> None:
@@ -246,12 +240,13 @@ class Partner(Party):
         determined = self._find_determined_columns(batch)
         self.report["determined_columns"] = determined
         if determined and not self.task.terms.disclose_values:
-            message = f"Predictions are withheld: for many rows, the score would reveal the value of {', '.join(determined)}."
-            raise StepError(
-                "no-predictions",
-                message,
-                f"chinwag task accept {quote(self.card.name)} --disclose-values",
+            raise self._build_refusal(
+                f"for many rows, the score would reveal the value of {', '.join(determined)}"
             )
+
+    def _build_refusal(self, reason: str) -> StepError:
+        remedy = f"chinwag task accept {quote(self.card.name)} --disclose-values"
+        return StepError("no-predictions", f"Predictions are withheld: {reason}.", remedy)
 
     def _find_determined_columns(self, batch: int) -> list[str]:
         if batch not in self._determined_columns:
@@ -295,12 +290,8 @@ class Partner(Party):
             self.files.write("answers", answers)
         self.report["answered_rows"] = len(answers)
         withheld = today, bytes([WITHHELD_LEVEL]) * self.card.outputs
-        return _encode_scores(
-            model,
-            b"".join(
-                answers.get(f"{batch}:{identifier}", withheld)[1] for identifier in identifiers
-            ),
-        )
+        encoded = [answers.get(f"{batch}:{identifier}", withheld)[1] for identifier in identifiers]
+        return _encode_scores(model, b"".join(encoded))
 
     def _check_approval(self, batch: int, identifiers: list[str]) -> None:
         """Raise StepError unless the device owner has approved another party's request for

@@ -69,15 +69,11 @@ def is_tabulated(frame: Frame, variable: Variable) -> bool:
 
 
 def plot_counts(groups: Sequence[tuple[str, ...]], counts: Ints) -> Plot:
-    return Plot(
-        "counts",
-        "rows",
-        [
-            Series(", ".join(group), [[n]])
-            for group, n in zip(groups, counts, strict=True)
-            if group and n > 0
-        ],
-    )
+    series = []
+    for group, n in zip(groups, counts, strict=True):
+        if group and n > 0:
+            series.append(Series(", ".join(group), [[n]]))
+    return Plot("counts", "rows", series)
 
 
 def release_group_sizes(
@@ -183,16 +179,18 @@ def estimate_means(frame: Frame, query: Query, suppressor: Suppressor) -> Algori
         interval = () if mean is None else compute_t_interval(mean, sd / math.sqrt(n), n - 1)
         rows.append([*labels, n, mean, sd, *(interval or (None, None))])
         series.append(Series(", ".join(labels[1:]), [[mean, *interval]] if interval else []))
-    keys = ["variable", *list_group_names(query)]
-    answer = build_answer(
-        "Means with 95% confidence intervals", keys, ["n", "mean", "sd", "ci_low", "ci_high"], rows
-    )
+    columns = ["n", "mean", "sd", "ci_low", "ci_high"]
+    return tabulate_means("Means with 95% confidence intervals", query, columns, rows, series)
+
+
+def tabulate_means(
+    method: str, query: Query, columns: list[str], rows: list[list[Any]], series: list[Series]
+) -> Answer:
+    """Build a table of means, with a plot if it compares groups in one variable."""
+    answer = build_answer(method, ["variable", *list_group_names(query)], columns, rows)
     if query.by and len(query.values) == 1:
-        answer.plot = Plot(
-            "intervals",
-            f"mean {format_variable(query.values[0])} with 95% confidence interval",
-            series,
-        )
+        axis = f"mean {format_variable(query.values[0])} with 95% confidence interval"
+        answer.plot = Plot("intervals", axis, series)
     return answer
 
 
@@ -270,13 +268,9 @@ def describe_variables(frame: Frame, query: Query, suppressor: Suppressor) -> Al
             (yield from _count_missing(frame, query, body, sizes > 0, suppressor))
         )
         if query.by:
-            answer.sections.append(
-                (
-                    yield from _describe_overall(
-                        frame, query, body, sizes[sizes > 0].sum(), suppressor
-                    )
-                )
-            )
+            n_shown = sizes[sizes > 0].sum()
+            overall = yield from _describe_overall(frame, query, body, n_shown, suppressor)
+            answer.sections.append(overall)
     return answer
 
 
@@ -428,11 +422,8 @@ def build_histogram(frame: Frame, query: Query, suppressor: Suppressor) -> Algor
         ]
     )
     inner = yield from merge_bins(fine, suppressor)
-    totals = yield from sum_counts(
-        np.concatenate(
-            [np.add.reduceat(own, [0, *cuts]) for own, cuts in zip(fine, inner, strict=True)]
-        )
-    )
+    merged = [np.add.reduceat(own, [0, *cuts]) for own, cuts in zip(fine, inner, strict=True)]
+    totals = yield from sum_counts(np.concatenate(merged))
     groups = list(product(*map(frame.list_levels, query.by)))
     counts = np.split(totals, np.cumsum([len(cuts) + 1 for cuts in inner])[:-1])
     method = f"Histogram with bins merged to at least {suppressor.min_cell} rows"
@@ -465,12 +456,8 @@ def tabulate_histograms(
     rows, series = [], []
     for group, bounds, heights in zip(groups, edges, counts, strict=True):
         cuts = bounds[1:-1].tolist()
-        rows += [
-            [*group, *row]
-            for row in zip(
-                label_intervals(cuts), [None, *cuts], [*cuts, None], heights, strict=True
-            )
-        ]
+        intervals = zip(label_intervals(cuts), [None, *cuts], [*cuts, None], heights, strict=True)
+        rows += [[*group, *row] for row in intervals]
         density = heights / np.diff(bounds) / max(heights.sum(), 1)
         series.append(
             Series(", ".join(group), np.column_stack([bounds[:-1], bounds[1:], density]).tolist())

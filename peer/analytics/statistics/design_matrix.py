@@ -80,14 +80,9 @@ def list_codings(
     for term in terms:
         categorical = [variable for variable in term.variables if frame.is_categorical(variable)]
         if frame.revision < 2:
-            result.append(
-                [
-                    {
-                        variable: frozenset(term.variables) - {variable} not in margins
-                        for variable in categorical
-                    }
-                ]
-            )
+            members = frozenset(term.variables)
+            coding = {variable: members - {variable} not in margins for variable in categorical}
+            result.append([coding])
             continue
         numeric = frozenset(term.variables).difference(categorical)
         subsets = [
@@ -199,15 +194,6 @@ def find_references(
                     first = present.get(variable, [0])[0]
                     references[format_variable(variable)] = frame.list_levels(variable)[first]
     return references
-
-
-def expand_terms(frame: Frame, terms: Sequence[Term]) -> dict[str, tuple[Factor, ...]]:
-    """Return the columns of all terms of a model with an intercept, for all known categories."""
-    return {
-        name: factors
-        for columns in list_columns(frame, terms, {})
-        for name, factors in columns.items()
-    }
 
 
 def evaluate_columns(frame: Frame, columns: Sequence[tuple[Factor, ...]]) -> Floats:

@@ -173,11 +173,9 @@ def _tabulate_intervals(
     """Build each group's life table without exact times, and return the tables with the approximate
     log-rank statistic.
     """
-    find_intervals = (
-        life_tables.find_group_intervals if frame.revision >= 2 else life_tables.find_intervals
-    )
-    common, *edges = yield from find_intervals(
-        [pooled, *samples], query.bins or DEFAULT_INTERVALS, suppressor
+    bins = query.bins or DEFAULT_INTERVALS
+    common, *edges = yield from life_tables.find_intervals(
+        [pooled, *samples], bins, suppressor, has_own_grids=frame.revision >= 2
     )
     if query.times:
         edges = yield from life_tables.insert_times(
@@ -329,13 +327,8 @@ def tabulate_curves(
             for row in zip(times, at_risk, np.maximum(events, 0), estimates, *bounds, strict=True)
         ]
         points = [[0.0, start], *np.column_stack([times, estimates]).tolist()]
-        series.append(
-            Series(
-                ", ".join(group),
-                points,
-                band=[(start, start), *map(tuple, band)] if has_intervals else [],
-            )
-        )
+        limits = [(start, start), *map(tuple, band)] if has_intervals else []
+        series.append(Series(", ".join(group), points, band=limits))
         if not is_incidence and (estimates <= 0.5 + ROUNDING_ERROR).any():
             medians[f"median[{', '.join(group)}]" if group else "median"] = _find_median(
                 table, estimates, is_exact

@@ -170,19 +170,13 @@ class TracedArray(NDArrayOperatorsMixin):
         return self.graph.step("Gather", [table, self], table[self.value], axis=0)
 
     def sum(self, axis: int | None = None, keepdims: bool = False) -> TracedArray:
-        return _reduce(
-            "ReduceSum", self, self.value.sum(axis=axis, keepdims=keepdims), axis, keepdims
-        )
+        return _reduce("ReduceSum", np.sum, self, axis, keepdims)
 
     def max(self, axis: int | None = None, keepdims: bool = False) -> TracedArray:
-        return _reduce(
-            "ReduceMax", self, self.value.max(axis=axis, keepdims=keepdims), axis, keepdims
-        )
+        return _reduce("ReduceMax", np.max, self, axis, keepdims)
 
     def min(self, axis: int | None = None, keepdims: bool = False) -> TracedArray:
-        return _reduce(
-            "ReduceMin", self, self.value.min(axis=axis, keepdims=keepdims), axis, keepdims
-        )
+        return _reduce("ReduceMin", np.min, self, axis, keepdims)
 
     def argmax(self, axis: int) -> TracedArray:
         return self.graph.step(
@@ -212,7 +206,7 @@ def _value(x: Any) -> Any:
     return x.value if isinstance(x, TracedArray) else x
 
 
-def _promote_types(graph: OnnxGraph, inputs: Sequence[Any]) -> list[Any]:
+def _promote_types(inputs: Sequence[Any]) -> list[Any]:
     """Cast all inputs to float64 if any of them is float64, because ONNX does not promote types."""
     is_float = any(np.asarray(_value(x)).dtype == np.float64 for x in inputs)
     if not is_float:
@@ -227,7 +221,7 @@ def _promote_types(graph: OnnxGraph, inputs: Sequence[Any]) -> list[Any]:
 
 
 def _map_operation(operation: str) -> Callable[[OnnxGraph, Sequence[Any], Any], TracedArray]:
-    return lambda graph, inputs, value: graph.step(operation, _promote_types(graph, inputs), value)
+    return lambda graph, inputs, value: graph.step(operation, _promote_types(inputs), value)
 
 
 def _square(graph: OnnxGraph, inputs: Sequence[Any], value: Any) -> TracedArray:
@@ -242,10 +236,11 @@ def _cosine(graph: OnnxGraph, inputs: Sequence[Any], value: Any) -> TracedArray:
 
 
 def _reduce(
-    operation: str, x: TracedArray, value: Any, axis: int | None, keepdims: bool
+    operation: str, function: Callable[..., Any], x: TracedArray, axis: int | None, keepdims: bool
 ) -> TracedArray:
     if axis is None:
         raise NotTraceable("reduces over the rows")
+    value = function(x.value, axis=axis, keepdims=keepdims)
     return x.graph.step(
         operation, [x, np.array([axis], dtype=np.int64)], value, keepdims=int(keepdims)
     )
@@ -254,7 +249,7 @@ def _reduce(
 def _where(graph: OnnxGraph, args: Any, options: Any) -> TracedArray:
     condition, yes, no = args
     return graph.step(
-        "Where", [condition, *_promote_types(graph, [yes, no])], np.where(*map(_value, args))
+        "Where", [condition, *_promote_types([yes, no])], np.where(*map(_value, args))
     )
 
 
@@ -264,7 +259,7 @@ def _concatenate(graph: OnnxGraph, args: Any, options: Any) -> TracedArray:
         raise NotTraceable("concatenates rows")
     return graph.step(
         "Concat",
-        _promote_types(graph, pieces),
+        _promote_types(pieces),
         np.concatenate([_value(p) for p in pieces], axis=axis),
         axis=axis,
     )

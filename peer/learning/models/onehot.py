@@ -63,21 +63,13 @@ class OneHot(Transformer):
             [np.equal(X[:, j : j + 1], np.arange(float(n))) for j, n in enumerate(counts)], axis=1
         ).astype(np.float64)
 
-    def arrays(self) -> dict[str, Floats]:
-        return {"fill": self.fill, "categories": self.categories}
-
 
 class Categories(Kind):
     """Category discovery and one-hot encoding (`categories`)."""
 
     def shapes(self, task: Task) -> Shapes:
-        return {
-            "categories": (
-                len(task.columns),
-                task.setting("size", DEFAULT_CATEGORIES),
-                FLOATS_PER_CATEGORY,
-            )
-        }
+        size = task.setting("size", DEFAULT_CATEGORIES)
+        return {"categories": (len(task.columns), size, FLOATS_PER_CATEGORY)}
 
     def rules(self, task: Task) -> dict[str, str]:
         return {"categories": "union"}

@@ -47,18 +47,10 @@ def find_tree_alternative(model: str) -> str | None:
     """Return the boosted model that solves the same kind of problem as `model`, or None if there is
     no other one.
     """
-    return next(
-        (
-            name
-            for name, kind in KINDS.items()
-            if kind.is_boosted and kind.does == KINDS[model].does and name != model
-        ),
-        None,
-    )
-
-
-def _sums_histograms(task: Task) -> bool:
-    return KINDS[task.model].is_boosted and task.epsilon is None
+    for name, kind in KINDS.items():
+        if kind.is_boosted and kind.does == KINDS[model].does and name != model:
+            return name
+    return None
 
 
 def describe_bins(task: Task) -> str:
@@ -89,7 +81,7 @@ def check_tree_limits(task: Task, limits: TreeLimits) -> None:
     """Raise DataError if a boosted-tree task uses smaller leaves, more bins or deeper trees than
     this device's privacy limits allow.
     """
-    if not _sums_histograms(task):
+    if not KINDS[task.model].is_boosted or task.epsilon is not None:
         return
     settings = resolve_tree_settings(task)
     if task.setting("auto_bins", False):  # The devices agree on a number within all their limits.
