@@ -82,7 +82,7 @@ class TaskProgress:
 
 @dataclass(slots=True)
 class DemoPeer:
-    """A daemon process in the demo. `seen` caches its latest status, which stays on display after
+    """A daemon process in the demo. `task` caches its latest status, which stays on display after
     the process is killed.
     """
 

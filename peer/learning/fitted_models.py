@@ -188,6 +188,11 @@ class Linear(Classifier):
     def decision(self, X: Floats) -> Floats:
         return np.where(self.is_known, self.filled(X) @ self.coef.T + self.intercept, -np.inf)
 
+    def arrays(self) -> dict[str, Floats]:
+        # A plug-in's subclass may add fields that are no parameters.
+        arrays = {"fill": self.fill, "coef": self.coef, "intercept": self.intercept}
+        return arrays | {"is_known": self.is_known.astype(np.float64)}
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Bayes(Classifier):
@@ -227,6 +232,9 @@ class Regression(Model):
 
     def predict(self, X: Floats) -> NDArray[Any]:
         return self.filled(X) @ self.coef + self.intercept
+
+    def arrays(self) -> dict[str, Floats]:
+        return {"fill": self.fill, "coef": self.coef, "intercept": self.intercept}
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -373,18 +373,6 @@ def _apply_secagg_limits(task: Task, table: Table, rows: Rows, *, allow_missing:
     return replace(rows, notes=(*rows.notes, *clip_to_range(task, target, rows.y)))
 
 
-def read_features(
-    task: Task, source: str, mapping: Mapping[str, str], words: Sequence[Sequence[str]] = ()
-) -> NDArray[np.float64]:
-    """Load features of shape (n, d) for prediction. No target is needed, and any value may be
-    missing.
-
-    `words` lists the categories that the model knows for each column. Categories are encoded as
-    indices into these lists, or -1 if unknown.
-    """
-    return read_to_predict(task, source, mapping, words)[0]
-
-
 def read_to_predict(
     task: Task,
     source: str,
@@ -393,7 +381,11 @@ def read_to_predict(
     *,
     is_growing: bool = False,
 ) -> tuple[NDArray[np.float64], Table]:
-    """Load features like `read_features`, and also return the table with its parsing notes.
+    """Load features of shape (n, d) for prediction, and also return the table with its parsing
+    notes. No target is needed, and any value may be missing.
+
+    `words` lists the categories that the model knows for each column. Categories are encoded as
+    indices into these lists, or -1 if unknown.
 
     If `is_growing` is True, an unterminated last line is ignored.
     """

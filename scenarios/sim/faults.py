@@ -1,4 +1,4 @@
-"""Fault injection for the simulator. `world.Fault` documents each kind of fault."""
+"""Fault injection for the simulator. `Fault` documents each kind of fault."""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
 """A deterministic simulation of many peers in one process, using the real core and wire protocol
 with a virtual clock.
 
-    world = World(peers=(PeerPlan("a", rows_a), PeerPlan("b", rows_b)), test=rows, classes=("no",
-    "yes")) outcome = Simulation(world, seed=1).run()
+    peers = (PeerPlan("a", rows_a), PeerPlan("b", rows_b))
+    world = World(peers=peers, test=rows, classes=("no", "yes"))
+    outcome = Simulation(world, seed=1).run()
 
 A seed reproduces a run byte for byte: all randomness derives from it, and nothing depends on
 wall-clock time or hash order.

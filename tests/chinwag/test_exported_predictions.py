@@ -13,8 +13,8 @@ import skops.io
 
 from chinwag import GossipClassifier, GossipRegressor
 from peer.learning.export.formats import load
-from peer.tabular.loader import read_features
 from protocol.model_registry import KINDS
+from tests.feature_arrays import read_features
 
 N_ROWS = 160
 LONG = "I have used the service once or twice, but I would not recommend it to my "

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from peer.learning.export.formats import load
-from peer.tabular.loader import read_features
 from scenarios.testbed.devices import Device, until
+from tests.feature_arrays import read_features
 
 from .browsers import MonitoredWindow, press
 from .pumps import pumps, write_test_set

@@ -170,6 +170,9 @@ class LogLinear(Regression):
     def predict(self, X: Floats) -> NDArray[Any]:
         return np.exp(np.minimum(self.filled(X) @ self.coef + self.intercept, self.top))
 
+    def arrays(self) -> dict[str, Floats]:
+        return Regression.arrays(self) | {"top": self.top}
+
 
 class PoissonRegression(GradientTrained):
     """Poisson regression for counts (`poisson`)."""

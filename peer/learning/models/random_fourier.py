@@ -28,7 +28,7 @@ from protocol.light_dataclasses import dataclass
 from protocol.tensors import Arrays
 
 from ..encoded_dataset import MAX_VALUE
-from ..fitted_models import Linear, Regression, classes_about
+from ..fitted_models import Classifier, Linear, Model, Regression, classes_about
 from ..learners.layers import expand_seed
 from ..stats.pooled_moments import PooledMoments, counts_of, mean_row_count, means
 from ..stats.sufficient_statistics import (
@@ -125,6 +125,9 @@ class FourierRegression(Regression):
             + self.intercept
         )
 
+    def arrays(self) -> dict[str, Floats]:
+        return Model.arrays(self)
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FourierClassifier(Linear):
@@ -138,6 +141,9 @@ class FourierClassifier(Linear):
     def decision(self, X: Floats) -> Floats:
         features = FourierFeatures(self.frequency, self.phase).transform(self.filled(X))
         return np.where(self.is_known, features @ self.coef.T + self.intercept, -np.inf)
+
+    def arrays(self) -> dict[str, Floats]:
+        return Classifier.arrays(self)
 
 
 class FourierRidge(Ridge):

@@ -33,10 +33,11 @@ from peer.learning.local_statistics import (
 from peer.learning.models import fit
 from peer.learning.models.onehot import decode_categories, encode_category
 from peer.learning.stats.pooled_moments import NothingLearned
-from peer.tabular.loader import read_features, read_rows
+from peer.tabular.loader import read_rows
 from protocol.cards.tasks import Column, Task
 from protocol.merge_rules import apply_increments, compute_increments, union
 from protocol.wire import OutOfBounds
+from tests.feature_arrays import read_features
 
 Make = Callable[..., Task]
 Floats = NDArray[np.float64]

@@ -8,11 +8,12 @@ import pytest
 from peer.tabular.dates.date_formats import DateFormat, DateFormatDetector
 from peer.tabular.dates.time_zones import add_time_zones
 from peer.tabular.io.number_formats import parse_formatted_number
-from peer.tabular.loader import read_features, read_rows, read_to_predict
+from peer.tabular.loader import read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.tabular.profiling.dataset_profile import profile_source
 from peer.vertical.identifiers import are_padded_integers, describe_partial_matches
 from protocol.vertical import JoinRule
+from tests.feature_arrays import read_features
 
 
 def list_messages(report):

@@ -6,10 +6,11 @@ import numpy as np
 import pytest
 
 from peer.learning.errors import DataError
-from peer.tabular.loader import read_features, read_rows
+from peer.tabular.loader import read_rows
 from peer.tabular.mapping.class_label_mapping import class_key
 from peer.tabular.mapping.column_mapping import ColumnMismatch
 from protocol.cards.tasks import Column
+from tests.feature_arrays import read_features
 
 
 def test_columns_follow_task_order(make_task, make_file):

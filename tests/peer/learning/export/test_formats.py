@@ -21,10 +21,10 @@ from peer.learning.fitted_models import Classifier, Model, Transformer
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import KINDS, Kind, fit
 from peer.learning.training.local_baseline import fit_local_baseline
-from peer.tabular.loader import read_features
 from peer.tabular.profiling.column_types import make_date_columns, make_one_hot_columns
 from protocol.cards.tasks import Column, Task
 from protocol.model_registry import MODELS
+from tests.feature_arrays import read_features
 
 CLASSES = ("low", "middle", "high", "never seen")
 HAVE_NO_ESTIMATOR = {

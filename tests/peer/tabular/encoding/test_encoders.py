@@ -7,9 +7,10 @@ import numpy as np
 import pytest
 
 from peer.learning.errors import DataError
-from peer.tabular.loader import read_features, read_rows, read_to_predict
+from peer.tabular.loader import read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns, make_one_hot_columns
 from protocol.cards.tasks import Column
+from tests.feature_arrays import read_features
 
 WARD = make_one_hot_columns("ward", ["Medicine", "Surgery", "ICU"], ())
 """One-hot columns for Surgery, ICU and other."""

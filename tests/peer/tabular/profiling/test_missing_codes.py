@@ -7,10 +7,11 @@ import pytest
 
 from peer.learning.errors import DataError
 from peer.tabular.io import tokenizer
-from peer.tabular.loader import read_features, read_rows
+from peer.tabular.loader import read_rows
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
 from peer.tabular.profiling.missing_codes import MissingCodeDetector
 from protocol.cards.tasks import Column
+from tests.feature_arrays import read_features
 
 
 @pytest.mark.parametrize(

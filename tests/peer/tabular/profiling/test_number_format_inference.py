@@ -14,9 +14,10 @@ from peer.core.tasks.summary import describe
 from peer.learning.errors import DataError
 from peer.tabular.io.number_formats import parse_formatted_number
 from peer.tabular.io.table import read_table
-from peer.tabular.loader import read_features, read_rows
+from peer.tabular.loader import read_rows
 from peer.tabular.profiling.dataset_profile import profile_source
 from peer.tabular.profiling.number_format_inference import infer_column_formats
+from tests.feature_arrays import read_features
 
 
 def column(source: str, name: str, **overrides: str) -> list[float | None]:
