@@ -10,9 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
-from click.core import ParameterSource
 
-from peer.cli.root_command import Command
+from peer.cli.root_command import Command, combine_options, is_given
 from peer.cli.tasks.custom_models import format_custom_status
 from peer.client.responses import view_response
 from peer.local_api.api_client import Control, ControlError, Exit
@@ -85,7 +84,7 @@ def _add_setting_options(command: Any) -> Any:
     return command
 
 
-APP_OPTIONS: Final = (
+_add_app_options = combine_options(
     click.option(
         "--server",
         metavar="COMMAND",
@@ -127,12 +126,6 @@ APP_OPTIONS: Final = (
         help="Override the run configuration of pyproject.toml.",
     ),
 )
-
-
-def _add_app_options(command: Any) -> Any:
-    for option in reversed(APP_OPTIONS):
-        command = option(command)
-    return command
 
 
 def _take_scripts(
@@ -246,6 +239,7 @@ def run(
         is_open=options.pop("is_open"),
         has_open_metrics=options.pop("has_open_metrics"),
         seed=options.pop("seed"),
+        verbose=not out.settings.is_quiet,
         # An absent flag is False or None.
         settings=check_settings(
             {name: value for name, value in options.items() if value is not False}
@@ -257,16 +251,11 @@ def run(
             redirect_stdout(sys.stderr if out.settings.is_json else sys.stdout),
             explain_unsupported_version(),
         ):
-            verbose = not out.settings.is_quiet
             if scripts is not None:
-                result = launch_scripts(
-                    out.home, task, scripts, node_config, chosen, verbose=verbose
-                )
+                result = launch_scripts(out.home, task, scripts, node_config, chosen)
             else:
                 assert app is not None
-                result = launch_flower(
-                    out.home, task, app, run_config, node_config, chosen, verbose=verbose
-                )
+                result = launch_flower(out.home, task, app, run_config, node_config, chosen)
     except LogReplaced:
         out.print_info(
             "The other devices have repeated a step. Starting the app again to replay their steps."
@@ -345,17 +334,8 @@ def rehearse(arguments: tuple[str, ...], count: int, app: str | None, **options:
     is_flower = bool(project_arguments)
     if is_flower:
         partition = "partition-id={partition} num-partitions={partitions}"
-        arguments = (
-            "-m",
-            "chinwag",
-            "run",
-            "rehearsal",
-            *project_arguments,
-            "--node-config",
-            partition,
-            *flower_arguments,
-            *arguments,
-        )
+        command = ("-m", "chinwag", "run", "rehearsal", *project_arguments)
+        arguments = (*command, "--node-config", partition, *flower_arguments, *arguments)
     settings = check_settings(options)
     out.print_info(f"Starting {count} peers on this computer …")
     with start_local_peers(count) as peers:
@@ -386,10 +366,7 @@ def _count_peers(scripts: ScriptOptions, count: int) -> int:
     """
     if len(scripts.clients) < 2:
         return count
-    is_default = (
-        click.get_current_context().get_parameter_source("count") == ParameterSource.DEFAULT
-    )
-    if not is_default and count != len(scripts.clients):
+    if is_given("count") and count != len(scripts.clients):
         raise click.UsageError(
             f"--client is given {len(scripts.clients)} times, but --peers is {count}. Give it once, or once per peer."
         )

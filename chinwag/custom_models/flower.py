@@ -13,7 +13,7 @@ import logging
 import math
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any
 
 import numpy as np
 import safetensors.numpy
@@ -39,7 +39,7 @@ from .flower_apps.base_grid import BaseGrid
 from .flower_apps.dry_run import make_plan
 from .flower_apps.local_node import LocalNode, create_server_context
 from .flower_apps.project import Project, parse_config
-from .flower_apps.replies import read_tensors
+from .flower_apps.replies import DEFAULT_WEIGHT_KEY, list_arrays, read_tensors
 from .flower_apps.strategies import Driver
 from .flower_apps.training_loops import LoopTracker, track_loops
 from .run_results import FlowerResult
@@ -47,8 +47,6 @@ from .task_lookup import Reporter
 from .training_loop import participate
 
 Tensors = dict[str, NDArray[Any]]
-
-EXAMPLES_KEY: Final = "num-examples"
 
 
 @dataclass(slots=True)
@@ -87,7 +85,7 @@ class Reply:
         return {
             prefix + name.removeprefix(prefix): (value, self.examples)
             for name, value in numbers.items()
-            if name != EXAMPLES_KEY
+            if name != DEFAULT_WEIGHT_KEY
         }
 
 
@@ -114,14 +112,10 @@ class FlowerNode(LocalNode):
         else:
             plan = ServerPlan()
         if not plan.tensors and self.uses_lists:
-            reply = self.deliver(
-                "get_parameters", legacy.getparametersins_to_recorddict(GetParametersIns({})), "0"
-            )
-            plan.tensors = _name_arrays(
-                parameters_to_ndarrays(
-                    legacy.recorddict_to_getparametersres(reply, False).parameters
-                )
-            )
+            request = legacy.getparametersins_to_recorddict(GetParametersIns({}))
+            reply = self.deliver("get_parameters", request, "0")
+            result = legacy.recorddict_to_getparametersres(reply, False)
+            plan.tensors = _name_arrays(parameters_to_ndarrays(result.parameters))
         if not plan.tensors:
             raise ModelError(
                 "The Flower app provides no initial weights.",
@@ -138,7 +132,7 @@ class FlowerNode(LocalNode):
         """
         if self.uses_lists:
             return self._call_with_lists(kind, tensors, config, number)
-        if f"{kind}.default" not in self.app._registered_funcs:
+        if not self.can_answer(kind):
             return None
         arrays = ArrayRecord({name: Array(array) for name, array in tensors.items()})
         content = self.deliver(
@@ -149,11 +143,11 @@ class FlowerNode(LocalNode):
             for record in content.metric_records.values()
             for name, value in record.items()
         }
-        if EXAMPLES_KEY not in metrics:
+        if DEFAULT_WEIGHT_KEY not in metrics:
             raise ModelError(
-                f"The app's {kind} reply has no metric {EXAMPLES_KEY!r}, which is needed to weight it."
+                f"The app's {kind} reply has no metric {DEFAULT_WEIGHT_KEY!r}, which is needed to weight it."
             )
-        return Reply(_read_arrays(content), int(metrics[EXAMPLES_KEY]), metrics)
+        return Reply(_read_arrays(content), int(metrics[DEFAULT_WEIGHT_KEY]), metrics)
 
     def _call_with_lists(
         self, kind: str, tensors: Tensors, config: dict[str, Any], number: int
@@ -165,12 +159,8 @@ class FlowerNode(LocalNode):
             if result.status.code == Code.OK:
                 return Reply({}, result.num_examples, {"loss": result.loss, **result.metrics})
             return None
-        result = legacy.recorddict_to_fitres(
-            self.deliver(
-                kind, legacy.fitins_to_recorddict(FitIns(parameters, config), False), str(number)
-            ),
-            False,
-        )
+        request = legacy.fitins_to_recorddict(FitIns(parameters, config), False)
+        result = legacy.recorddict_to_fitres(self.deliver(kind, request, str(number)), False)
         arrays = parameters_to_ndarrays(result.parameters)
         if len(arrays) != len(tensors):
             raise ModelError(
@@ -221,12 +211,9 @@ def run_flower(
             )
             current.submit(training.examples, dict(list(metrics.items())[:MAX_METRICS]))
         final = call("evaluate", number)
-        return {
-            "history": run.history,
-            "evaluation": {
-                name: value for name, (value, _) in (final.weigh_metrics() if final else {}).items()
-            },
-        }
+        metrics = final.weigh_metrics() if final else {}
+        scores = {name: value for name, (value, _) in metrics.items()}
+        return {"history": run.history, "evaluation": scores}
 
 
 def check_replacement(
@@ -352,11 +339,7 @@ def _load_initial_weights(project: Project, reference: str) -> Tensors:
 
 
 def _read_arrays(content: Any) -> Tensors:
-    return {
-        name: array.numpy()
-        for record in content.array_records.values()
-        for name, array in record.items()
-    }
+    return {name: array.numpy() for name, array in list_arrays(content)}
 
 
 def _name_arrays(arrays: Iterable[Any]) -> Tensors:

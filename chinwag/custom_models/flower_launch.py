@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Control, Exit
+from peer.local_api.api_client import Exit
 from peer.local_api.training_script_client import RETRY_S
-from protocol.custom_models.task_builder import TaskSettings
 from protocol.custom_models.task_definition import APP
 
 from .flower import FlowerNode, check_replacement, run_flower
@@ -21,7 +20,7 @@ from .flower_apps.project import Project
 from .flower_apps.runner import AppOptions, create_app_task, run_app
 from .flower_apps.script_commands import ScriptExited, ScriptOptions
 from .run_results import FlowerResult
-from .task_lookup import Reporter, find_task, resolve_settings
+from .task_lookup import Reporter, fetch_peer_id, find_task, resolve_settings
 
 APP_SETTINGS: Final = {
     "quorum",
@@ -39,23 +38,19 @@ replace the ServerApp.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class RunOptions:
-    """The options of `chinwag run`. `settings` holds the task settings that the user has given."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RunOptions(AppOptions):
+    """The options of `chinwag run`. `settings` holds the task settings that the user has given.
 
-    settings: TaskSettings
-    cluster: str | None
+    `is_open`, `has_open_metrics` and `seed` apply only to a whole app.
+    """
 
+    verbose: bool
     # These apply only if the client runs without its ServerApp.
     train_config: tuple[str, ...]
     initial: str | None
     local: tuple[str, ...]
     extend: bool
-
-    # These apply only to a whole app.
-    is_open: bool
-    has_open_metrics: bool
-    seed: int | None
 
     def list_client_flags(self) -> list[str]:
         """Return the given flags that apply only if the client runs without its ServerApp."""
@@ -75,8 +70,6 @@ def launch_flower(
     run_config: Iterable[str],
     node_config: Iterable[str],
     options: RunOptions,
-    *,
-    verbose: bool,
 ) -> FlowerResult:
     """Create or join the task `name` with a Flower app, and return its history and final
     evaluation. Raises ControlError.
@@ -85,19 +78,12 @@ def launch_flower(
     """
     project = Project.read(reference, run_config, node_config)
     # Before whole apps could run, MODULE:APP worked on two devices without a further option.
-    return _launch(
-        home, name, project, options, may_open_pair=not Path(reference).is_dir(), verbose=verbose
-    )
+    options = replace(options, may_open_pair=not Path(reference).is_dir())
+    return _launch(home, name, project, options)
 
 
 def launch_scripts(
-    home: Path,
-    name: str,
-    scripts: ScriptOptions,
-    node_config: Iterable[str],
-    options: RunOptions,
-    *,
-    verbose: bool,
+    home: Path, name: str, scripts: ScriptOptions, node_config: Iterable[str], options: RunOptions
 ) -> FlowerResult:
     """Create or join the task `name` with the scripts of a Flower project. The result and the
     options are those of `launch_flower`.
@@ -106,7 +92,7 @@ def launch_scripts(
     project = Project.read_scripts(scripts, node_config)
     assert project.scripts is not None
     try:
-        result = _launch(home, name, project, options, may_open_pair=False, verbose=verbose)
+        result = _launch(home, name, project, options)
         if project.server is None:
             project.scripts.disconnect_client()
     except adaptations.AppStopped as stop:
@@ -118,17 +104,10 @@ def launch_scripts(
     return result
 
 
-def _launch(
-    home: Path,
-    name: str,
-    project: Project,
-    options: RunOptions,
-    *,
-    may_open_pair: bool,
-    verbose: bool,
-) -> FlowerResult:
-    reporter = Reporter(name, verbose=verbose)
+def _launch(home: Path, name: str, project: Project, options: RunOptions) -> FlowerResult:
+    reporter = Reporter(name, verbose=options.verbose)
     settings, may_create = resolve_settings(options.settings, create=True)
+    options = replace(options, settings=settings)
     replacing = [f"--{key.replace('_', '-')}" for key in settings if key not in APP_SETTINGS]
     replacing += options.list_client_flags()
     while (found := find_task(home, name)) is None and not may_create:
@@ -139,16 +118,8 @@ def _launch(
     else:
         is_whole = project.server is not None and not replacing
     if not is_whole:
-        return _run_client(
-            home,
-            name,
-            project,
-            options,
-            settings,
-            replacing or ["a task that has Chinwag's own rounds"],
-            reporter,
-            verbose,
-        )
+        reasons = replacing or ["a task that has Chinwag's own rounds"]
+        return _run_client(home, name, project, options, reasons, reporter)
     if project.server is None:
         raise ModelError(
             f"The task {name!r} runs a whole app, but this project has no ServerApp.",
@@ -162,16 +133,8 @@ def _launch(
             Exit.USAGE,
         )
     adaptations.check_flower_version()
-    app_options = AppOptions(
-        settings,
-        options.is_open,
-        may_open_pair,
-        options.seed,
-        options.cluster,
-        has_open_metrics=options.has_open_metrics,
-    )
-    task_id = found.id if found else create_app_task(home, name, project, app_options, reporter)
-    return run_app(home, task_id, project, app_options, reporter)
+    task_id = found.id if found else create_app_task(home, name, project, options, reporter)
+    return run_app(home, task_id, project, options, reporter)
 
 
 def _run_client(
@@ -179,10 +142,8 @@ def _run_client(
     name: str,
     project: Project,
     options: RunOptions,
-    settings: TaskSettings,
     reasons: list[str],
     reporter: Reporter,
-    verbose: bool,
 ) -> FlowerResult:
     if project.scripts is not None and project.server is not None:
         problem = f"With {', '.join(reasons)}, only the client runs, but the script `{project.server}` sets up the rounds itself."
@@ -201,20 +162,18 @@ def _run_client(
         )
     if project.server is not None:
         check_replacement(
-            project, settings, reasons, reporter, has_initial=options.initial is not None
+            project, options.settings, reasons, reporter, has_initial=options.initial is not None
         )
-    node = FlowerNode(
-        project, derive_node_id(bytes.fromhex(Control.of(home).get("/status")["peer"]))
-    )
+    node = FlowerNode(project, derive_node_id(fetch_peer_id(home)))
     return run_flower(
         name,
         node,
         options.initial,
         options.train_config,
         home=home,
-        verbose=verbose,
+        verbose=options.verbose,
         local=options.local,
         extend=options.extend,
         cluster=options.cluster,
-        **settings,
+        **options.settings,
     )

@@ -41,14 +41,10 @@ def start_local_peers(count: int) -> Iterator[list[DemoPeer]]:
         deadline, addresses = time.monotonic() + READY_TIMEOUT_S + 5 * count, list[str]()
         for peer in network.peers:
             home = Home(peer.home)
-            save_config(
-                home,
-                Config(
-                    peer=replace(
-                        load_config(home).peer, discovery=("static",), static=tuple(addresses)
-                    )
-                ),
+            settings = replace(
+                load_config(home).peer, discovery=("static",), static=tuple(addresses)
             )
+            save_config(home, Config(peer=settings))
             peer.start()
             addresses.append(f"127.0.0.1:{peer.control(deadline).get('/status')['port']}")
         while any(

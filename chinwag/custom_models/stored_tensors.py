@@ -19,10 +19,7 @@ from protocol.custom_models.task_definition import SharedTensor
 
 def save_local_layers(home: Path, task_id: str, adapter: ModelAdapter) -> None:
     if adapter.local:
-        _write(
-            locate_checkpoint(home, bytes.fromhex(task_id), "local"),
-            safetensors.numpy.save(adapter.copy_local()),
-        )
+        save_task_file(home, task_id, "local", safetensors.numpy.save(adapter.copy_local()))
 
 
 def restore_local_layers(home: Path, task_ids: Sequence[str], adapter: ModelAdapter) -> None:
@@ -46,12 +43,12 @@ def save_tensor_list(home: Path, task_id: str, tensors: Sequence[SharedTensor]) 
     """Store the tensors that a card's groups stand for, so that `chinwag model export` can name
     them.
     """
-    _write(locate_checkpoint(home, bytes.fromhex(task_id), "tensors"), msgspec.json.encode(tensors))
+    save_task_file(home, task_id, "tensors", msgspec.json.encode(tensors))
 
 
 def save_reported_round(home: Path, task_id: str, number: int) -> None:
     """Store the number of the last round that the script's callback has received."""
-    _write(locate_checkpoint(home, bytes.fromhex(task_id), "reported"), str(number).encode())
+    save_task_file(home, task_id, "reported", str(number).encode())
 
 
 def load_reported_round(home: Path, task_ids: Sequence[str]) -> int:
@@ -64,6 +61,8 @@ def load_reported_round(home: Path, task_ids: Sequence[str]) -> int:
     return number
 
 
-def _write(path: Path, data: bytes) -> None:
+def save_task_file(home: Path, task_id: str, slot: str, data: bytes) -> None:
+    """Replace one of the files that are kept beside a task's checkpoints."""
+    path = locate_checkpoint(home, bytes.fromhex(task_id), slot)
     make_private_folder(path.parent)
     write_atomic(path, data)

@@ -134,6 +134,11 @@ def find_task(home: Path, name: str) -> FoundTask | None:
     return FoundTask(card["id"], card["custom"]["protocol"])
 
 
+def fetch_peer_id(home: Path) -> bytes:
+    """Return this device's id, as its daemon reports it."""
+    return bytes.fromhex(Control.of(home).get("/status")["peer"])
+
+
 def count_members(home: Path) -> int:
     """Return the size of the network. Sleeping members count, so that a task's masking does not
     depend on when it was created.

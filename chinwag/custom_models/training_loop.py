@@ -143,10 +143,9 @@ def participate(
         adapter,
         folder,
         checked,
+        Reporter(task, verbose=verbose, timeout=timeout),
         create=create,
         cluster=cluster,
-        timeout=timeout,
-        verbose=verbose,
         extend=extend,
         on_round=on_round,
     )
@@ -199,13 +198,12 @@ class TrainingRun:
         adapter: ModelAdapter,
         home: Path,
         settings: TaskSettings,
+        reporter: Reporter,
         *,
         create: bool,
         cluster: str | None,
-        timeout: float | None,
-        verbose: bool,
-        extend: bool = False,
-        on_round: RoundCallback | None = None,
+        extend: bool,
+        on_round: RoundCallback | None,
     ) -> None:
         self._name = name
         self._adapter = adapter
@@ -215,7 +213,7 @@ class TrainingRun:
         self._may_extend = extend
         self._cluster = cluster
         self._on_round = on_round
-        self._reporter = Reporter(name, verbose=verbose, timeout=timeout)
+        self._reporter = reporter
         self._layout = Layout(adapter.shared)
         """The model's tensors in the flat weights. `_card_layout` differs from it if the card lists
         groups of tensors.
@@ -585,10 +583,10 @@ class TrainingRun:
         if count is not None and count != MAX_ROUNDS:
             last = max(count - self._earlier_rounds, 0)
         self._reporter.start_waiting()
-        while (turn := self._client.poll(self._version, last, self._change.data)).action not in (
-            "train",
-            "stop",
-        ):
+        while True:
+            turn = self._client.poll(self._version, last, self._change.data)
+            if turn.action in ("train", "stop"):
+                break
             if turn.action == "seed":
                 self._client.upload("/initial-weights", {}, self._shared.data)
             else:

@@ -26,6 +26,7 @@ from flwr.serverapp.strategy import Strategy
 from peer.local_api.api_client import ControlError
 
 from ..flower_versions import build_version_error, is_supported
+from .replies import list_arrays
 
 
 class AppStopped(BaseException):
@@ -53,21 +54,16 @@ def send_rounds_together() -> None:
     def fit_clients(
         client_instructions: list[Any], max_workers: Any, timeout: Any, group_id: int
     ) -> tuple[list[Any], list[Any]]:
-        read_result = functools.partial(legacy.recorddict_to_fitres, keep_input=True)
-        return _call_clients(
-            client_instructions, "train", group_id, legacy.fitins_to_recorddict, read_result
-        )
+        write = legacy.fitins_to_recorddict
+        read = functools.partial(legacy.recorddict_to_fitres, keep_input=True)
+        return _call_clients(client_instructions, "train", group_id, write, read)
 
     def evaluate_clients(
         client_instructions: list[Any], max_workers: Any, timeout: Any, group_id: int
     ) -> tuple[list[Any], list[Any]]:
-        return _call_clients(
-            client_instructions,
-            "evaluate",
-            group_id,
-            legacy.evaluateins_to_recorddict,
-            legacy.recorddict_to_evaluateres,
-        )
+        write = legacy.evaluateins_to_recorddict
+        read = legacy.recorddict_to_evaluateres
+        return _call_clients(client_instructions, "evaluate", group_id, write, read)
 
     legacy_server.fit_clients = fit_clients
     legacy_server.evaluate_clients = evaluate_clients
@@ -126,7 +122,7 @@ def skip_averaging_of_means() -> None:
     original = module.aggregate_arrayrecords
 
     def aggregate_arrayrecords(contents: list[Any], weighting_metric_name: str) -> Any:
-        arrays = [_collect_arrays(content) for content in contents]
+        arrays = [dict(list_arrays(content)) for content in contents]
         # Flower's average turns integers into floats, and an app may have changed single replies.
         is_float = all(array.dtype.startswith("float") for array in arrays[0].values())
         if is_float and all(other == arrays[0] for other in arrays[1:]):
@@ -134,12 +130,6 @@ def skip_averaging_of_means() -> None:
         return original(contents, weighting_metric_name)
 
     module.aggregate_arrayrecords = aggregate_arrayrecords
-
-
-def _collect_arrays(content: Any) -> dict[str, Any]:
-    return {
-        key: array for record in content.array_records.values() for key, array in record.items()
-    }
 
 
 def move_privacy_to_devices() -> None:

@@ -81,3 +81,11 @@ class BaseGrid(Grid):  # type: ignore[misc]
             for message_id in list(self._replies)
             if message_id in wanted
         ]
+
+
+def build_replies(messages: list[Any], contents: list[Any], error: Any) -> list[Any]:
+    """Return the reply to each message. It carries `error` if its content is None."""
+    return [
+        Message(error if content is None else content, reply_to=message)
+        for message, content in zip(messages, contents, strict=True)
+    ]

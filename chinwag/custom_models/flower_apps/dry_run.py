@@ -37,6 +37,7 @@ from .initial_arrays import encode_initial_arrays
 from .local_node import LocalNode, MissingNodeConfig, create_server_context, explain_setup_error
 from .project import Project
 from .random_state import RandomStates, import_torch_if_used
+from .replies import list_arrays
 from .strategies import PLAIN_MEAN_CLASSES, Clipping, find_aggregation_class, is_known_to_average
 from .training_loops import Function, LoopTracker, track_loops
 
@@ -86,13 +87,6 @@ class AppPlan:
     rounds: int | None = None
     min_nodes: int = 0
     clipping: Clipping | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class _Failure:
-    sentence: str
-    advice: str | None
-    exit: int
 
 
 class _CapturedOutput:
@@ -240,11 +234,7 @@ class _PlanningGrid(DryGrid):
         if is_initialization(messages):
             self._has_asked_for_weights = True
             return [Message(self.ask_client(first, first.content), reply_to=first)]
-        size = sum(
-            len(array.data) // 4
-            for record in first.content.array_records.values()
-            for array in record.values()
-        )
+        size = sum(len(array.data) // 4 for _, array in list_arrays(first.content))
         initial_arrays = b"" if self._has_asked_for_weights else encode_initial_arrays(messages)
         clipping = self.loops.find_clipping()
         driver = self.loops.active
@@ -296,12 +286,14 @@ def run_isolated(
         try:
             result = receiver.recv()
         except EOFError:
-            result = _Failure("The dry run of the ServerApp ended unexpectedly.", None, Exit.FAILED)
+            result = ControlError(
+                "The dry run of the ServerApp ended unexpectedly.", None, Exit.FAILED
+            )
         finally:
             process.kill()
             process.join()
-    if isinstance(result, _Failure):
-        raise ModelError(result.sentence, result.advice, result.exit)
+    if isinstance(result, ControlError):
+        raise ModelError(result.sentence, result.next, result.exit)
     return result
 
 
@@ -323,7 +315,7 @@ def _run_child(
         grid.run_server(sender)
     except (ControlError, adaptations.AppStopped) as stop:
         error = stop if isinstance(stop, ControlError) else stop.error
-        sender.send(_Failure(error.sentence, error.next, error.exit))
+        sender.send(ControlError(error.sentence, error.next, error.exit))
     except (Exception, _ClientFailed) as caught:  # The app's code can raise anything.
         failure = caught.__cause__ if isinstance(caught, _ClientFailed) else caught
         traceback.print_exception(failure, file=output.terminal)
@@ -333,13 +325,8 @@ def _run_child(
             or "permission denied" in str(failure).lower()
         )
         advice = WRITE_ADVICE if is_write_refused else None
-        sender.send(
-            _Failure(
-                f"The app failed in its dry run: {type(failure).__name__}: {failure}",
-                advice,
-                Exit.FAILED,
-            )
-        )
+        problem = f"The app failed in its dry run: {type(failure).__name__}: {failure}"
+        sender.send(ControlError(problem, advice, Exit.FAILED))
 
 
 def _isolate(project: Project, scratch: Path) -> Project:

@@ -9,7 +9,7 @@ import traceback
 from typing import Any, Final
 
 import msgspec
-from flwr.app import Error, Message
+from flwr.app import Error
 from flwr.common.constant import ErrorCode
 from google.protobuf.message import DecodeError
 
@@ -22,7 +22,7 @@ from protocol.custom_models.reply_descriptions import Description, MetricEntry
 from ..app_session import AppSession, Step, StepInput
 from . import masked_steps
 from .adaptations import AppStopped
-from .base_grid import MAX_POLLS, BaseGrid
+from .base_grid import MAX_POLLS, BaseGrid, build_replies
 from .dry_run import is_initialization
 from .initial_arrays import adopt_initial_arrays
 from .local_node import LocalNode, StateFile, derive_node_id, explain_setup_error
@@ -99,17 +99,11 @@ class ReplicatedGrid(BaseGrid):
         driver = self._loops.active
         clipping = self._loops.find_clipping()
         settings = self._task.training
-        needs_noise = clipping is not None and clipping.noise_multiplier > 0
-        if (
-            needs_noise
-            and clipping
-            and (clipping.noise_multiplier, clipping.clip_norm)
-            != (settings.noise_multiplier, settings.clip_norm)
-        ):
-            raise ModelError(
-                "The app's differential privacy parameters differ from those of the task.",
-                exit=Exit.REFUSED,
-            )
+        if clipping is not None and clipping.noise_multiplier > 0:
+            requested = (clipping.noise_multiplier, clipping.clip_norm)
+            if requested != (settings.noise_multiplier, settings.clip_norm):
+                problem = "The app's differential privacy parameters differ from those of the task."
+                raise ModelError(problem, exit=Exit.REFUSED)
         if self.initial_arrays and not is_initialization(messages):
             self._adopt_initial_arrays(driver, messages)
         may_be_unmasked = (
@@ -133,11 +127,7 @@ class ReplicatedGrid(BaseGrid):
             ErrorCode.NODE_UNAVAILABLE,
             "The node failed, was absent or was left out of the step. Its own log has the reason.",
         )
-        replies = zip(messages, contents, strict=True)
-        return [
-            Message(error if content is None else content, reply_to=message)
-            for message, content in replies
-        ]
+        return build_replies(messages, contents, error)
 
     def _adopt_initial_arrays(self, driver: Driver | None, messages: list[Any]) -> None:
         holders = [] if driver is None else driver.list_state_holders()
@@ -165,17 +155,15 @@ class ReplicatedGrid(BaseGrid):
         self._state_file.begin(number)
         contents = []
         for message in messages:
+            metadata = message.metadata
             try:
                 with self._states.run_client():
-                    contents.append(
-                        self._node.deliver(
-                            message.metadata.message_type,
-                            message.content,
-                            message.metadata.group_id,
-                        )
+                    reply = self._node.deliver(
+                        metadata.message_type, message.content, metadata.group_id
                     )
+                contents.append(reply)
                 self._has_replied = True
-                self._progress.record_own_reply(message, contents[-1])
+                self._progress.record_own_reply(message, reply)
             except Exception as error:
                 # The app's code can raise anything. The text stays here, because it may quote
                 # private data.
@@ -200,18 +188,14 @@ class ReplicatedGrid(BaseGrid):
             if not own:
                 return StepInput()
             contents = self._ask_client(own)
-            return StepInput(
-                msgspec.msgpack.encode(
-                    [None if content is None else encode_content(content) for content in contents]
-                )
-            )
+            encoded = [None if content is None else encode_content(content) for content in contents]
+            return StepInput(msgspec.msgpack.encode(encoded))
 
         step = self._run_step(messages, prepare)
-        pending = {
-            derive_node_id(peer): _decode_replies(part)
+        queues = {
+            derive_node_id(peer): iter(_decode_replies(part))
             for peer, part in zip(step.record.contributors, step.parts, strict=True)
         }
-        queues = {node_id: iter(contents) for node_id, contents in pending.items()}
         return [
             next(queues.get(message.metadata.dst_node_id, iter(())), None) for message in messages
         ]
@@ -265,10 +249,8 @@ class ReplicatedGrid(BaseGrid):
                 content, weight_key, has_open_metrics=self._task.has_open_metrics
             )
             own_metrics.extend(reply.description.metrics)
-            if not reply.examples > 0 or (
-                self._task.thresholds.min_rows > 1
-                and reply.examples < self._task.thresholds.min_rows
-            ):
+            min_rows = self._task.thresholds.min_rows
+            if not reply.examples > 0 or (min_rows > 1 and reply.examples < min_rows):
                 self._session.reporter.warn(
                     f"this device has too few examples ({reply.examples:g}), so its reply is left out"
                 )
@@ -292,13 +274,8 @@ class ReplicatedGrid(BaseGrid):
             node_ids = contributors
         else:
             node_ids = [node_id for node_id in addressed if node_id in contributors]
-        contents = dict(
-            zip(
-                node_ids,
-                masked_steps.decode_mean(self._task, step, bases, len(node_ids)),
-                strict=True,
-            )
-        )
+        means = masked_steps.decode_mean(self._task, step, bases, len(node_ids))
+        contents = dict(zip(node_ids, means, strict=True))
         return [contents.get(node_id) for node_id in addressed]
 
     def _report_omitted_metrics(self, own_metrics: list[MetricEntry], step: Step) -> None:

@@ -41,12 +41,8 @@ def encode_reply(
     views = iter(layout.split(change).values())
     for entry, tensor in zip(reply.description.tensors, reply.tensors, strict=True):
         if tensor.size:
-            np.subtract(
-                tensor,
-                _find_base(entry, bases),
-                out=next(views).reshape(entry.shape),
-                dtype=change.dtype,
-            )
+            view = next(views).reshape(entry.shape)
+            np.subtract(tensor, _find_base(entry, bases), out=view, dtype=change.dtype)
     try:
         if settings.is_private:
             layout.measure_peaks(change)

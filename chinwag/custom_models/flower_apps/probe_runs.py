@@ -17,13 +17,14 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 import numpy as np
-from flwr.app import ArrayRecord, Error, Message, RecordDict
+from flwr.app import ArrayRecord, Error, RecordDict
 from flwr.common.constant import ErrorCode
 
 from peer.client.model_adapters import ModelError
 
 from ..network_guard import NetworkGuard
 from ..write_guard import SCRATCH_VARIABLE
+from .base_grid import build_replies
 from .dry_run import DryGrid, is_initialization, run_isolated
 from .dummy_replies import make_replies, mask_replies
 from .initial_arrays import adopt_initial_arrays
@@ -31,7 +32,7 @@ from .masking_rules import MaskingRules, Mode
 from .project import Project
 from .random_state import seed_generators
 from .recorded_scores import ScoreSearch, Sighting, flush_open_files
-from .replies import decode_content, encode_content, has_failed, view_array
+from .replies import decode_content, encode_content, has_failed, list_arrays, view_array
 from .traces import RETURNS, SAVES, SENDS, Trace
 from .training_loops import Function
 
@@ -171,11 +172,7 @@ class _ProbingGrid(DryGrid):
         error = Error(
             ErrorCode.CLIENT_APP_RAISED_EXCEPTION, "The ClientApp has no reply to this message."
         )
-        replies = zip(messages, contents, strict=True)
-        return [
-            Message(error if content is None else content, reply_to=message)
-            for message, content in replies
-        ]
+        return build_replies(messages, contents, error)
 
     def _run_step(self, messages: list[Any]) -> list[Any]:
         outcome = self._outcome
@@ -224,11 +221,8 @@ class _ProbingGrid(DryGrid):
     def _begin(self, messages: list[Any]) -> None:
         if self._settings.initial_arrays:
             driver = self.loops.active
-            adopt_initial_arrays(
-                self._settings.initial_arrays,
-                messages,
-                driver.list_state_holders() if driver else [],
-            )
+            holders = driver.list_state_holders() if driver else []
+            adopt_initial_arrays(self._settings.initial_arrays, messages, holders)
         if self._settings.is_reseeded:
             seed_generators(self._settings.seed ^ 1)
         self._stop_at = time.monotonic() + MAX_SECONDS
@@ -262,8 +256,7 @@ class _ProbingGrid(DryGrid):
             return None
         template = decode_content(encoded)
         if message_type.startswith("train"):
-            for record in template.array_records.values():
-                self._real_arrays.update(record)
+            self._real_arrays.update(list_arrays(template))
         return template
 
     def _restore_real_arrays(self, content: Any) -> Any:
@@ -341,9 +334,7 @@ def _describe_structure(content: Any) -> str:
     structure are assumed to be alike.
     """
     names = [(name, list(record)) for name, record in sorted(content.items())]
-    shapes = [
-        _read_shape(array) for record in content.array_records.values() for array in record.values()
-    ]
+    shapes = [_read_shape(array) for _, array in list_arrays(content)]
     return repr((names, shapes))
 
 

@@ -12,13 +12,12 @@ import numpy as np
 import safetensors.numpy
 from flwr.app import ArrayRecord
 
-from peer.home.atomic_files import make_private_folder, write_atomic
-from peer.home.model_checkpoints import locate_checkpoint
 from protocol.custom_models.messages import MAX_EXAMPLES, MAX_MAGNITUDE, MAX_METRICS, METRIC_NAME
 from protocol.wire import WireError
 
 from ..app_session import AppSession
 from ..run_results import RoundReport
+from ..stored_tensors import save_task_file
 from .replies import DEFAULT_WEIGHT_KEY, list_numbers, view_array
 from .strategies import Driver
 
@@ -91,10 +90,9 @@ class AppProgress:
             return
         tensors = {}
         for key, array in record.items():
+            name = f"{int(key):04d}" if key.isdecimal() and self._driver.is_legacy else key
             try:
-                tensors[
-                    f"{int(key):04d}" if key.isdecimal() and self._driver.is_legacy else key
-                ] = np.array(view_array(array), order="C")
+                tensors[name] = np.array(view_array(array), order="C")
             except ValueError:  # The app serializes its model in a format of its own.
                 return
         if all(tensor.dtype.kind in "fiub" for tensor in tensors.values()):
@@ -105,14 +103,9 @@ class AppProgress:
                 "round": self.rounds,
                 "protocol": task.protocol,
             }
-            path = locate_checkpoint(self._session.home, self._session.task_id, "model")
-            make_private_folder(path.parent)
-            write_atomic(
-                path,
-                safetensors.numpy.save(
-                    tensors, {"format": "pt", "chinwag.custom": json.dumps(facts)}
-                ),
-            )
+            metadata = {"format": "pt", "chinwag.custom": json.dumps(facts)}
+            data = safetensors.numpy.save(tensors, metadata)
+            save_task_file(self._session.home, self._session.task_id.hex(), "model", data)
 
     def _average(self, contents: list[Any]) -> tuple[float, dict[str, float]]:
         """Return the total number of examples, and the weighted mean of each metric that all

@@ -101,6 +101,11 @@ def view_array(array: Any) -> Tensor:
     )
 
 
+def list_arrays(content: Any) -> list[tuple[str, Any]]:
+    """Return the key and the Flower array of each entry in a message's array records."""
+    return [entry for record in content.array_records.values() for entry in record.items()]
+
+
 def read_tensors(content: Any) -> dict[str, Tensor]:
     """Return views of the arrays in a message's first array record."""
     record: Any = next(iter(content.array_records.values()), {})

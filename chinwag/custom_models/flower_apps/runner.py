@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Final
 
 from peer.client.model_adapters import ModelError
-from peer.home.atomic_files import make_private_folder, write_atomic
 from peer.home.model_checkpoints import locate_checkpoint
 from peer.local_api.api_client import Control, Exit
 from peer.privacy.accounting import DELTA
@@ -23,9 +22,17 @@ from protocol.custom_models.task_definition import APP, CustomTask, compute_min_
 
 from ..app_session import AppSession
 from ..run_results import FlowerResult
-from ..task_lookup import SETTINGS_VARIABLE, Reporter, count_members, create_task, find_task
+from ..stored_tensors import save_task_file
+from ..task_lookup import (
+    SETTINGS_VARIABLE,
+    Reporter,
+    count_members,
+    create_task,
+    fetch_peer_id,
+    find_task,
+)
 from . import adaptations
-from .aggregation_probe import probe_app
+from .aggregation_probe import Verdict, probe_app
 from .dry_run import AppPlan, make_plan
 from .grid import ReplicatedGrid
 from .local_node import LocalNode, create_server_context, derive_node_id, derive_run_id
@@ -104,14 +111,8 @@ def create_app_task(
     if options.mode is not Mode.OPEN and not plan.is_known_to_average:
         quorum = settings.get("quorum", _compute_masked_quorum(settings))
         probe_settings = ProbeSettings(seed, max(n_nodes, quorum), quorum, plan.initial_arrays)
-        _check_masks(
-            project,
-            options.mode,
-            probe_settings,
-            reporter,
-            is_private="noise_multiplier" in settings,
-            members=members,
-        )
+        verdict = probe_app(project, options.mode, probe_settings)
+        _check_verdict(verdict, settings, members, reporter)
     found = find_task(home, name)
     if found is not None and found.protocol == APP:
         return found.id
@@ -133,9 +134,7 @@ def create_app_task(
     task_id = create_task(home, request, options.cluster, reporter)
     if plan.initial_arrays:
         # The command may be restarted while it waits for the other owners to accept.
-        path = locate_checkpoint(home, bytes.fromhex(task_id), INITIAL_ARRAYS_SLOT)
-        make_private_folder(path.parent)
-        write_atomic(path, plan.initial_arrays)
+        save_task_file(home, task_id, INITIAL_ARRAYS_SLOT, plan.initial_arrays)
     return task_id
 
 
@@ -180,19 +179,12 @@ def _compute_masked_quorum(settings: TaskSettings) -> int:
     return compute_min_quorum(settings.get("colluders", DEFAULT_COLLUDERS), 0)
 
 
-def _check_masks(
-    project: Project,
-    mode: Mode,
-    settings: ProbeSettings,
-    reporter: Reporter,
-    *,
-    is_private: bool,
-    members: int,
+def _check_verdict(
+    verdict: Verdict, settings: TaskSettings, members: int, reporter: Reporter
 ) -> None:
-    """Probe the app's own code. Raises ModelError, which names the next mode that suffices, if it
-    behaves differently in `mode`.
+    """Act on the probe of the app's own code. Raises ModelError, which names the next mode that
+    suffices, if it behaves differently in the requested mode.
     """
-    verdict = probe_app(project, mode, settings)
     if verdict.obstacle is None:
         if verdict.n_checked_rounds is not None:
             reporter.report(
@@ -200,7 +192,7 @@ def _check_masks(
             )
         return
     advice: str | None = OPEN_ADVICE
-    if is_private:
+    if "noise_multiplier" in settings:
         advice = None
     elif verdict.mode is Mode.OPEN_METRICS and members >= MIN_MASKED_DEVICES:
         advice = OPEN_METRICS_ADVICE
@@ -233,17 +225,12 @@ def _choose_mode(
         or settings.keys() & {"quorum", "colluders"}
     ):
         return options.mode
+    problem = "Masks need three devices, and this network has fewer."
     if options.has_open_metrics:
         advice = "invite another, or use --open instead, which sends every reply unmasked"
-        raise ModelError(
-            "Masks need three devices, and this network has fewer.", advice, Exit.REFUSED
-        )
+        raise ModelError(problem, advice, Exit.REFUSED)
     if not options.may_open_pair:
-        raise ModelError(
-            "Masks need three devices, and this network has fewer.",
-            f"invite another, or {OPEN_ADVICE}",
-            Exit.REFUSED,
-        )
+        raise ModelError(problem, f"invite another, or {OPEN_ADVICE}", Exit.REFUSED)
     reporter.warn("masks need three devices, so this app runs in the open mode")
     return Mode.OPEN
 
@@ -255,7 +242,7 @@ def run_app(
     evaluation of the final model.
     """
     assert project.server is not None
-    peer = bytes.fromhex(Control.of(home).get("/status")["peer"])
+    peer = fetch_peer_id(home)
     with closing(AppSession(home, task_id, reporter)) as session:
         task = session.task
         assert task.app is not None

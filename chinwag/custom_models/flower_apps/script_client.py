@@ -166,26 +166,21 @@ def main(line: str) -> int:
             command.run()
     except AppStopped as stop:
         connection.send(Failure(stop.error.sentence, stop.error.next))
+        return 1
     except ScriptExited as error:
-        problem = f"The client script {error}."
+        outcome = f"{error}."
         if connection.client_error is not None:
-            problem += f" Its client had failed: {connection.client_error}"
-        connection.send(Failure(problem))
+            outcome += f" Its client had failed: {connection.client_error}"
     except KeyboardInterrupt:
-        connection.send(Failure(f"The client script {command.target} was interrupted."))
+        outcome = f"{command.target} was interrupted."
     except Exception as error:  # The script can raise anything.
         traceback.print_exc()
-        connection.send(
-            Failure(f"The client script {command.target} failed: {type(error).__name__}: {error}")
-        )
+        outcome = f"{command.target} failed: {type(error).__name__}: {error}"
     else:
         if connection.client_error is None:
             return 0
-        connection.send(
-            Failure(
-                f"The client script {command.target} ended after its client had failed: {connection.client_error}"
-            )
-        )
+        outcome = f"{command.target} ended after its client had failed: {connection.client_error}"
+    connection.send(Failure(f"The client script {outcome}"))
     return 1
 
 

@@ -190,24 +190,17 @@ def _resolve_command(line: str, node_config: Mapping[str, Any]) -> ScriptCommand
     if command.is_module:
         return command
     if not Path(command.target).is_file():
-        raise ModelError(
-            f"There is no script {command.target}.",
-            "give its path from the working directory",
-            Exit.USAGE,
-        )
-    if command.target.endswith(".ipynb"):
-        raise ModelError(
-            f"{command.target} is a notebook.",
-            "convert it with: jupyter nbconvert --to script",
-            Exit.USAGE,
-        )
-    if command.target.endswith((".sh", ".bat", ".ps1")):
-        raise ModelError(
-            f"{command.target} is not a Python script.",
-            "pass the command line that it starts",
-            Exit.USAGE,
-        )
-    return command.make_portable()
+        problem = f"There is no script {command.target}."
+        advice = "give its path from the working directory"
+    elif command.target.endswith(".ipynb"):
+        problem = f"{command.target} is a notebook."
+        advice = "convert it with: jupyter nbconvert --to script"
+    elif command.target.endswith((".sh", ".bat", ".ps1")):
+        problem = f"{command.target} is not a Python script."
+        advice = "pass the command line that it starts"
+    else:
+        return command.make_portable()
+    raise ModelError(problem, advice, Exit.USAGE)
 
 
 def _split_words(line: str) -> list[str]:

@@ -81,10 +81,8 @@ def find_difference(expected: Trace, found: Trace, repeated: Trace | None = None
     two, such as durations, are ignored, except for the arrays that the app sends or returns.
     """
     for index, (event, other) in enumerate(zip(expected.events, found.events, strict=False)):
-        if (event.step, event.action) != (
-            other.step,
-            other.action,
-        ) or event.values.keys() != other.values.keys():
+        is_same_action = (event.step, event.action) == (other.step, other.action)
+        if not is_same_action or event.values.keys() != other.values.keys():
             return event
         control = event.values
         if repeated is not None and index < len(repeated.events):

@@ -15,7 +15,6 @@ from importlib import import_module
 from typing import Any, Final
 
 from flwr.compat.common.recorddict_compat import parameters_to_arrayrecord
-from flwr.server import Server
 from flwr.server.workflow import DefaultWorkflow
 from flwr.server.workflow.constant import MAIN_PARAMS_RECORD
 from flwr.serverapp.strategy import Strategy
@@ -110,7 +109,7 @@ class LoopTracker:
                 server.strategy,
                 config.num_rounds,
                 is_flower_loop,
-                lambda: _read_parameters(server),
+                lambda: parameters_to_arrayrecord(server.parameters, True),
                 server,
             )
             self._wrap_legacy_evaluation(driver)
@@ -207,7 +206,3 @@ def _list_subclasses(base: Any) -> set[Any]:
     for subclass in base.__subclasses__():
         classes |= _list_subclasses(subclass)
     return classes
-
-
-def _read_parameters(server: Server) -> Any:
-    return parameters_to_arrayrecord(server.parameters, True)
