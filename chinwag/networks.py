@@ -250,23 +250,14 @@ class LocalNetwork:
         trainer = LocalGossipTrainer([make() for _ in parts], parts, self.seed)
         history: list[HistoryPoint] = []
         warning = None
+        total = criteria.exchanges or DEFAULT_WEIGHT_EXCHANGES
         try:
-            while trainer.exchanges < (criteria.exchanges or DEFAULT_WEIGHT_EXCHANGES):
-                trainer.run(
-                    min(
-                        SAMPLE_EVERY_EXCHANGES,
-                        (criteria.exchanges or DEFAULT_WEIGHT_EXCHANGES) - trainer.exchanges,
-                    )
-                )
+            while trainer.exchanges < total:
+                trainer.run(min(SAMPLE_EVERY_EXCHANGES, total - trainer.exchanges))
                 scores = [score(peer) for peer in trainer.peers]
-                history.append(
-                    {
-                        "exchanges": trainer.exchanges,
-                        "score": scores[0],
-                        "mean": fmean(scores),
-                        "worst": min(scores),
-                    }
-                )
+                point = HistoryPoint(exchanges=trainer.exchanges, score=scores[0])
+                point |= {"mean": fmean(scores), "worst": min(scores)}
+                history.append(point)
                 on_progress(
                     f"{self.peers} simulated peers: {trainer.exchanges} exchanges, score {fmean(scores):.3f}"
                 )
@@ -290,12 +281,8 @@ class LocalNetwork:
         adapters are in the result's `peers`.
         """
         y = np.asarray(y)
-        parts = self._partition_rows(
-            Rows(
-                np.asarray(X, dtype=np.float64),
-                y.astype(np.int64 if y.dtype.kind in "iub" else np.float64),
-            )
-        )
+        y = y.astype(np.int64 if y.dtype.kind in "iub" else np.float64)
+        parts = self._partition_rows(Rows(np.asarray(X, dtype=np.float64), y))
         trainer = LocalGossipTrainer([make() for _ in parts], parts, self.seed)
         trainer.run(exchanges)
         return trainer
@@ -336,13 +323,8 @@ class SiteNetwork(LocalNetwork):
             PeerPlan(f"site {k}", train, test=test or train)
             for k, (train, test) in enumerate(splits.values())
         )
-        return self._simulate(
-            task,
-            plans,
-            concatenate_rows([test for _, test in splits.values()]),
-            criteria,
-            on_progress,
-        )
+        test_rows = concatenate_rows([test for _, test in splits.values()])
+        return self._simulate(task, plans, test_rows, criteria, on_progress)
 
     def _partition_rows(self, rows: Rows) -> list[Rows]:
         raise ValueError(

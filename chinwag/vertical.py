@@ -124,11 +124,7 @@ class VerticalTask:
             "is_dry_run": dry_run,
         }
         task._task = view_response(_post_table(task._home, "/tasks", data, join_on, **options))
-        _report(
-            *format_vertical_card(
-                _PLAIN_TEXT, task._task, reuses_identifiers=bool(options.get("reuse_identifiers"))
-            )
-        )
+        task._report_card(options)
         if not dry_run:
             _report(f"The other owners take part with: chinwag task accept {task._task.id[:8]}")
         return task
@@ -157,19 +153,9 @@ class VerticalTask:
         `chinwag task accept`.
         """
         with _translate_errors():
-            self._task = view_response(
-                self._post(
-                    "accept",
-                    data,
-                    predictions=None if predictions is None else check_policy(str(predictions)),
-                    **options,
-                )
-            )
-        _report(
-            *format_vertical_card(
-                _PLAIN_TEXT, self._task, reuses_identifiers=bool(options.get("reuse_identifiers"))
-            )
-        )
+            policy = None if predictions is None else check_policy(str(predictions))
+        self._task = view_response(self._post("accept", data, predictions=policy, **options))
+        self._report_card(options)
         if not self._task.is_lead:
             _report(f"Predictions allowed: {self._task.predictions}.")
         return self
@@ -190,11 +176,8 @@ class VerticalTask:
             time.sleep(POLL_INTERVAL_S)
         if task.state != "ready" or task.next:
             # A task stays ready after a failed extension, because it keeps its model.
-            raise VerticalTaskError(
-                _format_message(
-                    task.why or "This device does not take part in the task.", task.next
-                )
-            )
+            problem = task.why or "This device does not take part in the task."
+            raise VerticalTaskError(_format_message(problem, task.next))
         return self
 
     def extend(
@@ -271,6 +254,10 @@ class VerticalTask:
         except (VerticalTaskError, TimeoutError):
             return f"VerticalTask({self._task.name!r})"
 
+    def _report_card(self, options: Mapping[str, Any]) -> None:
+        reuses = bool(options.get("reuse_identifiers"))
+        _report(*format_vertical_card(_PLAIN_TEXT, self._task, reuses_identifiers=reuses))
+
     def _refresh(self) -> VerticalTaskStatus:
         self._task = self._find(self._task.id)
         return self._task
@@ -316,13 +303,9 @@ def _post_table(
             "drop": _to_list(drop),
             "kinds": kinds | (fields.get("kinds") or {}),
         }
-        return _post(
-            home,
-            path,
-            data,
-            join_on,
-            fields | ({} if bucket is None else {"bucket_s": parse_bucket(str(bucket))}),
-        )
+        if bucket is not None:
+            fields["bucket_s"] = parse_bucket(str(bucket))
+        return _post(home, path, data, join_on, fields)
 
 
 def _post(
@@ -337,12 +320,8 @@ def _post(
     with _translate_errors():
         control = Control.of(home)
         if data is None or isinstance(data, str | os.PathLike):
-            return post_vertical(
-                control,
-                path,
-                source=None if data is None else resolve_storable_source(os.fspath(data), home),
-                **fields,
-            )
+            source = None if data is None else resolve_storable_source(os.fspath(data), home)
+            return post_vertical(control, path, source=source, **fields)
         content = _encode_frame(data, join_on)
         upload = PendingUpload(home.absolute(), "dataframe.csv")
         try:
@@ -368,7 +347,7 @@ def _encode_frame(frame: Any, join_on: str) -> bytes:
     if len(set(names := list(map(str, frame.columns)))) < len(names):
         raise VerticalTaskError("The column names of the frame must be unique.")
     columns = [map(_format_cell, frame[name].to_list()) for name in frame.columns]
-    return _lines([names, *map(list, zip(*columns, strict=True))])
+    return _lines([names, *zip(*columns, strict=True)])
 
 
 def _format_cell(value: object) -> str:

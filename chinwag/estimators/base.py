@@ -169,12 +169,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         if not isinstance(model := getattr(self.model_, "shared", self.model_), BoostedModel):
             raise AttributeError("only boosted trees have feature_importances_")
         shares = compute_gain_importance(model)
-        return np.array(
-            [
-                shares.get(name, 0.0)
-                for name in (shares if self._reader is None else self.feature_names_in_)
-            ]
-        )
+        names = shares if self._reader is None else self.feature_names_in_
+        return np.array([shares.get(name, 0.0) for name in names])
 
     def export(self, path: str | Path, *, target: int | None = None) -> None:
         """Save the model as a .safetensors, .npz, .onnx, .skops or (for trees) .lightgbm file,
@@ -286,11 +282,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             card = network.card() if network is not None else None
             if card is not None:
                 check_task_parameters(self, card)
-                if (
-                    X is not None
-                    and card.is_extensible
-                    and (propose := getattr(network, "propose_values", None))
-                ):
+                propose = getattr(network, "propose_values", None)
+                if propose and X is not None and card.is_extensible:
                     card = propose(X, y)
         except NetworkUnavailable as error:
             return TaskLookup(None, None, error)
@@ -332,9 +325,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         previous = getattr(self, "_learned", None) if is_partial else None
         if previous is not None and not self._is_own:
             raise ValueError("this model was fitted with a network, so partial_fit needs one too")
-        rows = inmemory.build_rows(
-            X, self._encode_target(y), weight, is_categorical=self._is_categorical()
-        )
+        rows = self._build_rows(None, X, y, weight)
         if self._has_custom_estimator():
             custom = fit_custom(
                 self.model,
@@ -375,17 +366,12 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         if _is_iterative(self._kind()):
             rows = inmemory.merge_duplicates(rows)
         card = self._build_task(rows, allow_missing=is_partial) if previous is None else self.task_
-        unexpected = [
-            c.name
-            for c, has_missing in zip(
-                card.columns, inmemory.has_missing_values(rows.X), strict=True
-            )
-            if has_missing and not c.is_gappy
-        ]
-        if unexpected:
-            raise ValueError(
-                f"{unexpected[0]} has missing values, but earlier rows had none; start with partial_fit to allow them"
-            )
+        gaps = inmemory.has_missing_values(rows.X)
+        for column, has_missing in zip(card.columns, gaps, strict=True):
+            if has_missing and not column.is_gappy:
+                raise ValueError(
+                    f"{column.name} has missing values, but earlier rows had none; start with partial_fit to allow them"
+                )
         statistics = converge_locally(card, rows)
         if previous is not None:
             statistics = apply_increments(
@@ -414,12 +400,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             raise ValueError("personalize needs all rows at once; call fit")
         criteria, is_simulated = StoppingCriteria(self.exchanges, self.timeout_s), card is None
         try:
-            if card is not None:
-                rows = self._build_task_rows(card, X, y, weight)
-            else:
-                rows = inmemory.build_rows(
-                    X, self._encode_target(y), weight, is_categorical=self._is_categorical()
-                )
+            rows = self._build_rows(card, X, y, weight)
             if self._has_custom_estimator():
                 self._fit_custom_federated(network, rows, criteria, is_partial=is_partial)
                 return
@@ -427,13 +408,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             if self.epsilon is not None and is_simulated:
                 rows = clip_to_ranges(card, rows)
             if self._sites is not None and not is_partial:
-                self._fit_by_site(
-                    network,
-                    card,
-                    rows,
-                    self._sites if weight is None else self._sites[weight > 0],
-                    criteria,
-                )
+                sites = self._sites if weight is None else self._sites[weight > 0]
+                self._fit_by_site(network, card, rows, sites, criteria)
                 return
             result = network.learn(
                 card, rows, criteria, self._report_progress, is_partial=is_partial
@@ -529,15 +505,31 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         return len(self.classes_) if self._does == "classifies" else 0
 
     def _build_task(self, rows: Rows, *, allow_missing: bool) -> Task:
-        names = list(map(str, getattr(self, "feature_names_in_", ()))) or [
-            f"x{k}" for k in range(rows.X.shape[1])
-        ]
+        names = self._list_feature_names() or [f"x{k}" for k in range(rows.X.shape[1])]
         task = inmemory.build_task(
             self._name(), rows, names, self.classes_.tolist() if self._does == "classifies" else (),
             alpha=self.alpha, settings=self.settings, allow_missing=allow_missing,
             encoded_columns=self._reader.columns if self._reader is not None else (),
         )  # fmt: skip
         return task if self.epsilon is None else add_epsilon(task, self.epsilon, self.ranges)
+
+    def _build_rows(self, card: Task | None, X: Any, y: Any, weight: Floats | None) -> Rows:
+        """Encode X and y as training rows, for the federated task `card` if there is one. Raises
+        ValueError if the column names do not match the task's.
+        """
+        if card is None:
+            labels = self._encode_target(y)
+        else:
+            if weight is not None and not accepts_sample_weights(card):
+                raise ValueError(
+                    f"the task {card.name} takes no sample_weight: it has epsilon, several targets or the format of Chinwag 0.2.0"
+                )
+            check_task_columns(card, self._list_feature_names(), is_ordered=self._reader is None)
+            labels = self._encode_task_target(card, y)
+        return inmemory.build_rows(X, labels, weight, is_categorical=self._is_categorical())
+
+    def _list_feature_names(self) -> list[str]:
+        return list(map(str, getattr(self, "feature_names_in_", ())))
 
     def _encode_target(self, y: Any) -> Any:
         """Return y in numeric form for a local or simulated fit. Classifiers override this to
@@ -546,20 +538,6 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         return y
 
     # Existing tasks
-
-    def _build_task_rows(self, card: Task, X: Any, y: Any, weight: Floats | None) -> Rows:
-        """Encode X and y as training rows for the federated task `card`. Raises ValueError if the
-        column names do not match the task's.
-        """
-        if weight is not None and not accepts_sample_weights(card):
-            raise ValueError(
-                f"the task {card.name} takes no sample_weight: it has epsilon, several targets or the format of Chinwag 0.2.0"
-            )
-        names = list(map(str, getattr(self, "feature_names_in_", ())))
-        check_task_columns(card, names, is_ordered=self._reader is None)
-        return inmemory.build_rows(
-            X, self._encode_task_target(card, y), weight, is_categorical=self._is_categorical()
-        )
 
     def _encode_task_target(self, card: Task, y: Any) -> Any:
         """Return y in numeric form for the federated task `card`. Classifiers override this to use

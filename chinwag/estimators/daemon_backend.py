@@ -10,7 +10,7 @@ from __future__ import annotations
 import csv
 import io
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from chinwag.estimators.backend_interface import (
+    HistoryPoint,
     NetworkUnavailable,
     ProgressCallback,
     StoppingCriteria,
@@ -30,13 +31,13 @@ from chinwag.estimators.backend_interface import (
 from chinwag.estimators.category_proposals import propose_frame_values
 from peer.client import routes
 from peer.client.models import find_published_result
-from peer.client.task_lookup import fetch_task, load_saved_task
+from peer.client.task_lookup import fetch_task, load_saved_task, open_data_sources
 from peer.core.events import TaskId
 from peer.core.persisted_records import Saved
 from peer.core.tasks.revisions import TaskLineage
-from peer.daemon.data_sources import DataSources, build_training_mapping
+from peer.daemon.data_sources import build_training_mapping
 from peer.home.atomic_files import make_private_folder, write_atomic
-from peer.home.config import ConfigError, Home, TaskTable, load_config
+from peer.home.config import ConfigError, Home, TaskTable
 from peer.home.store import StoreError, read_saved
 from peer.learning.encoded_dataset import WEIGHT_KEY, Rows
 from peer.learning.errors import DataError
@@ -224,10 +225,8 @@ class TaskNetwork:
             raise ValueError(
                 f"the rows come to {len(content):,} bytes; a device's rows of a task may have {MAX_FILE_BYTES:,}"
             )
-        lineage = TaskLineage(read_saved(self._home.path))
-        table = DataSources(self._home, load_config(self._home), lineage.list_former).table(
-            task_id, task.name
-        )
+        sources = open_data_sources(self._home.path, read_saved(self._home.path))
+        table = sources.table(task_id, task.name)
         is_in_use = fetch_task(control, task_id.hex()).decision == "accepted"
         if is_in_use and table.source == str(path) and content == before:
             return False
@@ -318,9 +317,7 @@ def encode_csv(task: Task, rows: Rows, *, is_weighted: bool = False) -> tuple[by
         ]
     if is_weighted or rows.weight is not None:
         columns[WEIGHT_KEY] = list(map(repr, rows.weights.tolist()))
-    return _lines([list(columns)]), _lines(
-        [list(line) for line in zip(*columns.values(), strict=True)]
-    )
+    return _lines([list(columns)]), _lines(zip(*columns.values(), strict=True))
 
 
 def _format_times(years: NDArray[np.float64]) -> list[str]:
@@ -340,21 +337,16 @@ def _decode_categories(task: Task, other: Column, rows: Rows) -> list[str]:
         for k, c in enumerate(task.columns)
         if c.source == other.source and c.texts and not c.is_other
     }
-    reference = next(
-        (
-            text
-            for text in other.texts or ()
-            if all(text not in texts for texts in indicators.values())
-        ),
-        UNLISTED_CATEGORY,
-    )
+    indicated = {text for texts in indicators.values() for text in texts}
+    others = (text for text in other.texts or () if text not in indicated)
+    reference = next(others, UNLISTED_CATEGORY)
     names = np.full(len(rows), reference, dtype=object)
     for k, texts in {**indicators, task.columns.index(other): (UNLISTED_CATEGORY,)}.items():
         names[rows.X[:, k] != 0.0] = texts[0]
     return list(names)
 
 
-def _lines(rows: list[list[str]]) -> bytes:
+def _lines(rows: Iterable[Sequence[str]]) -> bytes:
     text = io.StringIO()
     csv.writer(text, lineterminator="\n").writerows(rows)
     return text.getvalue().encode()
@@ -424,12 +416,12 @@ class _FitMonitor:
                 warning or f"The daemon has no model of {self._task.name} yet."
             )
         result, statistics, weights = publication
-        points = [
-            (at, exchanges, score)
+        first = self._before.exchanges
+        history = tuple(
+            HistoryPoint(seconds=at - self._began, exchanges=exchanges - first, score=score)
             for at, exchanges, score in self._now.history
             if at >= self._began
-        ]
-        first = self._before.exchanges
+        )
         return TaskResult(
             statistics,
             weights,
@@ -437,10 +429,7 @@ class _FitMonitor:
             peers=float(result.facts["peers"]),
             bytes_sent=self._count("bytes_sent"),
             bytes_received=self._count("bytes_received"),
-            history=tuple(
-                {"seconds": at - self._began, "exchanges": n - first, "score": score}
-                for at, n, score in points
-            ),
+            history=history,
             warning=warning,
             task=self._task,
         )

@@ -236,11 +236,9 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
             return float(super().score(X, y, sample_weight))
         weights = None if sample_weight is None else _check_sample_weight(sample_weight, X)
         is_labelled, is_correct = match_labels(y, self.predict(X))
-        return float(
-            np.average(
-                is_correct[is_labelled], weights=None if weights is None else weights[is_labelled]
-            )
-        )
+        if weights is not None:
+            weights = weights[is_labelled]
+        return float(np.average(is_correct[is_labelled], weights=weights))
 
     @available_if(_model_supports("predict_proba"))
     def predict_proba(self, X: Any) -> Floats:
@@ -285,11 +283,8 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         """
         if self.class_weights is None and self.threshold is None:
             return super()._fit(lookup, X, y, sample_weight, is_partial=is_partial)
-        check_decision_rule(
-            self.class_weights,
-            self.threshold,
-            lookup.card.target.classes if lookup.card else self.classes_,
-        )
+        classes = lookup.card.target.classes if lookup.card else self.classes_
+        check_decision_rule(self.class_weights, self.threshold, classes)
         if self._has_custom_estimator():
             raise ValueError("class_weights and threshold need a built-in model")
         if is_partial and self.class_weights == "balanced":
@@ -376,11 +371,9 @@ class GossipRegressor(RegressorMixin, BaseGossipEstimator):
         """
         if not hasattr(self, "target_models_"):
             return float(super().score(X, y, sample_weight))
-        return score_known_labels(
-            y,
-            self.predict(X),
-            None if sample_weight is None else _check_sample_weight(sample_weight, X),
-        )
+        predicted = self.predict(X)
+        weights = None if sample_weight is None else _check_sample_weight(sample_weight, X)
+        return score_known_labels(y, predicted, weights)
 
 
 class GossipTransformer(TransformerMixin, BaseGossipEstimator):
@@ -403,13 +396,8 @@ class GossipTransformer(TransformerMixin, BaseGossipEstimator):
     def partial_fit(self, X: Any, y: Any = None, sample_weight: Any = None) -> GossipTransformer:
         """Update the model with additional rows."""
         lookup = self._look_up_task()
-        self._fit(
-            lookup,
-            self._validate_for_fit(X, is_first=not hasattr(self, "model_")),
-            None,
-            sample_weight,
-            is_partial=True,
-        )
+        X = self._validate_for_fit(X, is_first=not hasattr(self, "model_"))
+        self._fit(lookup, X, None, sample_weight, is_partial=True)
         return self
 
     def transform(self, X: Any) -> Floats:

@@ -31,11 +31,9 @@ def fit_targets(estimator: Any, network: Any, card: Task | None, X: Any, y: Any)
     `card` is the definition of an existing federated task, or None to derive one from X and y.
     """
     card, rows, classes = _encode(estimator, card, X, y)
-    has_sites = network is not None and estimator._sites is not None
-    if has_sites:
+    splits: SiteSplits = {}
+    if network is not None and estimator._sites is not None:
         splits = split_sites(card, rows, estimator._sites, network.holdout, network.seed)
-    else:
-        splits = {}
     shared = _learn(estimator, network, card, rows, splits) if network is not None else None
     result = shared or TrainingResult(converge_locally(card, rows), None)
     if splits:
@@ -47,10 +45,9 @@ def fit_targets(estimator: Any, network: Any, card: Task | None, X: Any, y: Any)
     variant = estimator._get_variant() if shared else "shared"
     models, _ = _select(card, result.statistics, own, list(classes), variant)
     estimator._store_result(models[0], card, result, is_own=shared is None)
-    if local := sorted(
-        classes.keys()
-        & np.flatnonzero(result.statistics.get("trained", np.ones(0)) == 0.0).tolist()
-    ):
+    untrained = np.flatnonzero(result.statistics.get("trained", np.ones(0)) == 0.0)
+    local = sorted(classes.keys() & untrained.tolist())
+    if local:
         names = ", ".join(list_target_tasks(card)[index].target.name for index in local)
         warn_caller(
             f"These targets could not be aggregated safely and were fitted on local data only: {names}."
@@ -91,15 +88,11 @@ def _encode(estimator: Any, card: Task | None, X: Any, y: Any) -> tuple[Task, Ro
     if card is None:
         if is_classification:
             estimator.classes_ = classes[0]
-        card = add_clusters(
-            add_targets(estimator._build_task(rows, allow_missing=False), list(classes.values())),
-            estimator.clusters,
-        )
+        card = add_targets(estimator._build_task(rows, allow_missing=False), list(classes.values()))
+        card = add_clusters(card, estimator.clusters)
     else:
         check_task_columns(
-            card,
-            list(map(str, getattr(estimator, "feature_names_in_", ()))),
-            is_ordered=estimator._reader is None,
+            card, estimator._list_feature_names(), is_ordered=estimator._reader is None
         )
     return card, attach_targets(card, rows, labels), classes
 

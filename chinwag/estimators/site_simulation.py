@@ -62,13 +62,7 @@ def score_site(site: str, variants: ModelVariants, test: Rows) -> dict[str, Any]
     record = {"site": site, "train_rows": len(variants.train), "test_rows": len(test)}
     if not len(test):
         return record
-    comparison = Comparison(
-        {name: variants.get(name) for name in ("local", "shared", "personalized", "best")},
-        variants.train,
-        test,
-    )
-    return (
-        record
-        | {"metric": comparison.metric}
-        | {name: values[comparison.metric] for name, values in comparison.values.items()}
-    )
+    models = {name: variants.get(name) for name in ("local", "shared", "personalized", "best")}
+    comparison = Comparison(models, variants.train, test)
+    scores = {name: values[comparison.metric] for name, values in comparison.values.items()}
+    return record | {"metric": comparison.metric} | scores

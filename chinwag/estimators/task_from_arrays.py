@@ -144,15 +144,11 @@ def encode_categories(X: NDArray[Any], categories: Sequence[Sequence[str]]) -> F
     become NaN.
     """
     indices = [{text: float(k) for k, text in enumerate(known)} for known in categories]
-    return np.array(
-        [
-            [
-                index.get(_key(value) or "", np.nan)
-                for index, value in zip(indices, row, strict=True)
-            ]
-            for row in X.tolist()
-        ]
-    )
+    rows = []
+    for row in X.tolist():
+        cells = zip(indices, row, strict=True)
+        rows.append([index.get(_key(value) or "", np.nan) for index, value in cells])
+    return np.array(rows)
 
 
 def _key(value: Any) -> str | None:

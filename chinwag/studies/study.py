@@ -40,6 +40,7 @@ __all__ = ["Study", "StudyError"]
 
 Names = str | Sequence[str]
 T = TypeVar("T")
+Result = TypeVar("Result", bound=StudyResult)
 
 
 class Study:
@@ -117,22 +118,14 @@ class Study:
         if len(sites) > MAX_DEVICES:
             terms.setdefault("max_sites", MAX_SITES)
         options = _convert({"name": "local", **terms}, StudyOptions)
-        card = build_card(
-            options,
-            infer_site_columns(sites, options.columns, options.unit),
-            bytes(32),
-            bytes(32),
-            bytes(16),
-        )
+        columns = infer_site_columns(sites, options.columns, options.unit)
+        card = build_card(options, columns, bytes(32), bytes(32), bytes(16))
         random_bytes = (
             os.urandom if random_state is None else np.random.default_rng(random_state).bytes
         )
         study = cls.__new__(cls)
-        backend = LocalStudy(
-            card,
-            [read_site(card, site, number) for number, site in enumerate(sites, 1)],
-            random_bytes,
-        )
+        site_frames = [read_site(card, site, number) for number, site in enumerate(sites, 1)]
+        backend = LocalStudy(card, site_frames, random_bytes)
         if len({name.casefold() for name in names}) == len(sites):
             with convert_wire_errors("name of a site"):
                 backend.sites = [
@@ -179,11 +172,9 @@ class Study:
         for name, text in expressions.items():
             is_model = isinstance(text, str) and text.lstrip().startswith("propensity(")
             if is_model:
-                result: StudyResult = RegressionResult(
-                    *self._ask("define", name=name, formula=text)
-                )
+                result: StudyResult = self._ask(RegressionResult, "define", name=name, formula=text)
             else:
-                result = StudyResult(*unfiltered._ask("define", name=name, formula=text))
+                result = unfiltered._ask(StudyResult, "define", name=name, formula=text)
         return result
 
     def population(self, name: str, *criteria: Names, **options: Any) -> StudyResult:
@@ -196,47 +187,47 @@ class Study:
         unfiltered = copy.copy(self)
         unfiltered._filters = ()
         texts = [*self._filters, *(text for criterion in criteria for text in _to_list(criterion))]
-        return StudyResult(*unfiltered._ask("flow", texts, name=name, **options))
+        return unfiltered._ask(StudyResult, "flow", texts, name=name, **options)
 
     def count(self, by: Names = (), **options: Any) -> StudyResult:
         """Count the rows across all devices, optionally grouped by up to two columns."""
-        return StudyResult(*self._ask("count", (), by, **options))
+        return self._ask(StudyResult, "count", (), by, **options)
 
     def mean(self, columns: Names, by: Names = (), **options: Any) -> StudyResult:
         """Compute means with standard deviations and confidence intervals."""
-        return StudyResult(*self._ask("mean", columns, by, **options))
+        return self._ask(StudyResult, "mean", columns, by, **options)
 
     def quantiles(
         self, columns: Names, q: float | Sequence[float] = (), by: Names = (), **options: Any
     ) -> StudyResult:
         """Compute the quantiles `q`, by default the quartiles."""
-        return StudyResult(
-            *self._ask("quantiles", columns, by, probabilities=np.atleast_1d(q), **options)
+        return self._ask(
+            StudyResult, "quantiles", columns, by, probabilities=np.atleast_1d(q), **options
         )
 
     def histogram(
         self, column: str, by: Names = (), bins: int | None = None, **options: Any
     ) -> StudyResult:
         """Compute a histogram with up to about `bins` bins."""
-        return StudyResult(*self._ask("histogram", column, by, bins=bins, **options))
+        return self._ask(StudyResult, "histogram", column, by, bins=bins, **options)
 
     def describe(self, columns: Names = (), by: Names = (), **options: Any) -> StudyResult:
         """Compute descriptive statistics (a clinical "Table 1") for the given columns, by default
         all of them.
         """
-        return StudyResult(*self._ask("describe", columns, by, **options))
+        return self._ask(StudyResult, "describe", columns, by, **options)
 
     def crosstab(self, rows: str, columns: str, **options: Any) -> StudyResult:
         """Cross-tabulate two columns and test their independence."""
-        return StudyResult(*self._ask("crosstab", (rows, columns), **options))
+        return self._ask(StudyResult, "crosstab", (rows, columns), **options)
 
     def ttest(self, column: str, by: str, **options: Any) -> StudyResult:
         """Compare the means of two groups with Welch's t-test."""
-        return StudyResult(*self._ask("ttest", column, by, **options))
+        return self._ask(StudyResult, "ttest", column, by, **options)
 
     def corr(self, columns: Names = (), *more: str, **options: Any) -> StudyResult:
         """Compute Pearson correlations, by default among all numeric columns."""
-        return StudyResult(*self._ask("corr", [*_to_list(columns), *more], **options))
+        return self._ask(StudyResult, "corr", [*_to_list(columns), *more], **options)
 
     def glm(self, formula: str, family: str = "gaussian", **options: Any) -> RegressionResult:
         """Fit a model such as "death ~ age * sex + ns(kappa, 3) + (1 | site)".
@@ -264,7 +255,7 @@ class Study:
         """
         if family == "gaussian" and options.get("effect"):
             family = "binomial"
-        return RegressionResult(*self._ask("glm", formula=formula, family=family, **options))
+        return self._ask(RegressionResult, "glm", formula=formula, family=family, **options)
 
     def balance(
         self, columns: Names, by: str, weights: str | None = None, **options: Any
@@ -272,7 +263,7 @@ class Study:
         """Compare the covariates of two groups by standardized mean differences, before and after
         weighting.
         """
-        return StudyResult(*self._ask("balance", columns, by, weights=weights, **options))
+        return self._ask(StudyResult, "balance", columns, by, weights=weights, **options)
 
     def km(
         self,
@@ -294,8 +285,8 @@ class Study:
         competing = options.pop("competing", None)
         if competing is not None:
             options["competing"] = [str(value) for value in np.atleast_1d(competing)]
-        return StudyResult(
-            *self._ask("km", (time, event), by, bins=bins, times=np.atleast_1d(at), **options)
+        return self._ask(
+            StudyResult, "km", (time, event), by, bins=bins, times=np.atleast_1d(at), **options
         )
 
     def cox(
@@ -311,8 +302,8 @@ class Study:
         """
         if isinstance(options.get("ph_test"), bool):
             options["ph_test"] = "auto" if options["ph_test"] else None
-        return RegressionResult(
-            *self._ask("cox", (time, event), formula=formula, baseline=baseline, **options)
+        return self._ask(
+            RegressionResult, "cox", (time, event), formula=formula, baseline=baseline, **options
         )
 
     def report(self, path: str | Path, *, rounded: bool = False) -> None:
@@ -350,49 +341,35 @@ class Study:
 
     def _ask(
         self,
+        result_type: type[Result],
         kind: str,
         columns: Names = (),
         by: Names = (),
         *,
         dry_run: bool = False,
         **options: Any,
-    ) -> tuple[str, Answer, float | None, str]:
+    ) -> Result:
         for name in options.keys() & {"tests", "strata"}:
             options[name] = _to_list(options[name])
         if options.get("event") is not None:
             options["event"] = str(options["event"])
         where = [*self._filters, *_to_list(options.pop("where", ()))]
-        request = _convert(
-            {
-                "kind": kind,
-                "columns": _to_list(columns),
-                "by": _to_list(by),
-                "where": where,
-                **options,
-            },
-            QuestionRequest,
-        )
+        fields = {"kind": kind, "columns": _to_list(columns), "by": _to_list(by), "where": where}
+        request = _convert(fields | options, QuestionRequest)
         if isinstance(backend := self._backend, LocalStudy):
             question = backend.plan(request)
             if dry_run:
                 answer = predict_error(backend.card, question, len(backend.frames))
             else:
                 answer = backend.answer(question)
-            return (
-                format_query(question.query),
-                answer,
-                question.share,
-                format_title(question.query, answer.event),
-            )
+            text = format_query(question.query)
+            title = format_title(question.query, answer.event)
+            return result_type(text, answer, question.share, title)
         with _convert_control_errors():
             entry = backend.submit(request, dry_run=dry_run)
             entry = backend.wait(entry, self.timeout, _print_reason)
-        return (
-            entry["text"],
-            msgspec.convert(entry["answer"], Answer),
-            entry["share"],
-            entry.get("title", ""),
-        )
+        answer = msgspec.convert(entry["answer"], Answer)
+        return result_type(entry["text"], answer, entry["share"], entry.get("title", ""))
 
 
 def _print_reason(reason: str) -> None:

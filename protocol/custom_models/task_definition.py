@@ -237,11 +237,8 @@ class CustomTask(Structure):
             raise OutOfBounds(
                 f"the app needs {self.app.min_nodes} devices, which must lie between quorum and min_devices"
             )
-        if not is_synchronous and (settings.optimizer, settings.learning_rate, settings.decay) != (
-            "fedavg",
-            1.0,
-            0.0,
-        ):
+        outer_step = (settings.optimizer, settings.learning_rate, settings.decay)
+        if not is_synchronous and outer_step != ("fedavg", 1.0, 0.0):
             raise OutOfBounds("optimizer, learning_rate and decay need the synchronous protocol")
         if not is_synchronous and (settings.fraction < 1.0 or settings.fixed_roster):
             raise OutOfBounds("fraction and fixed_roster need the synchronous protocol")
@@ -253,9 +250,8 @@ class CustomTask(Structure):
             raise OutOfBounds(
                 "the robust protocol weights by device, because an attacker can claim any number of examples"
             )
-        if self.quorum < (
-            needed := compute_min_quorum(self.thresholds.colluders, settings.attackers)
-        ):
+        needed = compute_min_quorum(self.thresholds.colluders, settings.attackers)
+        if self.quorum < needed:
             raise OutOfBounds(
                 f"the {self.protocol} protocol needs a quorum of at least {needed} with these settings"
             )

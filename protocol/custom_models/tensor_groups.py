@@ -52,14 +52,8 @@ def group_tensors(tensors: Sequence[SharedTensor]) -> list[SharedTensor]:
     for role, alike in itertools.groupby(sort_by_role(tensors), key=lambda tensor: tensor.role):
         sizes = [tensor.size for tensor in alike]
         for start in range(0, len(sizes), per_group):
-            groups.append(
-                SharedTensor(
-                    f"{_GROUP_PREFIX}{len(groups)}",
-                    "F32",
-                    (sum(sizes[start : start + per_group]),),
-                    role,
-                )
-            )
+            size = sum(sizes[start : start + per_group])
+            groups.append(SharedTensor(f"{_GROUP_PREFIX}{len(groups)}", "F32", (size,), role))
     return groups
 
 

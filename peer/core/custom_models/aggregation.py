@@ -38,7 +38,6 @@ from ...learning.custom_models.weight_updates import Delta, Layout, Requantizer,
 from ...learning.secagg.wide_range_sums import decode_wide, encode_wide
 from ...privacy.device_level import compute_unit
 from ..events import Action, Seconds, Send
-from ..secagg.session_frames import has_capability
 from .base import RoundProtocol
 from .checkpoints import record_round
 from .stand_in import record_contributors
@@ -79,7 +78,7 @@ class Aggregation:
             member: self._channel.links[member] for member in self.members if member != owner.me
         }
         self._direct = [
-            member for member, link in self._links.items() if has_capability(link, DIRECT_ROUNDS)
+            member for member, link in self._links.items() if link.supports(DIRECT_ROUNDS)
         ]
         self._total = update.delta.words
         """The summed words. They replace those of the update unless it is needed afterwards."""
@@ -90,7 +89,10 @@ class Aggregation:
             ratio = np.iinfo(update.delta.words.dtype).max / np.iinfo(self._total.dtype).max
             self._scales = ratio * update.delta.scales
         self._reduction = ReduceScatter(owner.me, self.members, self._total)
-        self._pending: tuple[Progress, Delta] | None = None
+        self._has_total = False
+        """True once the small secure sum has ended, and any reduce-scatter may begin."""
+        self.result: tuple[Progress, Delta] | None = None
+        """The updated training history and the mean model update, valid once `is_complete`."""
         self._joined: set[PeerId] = set()
         self.expires_at = now + min(KEY_TIMEOUT_S, owner.settings.deadline)
         self.is_spent = False
@@ -100,15 +102,8 @@ class Aggregation:
         self.failure: str | None = None
 
     @property
-    def result(self) -> tuple[Progress, Delta] | None:
-        """The updated training history and the mean model update, or None until secure aggregation
-        is complete.
-        """
-        return self._pending if self._reduction.is_complete else None
-
-    @property
     def is_complete(self) -> bool:
-        return self.result is not None
+        return self._has_total and self._reduction.is_complete
 
     def open(self, now: Seconds) -> list[Action]:
         """Start this round's secure aggregation by agreeing on pairwise masking keys with the other
@@ -138,7 +133,7 @@ class Aggregation:
         """Return the members whose key or data this round's secure aggregation is still waiting
         for.
         """
-        if self._pending:
+        if self._has_total:
             return self._reduction.list_slowest()
         return self._sums.get_missing(self.session)
 
@@ -204,7 +199,8 @@ class Aggregation:
         )
         if owner.settings.control_variates:
             progress = record_contributors(progress, self.roster)
-        self._pending = (progress, Delta(self._total, units / weight))
+        self._has_total = True
+        self.result = (progress, Delta(self._total, units / weight))
         return self._start_reduction(owner.layout, units, now) + owner.save_if_best(progress)
 
     def _compute_units(

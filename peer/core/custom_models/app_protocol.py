@@ -71,7 +71,7 @@ class AppProtocol(RosterProtocol):
             return
         if self.offers.conflict is not None:
             self.update = None
-            self.offers.clear_conflict()
+            self.offers.conflict = None
             if self._attempt is not None:
                 self._attempt.failure = "the replies could not be averaged"
         if self.run.checkpoint is None:
@@ -115,13 +115,9 @@ class AppProtocol(RosterProtocol):
     def find_wait(self) -> Wait | None:
         if self.offers.conflict is not None:
             return Wait(WaitCause.ERROR, detail=self.offers.conflict)
-        if self._attempt is None and (
-            ahead := [
-                peer
-                for peer, status in self.channel.peers.items()
-                if status.round > self._round + 1
-            ]
-        ):
+        peers = self.channel.peers
+        ahead = [peer for peer, status in peers.items() if status.round > self._round + 1]
+        if self._attempt is None and ahead:
             if not any(self.transfers.is_available(peer) for peer in ahead):
                 return Wait(WaitCause.STEP_LOST, detail=self._round_label)
             return Wait(WaitCause.CATCHING_UP, self.channel.list_names(ahead))
@@ -303,7 +299,7 @@ class AppProtocol(RosterProtocol):
     def _move_to(self, progress: Progress) -> None:
         self._set_checkpoint(Checkpoint(progress, np.zeros((1, 1), np.float32)))
         self.update = None
-        self.offers.clear_conflict()
+        self.offers.conflict = None
         self._spent_with = None
         if self.script == "training":
             self.script = "waiting"

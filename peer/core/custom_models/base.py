@@ -245,17 +245,8 @@ class RoundProtocol(ABC):
             return []
         assert not self.run.is_budget_spent, "`submit` accepts no update beyond the stated epsilon"
         self.run.releases += 1
-        return [
-            Persist(
-                (
-                    StoreValue(
-                        CUSTOM,
-                        f"releases/{self.run.task_id.hex()}",
-                        str(self.run.releases).encode(),
-                    ),
-                )
-            )
-        ]
+        key = f"releases/{self.run.task_id.hex()}"
+        return [Persist((StoreValue(CUSTOM, key, str(self.run.releases).encode()),))]
 
     def find_wait(self) -> Wait | None:
         """Return the reason why training waits, or None if there is nothing to report."""
@@ -448,12 +439,8 @@ class RoundProtocol(ABC):
         they train fast enough again.
         """
         peers = self.channel.peers
-        usual_ms = max(
-            [
-                self._took_ms,
-                *(status.took_ms for peer, status in peers.items() if peer not in self._missed),
-            ]
-        )
+        punctual_ms = [status.took_ms for peer, status in peers.items() if peer not in self._missed]
+        usual_ms = max([self._took_ms, *punctual_ms])
         limit_ms = usual_ms + 1000 * self.settings.deadline
         active = [
             peer
@@ -547,17 +534,8 @@ class RoundProtocol(ABC):
         checkpoint = self.run.checkpoint
         if checkpoint is None or progress.best is checkpoint.progress.best:
             return []
-        return [
-            Persist(
-                (
-                    StoreCheckpoint(
-                        self.run.task_id,
-                        "best",
-                        Checkpoint(checkpoint.progress, checkpoint.state[:1]),
-                    ),
-                )
-            )
-        ]
+        best = Checkpoint(checkpoint.progress, checkpoint.state[:1])
+        return [Persist((StoreCheckpoint(self.run.task_id, "best", best),))]
 
     def _complete_round(self, checkpoint: Checkpoint, punctual: Iterable[PeerId]) -> list[Action]:
         for peer in punctual:

@@ -23,7 +23,7 @@ from protocol.wire import WireError, decode
 
 from ..events import Action, Seconds
 from ..overlay.connection_table import Link
-from ..overlay.reputation import LruTable, TokenBucket
+from ..overlay.reputation import RateLimit
 from .checkpoints import record_round
 from .gossip_replica import STALE_ROUNDS, Replica
 from .metric_averages import summarize
@@ -70,9 +70,7 @@ class CommonModelServer:
         self._channel = channel
         self._uploads: dict[tuple[PeerId, str], Upload] = {}
         self._served: dict[tuple[PeerId, str], bytes] = {}
-        self._repeats: LruTable[PeerId, TokenBucket] = LruTable(
-            lambda now: TokenBucket.full(1 / RETRY_S, 8, now)
-        )
+        self._repeats = RateLimit(1 / RETRY_S, 8)
 
     def serve(
         self, link: Link, request: PayloadRequest, offer: tuple[bytes, bytes] | None, now: Seconds
@@ -85,7 +83,7 @@ class CommonModelServer:
             header, payload = offer
             is_repeat = self._served.get(key) == header
             self._served[key] = header
-            if not is_repeat or self._repeats.get_or_create(link.peer, now).spend(1, now):
+            if not is_repeat or self._repeats.spend(link.peer, 1, now):
                 upload = open_upload(self._channel, link, request, header, payload, now)
         if upload is None:
             return [self._channel.refuse(link, request.xid)]

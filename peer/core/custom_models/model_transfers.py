@@ -22,7 +22,7 @@ from protocol.wire import WireError, decode
 
 from ..events import Action, Seconds
 from ..overlay.connection_table import Link
-from ..overlay.reputation import LruTable, TokenBucket
+from ..overlay.reputation import RateLimit
 from .checkpoints import Checkpoint
 from .peer_messaging import Channel
 from .training_run import CustomRun
@@ -72,9 +72,7 @@ class Transfers:
         self._uploads: dict[PeerId, Transfer] = {}
         self._retry_at: dict[PeerId, float] = {}
         self._served: dict[tuple[PeerId, str], Progress] = {}
-        self._repeats: LruTable[PeerId, TokenBucket] = LruTable(
-            lambda now: TokenBucket.full(1 / RETRY_S, 8, now)
-        )
+        self._repeats = RateLimit(1 / RETRY_S, 8)
         self._timeout_s = run.definition.training.deadline
 
     @property
@@ -99,10 +97,9 @@ class Transfers:
         for peer, download in list(self.downloads.items()):
             if self._has_ended(download, now):
                 self._fail(peer, now + (STALLED_RETRY_S if now >= download.expires_at else RETRY_S))
-        for peer in [
-            peer for peer, upload in self._uploads.items() if self._has_ended(upload, now)
-        ]:
-            self._end_upload(peer)
+        for peer, upload in list(self._uploads.items()):
+            if self._has_ended(upload, now):
+                self._end_upload(peer)
 
     def _has_ended(self, transfer: Transfer, now: Seconds) -> bool:
         return now >= transfer.expires_at or not self._channel.is_usable(transfer.link)
@@ -152,9 +149,8 @@ class Transfers:
 
     @property
     def _shape(self) -> tuple[int, int]:
-        return 1 + OPTIMIZER_SLOTS[
-            self._run.definition.training.optimizer
-        ], self._run.definition.size
+        task = self._run.definition
+        return 1 + OPTIMIZER_SLOTS[task.training.optimizer], task.size
 
     def _store_chunk(self, download: Transfer, data: bytes) -> Checkpoint:
         if download.model is None:
@@ -226,13 +222,12 @@ class Transfers:
         )
         if not is_allowed or upload.offset == len(values):
             self._end_upload(peer)
-        if is_allowed:
-            return [
-                action
-                for payload in payloads
-                for action in extension.send_chunks(link, upload.xid, payload)
-            ]
-        return [refusal]
+        if not is_allowed:
+            return [refusal]
+        actions: list[Action] = []
+        for payload in payloads:
+            actions += extension.send_chunks(link, upload.xid, payload)
+        return actions
 
     def _may_start(self, peer: PeerId, part: str, model: Checkpoint, now: Seconds) -> bool:
         """Return True if a peer may start downloading a model. It must take part in the task, and
@@ -241,9 +236,7 @@ class Transfers:
         if peer not in self._channel.peers:
             return False
         previous, self._served[peer, part] = self._served.get((peer, part)), model.progress
-        return previous is not model.progress or self._repeats.get_or_create(peer, now).spend(
-            1, now
-        )
+        return previous is not model.progress or self._repeats.spend(peer, 1, now)
 
     def _end_upload(self, peer: PeerId) -> None:
         if (upload := self._uploads.pop(peer, None)) is not None and upload.model is not None:

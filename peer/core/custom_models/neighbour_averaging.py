@@ -132,20 +132,10 @@ class MixingProtocol(RoundProtocol):
         if update is None or self.run.checkpoint is None or update.base != self._digest:
             return
         state = self.run.checkpoint.state.copy()
-        apply_outer_step(
-            self.layout,
-            self.settings,
-            state,
-            replace(update.delta, scales=update.delta.scales / staleness),
-            0,
-        )
-        summary = RoundSummary(
-            self._round + 1,
-            1,
-            update.examples,
-            tuple(update.metrics),
-            tuple(v for v, _ in update.metrics.values()),
-        )
+        delta = replace(update.delta, scales=update.delta.scales / staleness)
+        apply_outer_step(self.layout, self.settings, state, delta, 0)
+        values = tuple(value for value, _ in update.metrics.values())
+        summary = RoundSummary(self._round + 1, 1, update.examples, tuple(update.metrics), values)
         self.published = Checkpoint(Progress(summary.round, update.base, (summary,)), state)
 
     def _on_model(self, peer: PeerId, part: str, model: Checkpoint) -> bool:
@@ -166,11 +156,8 @@ class MixingProtocol(RoundProtocol):
         # Gossip meets one device per round, so its metrics also draw on the devices that it has met
         # recently.
         oldest = self._round + 1 - self.max_lag * len(self.channel.peers)
-        progress = record_round(
-            before.progress,
-            self._summarize([s for s in self._latest.values() if s.round >= oldest]),
-            self.settings,
-        )
+        recent = [summary for summary in self._latest.values() if summary.round >= oldest]
+        progress = record_round(before.progress, self._summarize(recent), self.settings)
         for peer in pull.progress:
             self.channel.context.view.record_exchange(peer)
         checkpoint = Checkpoint(progress, self._combine(pull.models, before.state[0]))
@@ -187,19 +174,11 @@ class MixingProtocol(RoundProtocol):
         names, values = self._latest[self.me].names, []
         for name in names:
             reports = [summary for summary in summaries if name in summary.names]
-            values.append(
-                self._average_metric(
-                    [s.metrics[name] for s in reports], [s.examples for s in reports]
-                )
-            )
+            reported = [report.metrics[name] for report in reports]
+            values.append(self._average_metric(reported, [report.examples for report in reports]))
         examples = min(sum(summary.examples for summary in summaries), MAX_EXAMPLES)
-        return RoundSummary(
-            self._round + 1,
-            len(summaries),
-            examples,
-            names,
-            tuple(np.clip(values, -MAX_MAGNITUDE, MAX_MAGNITUDE).tolist()),
-        )
+        clipped = tuple(np.clip(values, -MAX_MAGNITUDE, MAX_MAGNITUDE).tolist())
+        return RoundSummary(self._round + 1, len(summaries), examples, names, clipped)
 
     # Catching up
 
@@ -229,10 +208,8 @@ class MixingProtocol(RoundProtocol):
 
     def _is_ahead(self, status: RunStatus) -> bool:
         if status.digest != self._digest:
-            return status.round > 0 and (status.round, status.digest or b"") > (
-                self._round,
-                self._digest or b"",
-            )
+            own_rank = (self._round, self._digest or b"")
+            return status.round > 0 and (status.round, status.digest or b"") > own_rank
         return status.phase == "finished" or status.round > self._round + self.max_lag
 
     def _catch_up(self, pull: _Pull) -> list[Action]:
@@ -248,12 +225,8 @@ class MixingProtocol(RoundProtocol):
             else:
                 centre = np.zeros_like(pull.models[0])
             previous_round = self._round
-            self._set_checkpoint(
-                Checkpoint(
-                    ranked[0 if is_initial else self.settings.attackers],
-                    self._combine(pull.models, centre),
-                )
-            )
+            progress = ranked[0 if is_initial else self.settings.attackers]
+            self._set_checkpoint(Checkpoint(progress, self._combine(pull.models, centre)))
             self.published = None
             self._publish(staleness=1 + max(self._round - previous_round, 0))
         return []
@@ -324,10 +297,9 @@ class GossipProtocol(MixingProtocol):
         peers = self.channel.peers
         active = [peer for peer, status in peers.items() if status.phase != "idle"]
         self._explain_wait(len(active) + 1, active)
-        if len(active) + 1 >= self._quorum:
-            recent = self._list_publishers(self._round + 1 - self.max_lag)
-        else:
-            recent = []
+        if len(active) + 1 < self._quorum:
+            return []
+        recent = self._list_publishers(self._round + 1 - self.max_lag)
         return [
             peer
             for peer in recent

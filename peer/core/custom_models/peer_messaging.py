@@ -20,7 +20,6 @@ from protocol.membership.identity import PeerId
 from ..events import Action, LinkId, Seconds
 from ..overlay.connection_table import Link
 from ..protocol_extension import Extension
-from ..secagg.session_frames import has_capability
 from .training_run import CustomRun
 
 MAX_EXPECTED_TRANSFERS: Final = 1024
@@ -62,7 +61,7 @@ class Channel:
             capability = CONTROL_VARIATES
         if capability is not None:
             # Other peers could not decode the status of such a task.
-            links = {link.id: link for link in links.values() if has_capability(link, capability)}
+            links = {link.id: link for link in links.values() if link.supports(capability)}
         self._allowed = {
             link.id
             for link in links.values()
@@ -94,7 +93,7 @@ class Channel:
 
     def is_paced(self, peer: PeerId) -> bool:
         """Return True if a participant has the capability `paced-gossip`."""
-        return has_capability(self.links[peer], PACED_GOSSIP)
+        return self.links[peer].supports(PACED_GOSSIP)
 
     def is_listed(self, peer: PeerId) -> bool:
         """Return True if a device's signed record says that it takes part in the task."""
@@ -198,4 +197,4 @@ class Channel:
         return ", ".join(self.list_names(peers))
 
     def list_names(self, peers: Iterable[bytes]) -> list[str]:
-        return sorted(self.context.view.name(PeerId(peer)) for peer in peers)
+        return self.context.view.list_names(map(PeerId, peers))

@@ -98,18 +98,8 @@ class StepAggregation(Aggregation):
         self.is_incompatible = False
         """True if the descriptions have shown that the masked replies cannot be summed."""
         self._has_keys = False
-        self._has_total = False
-        super().__init__(
-            owner,
-            roster,
-            update,
-            now,
-            b"".join(offers[member].encode() for member in sorted(offers)),
-        )
-
-    @property
-    def is_complete(self) -> bool:
-        return self._has_total and self._reduction.is_complete
+        context = b"".join(offers[member].encode() for member in sorted(offers))
+        super().__init__(owner, roster, update, now, context)
 
     def build_step(self) -> tuple[StepRecord, list[Buffer]]:
         """Return the record and the parts of the completed step."""
@@ -141,9 +131,7 @@ class StepAggregation(Aggregation):
         missing = {
             offer.reply: member
             for member, offer in zip(self.contributors, self._offers, strict=True)
-        }
-        missing = {
-            digest: member for digest, member in missing.items() if digest not in self._replies
+            if offer.reply not in self._replies
         }
         actions: list[Action] = []
         for member in missing.values():
@@ -216,11 +204,6 @@ class StepAggregation(Aggregation):
         return self._start_reduction(
             self._input.layout if self.is_contributing else None, units, now
         )
-
-    def list_slowest(self) -> list[PeerId]:
-        if self._has_total:
-            return self._reduction.list_slowest()
-        return self._sums.get_missing(self.session)
 
     def _needs(self, member: PeerId, has_moved_on: bool) -> bool:
         if self._has_total:

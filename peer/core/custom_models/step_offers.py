@@ -62,9 +62,6 @@ class StepOffers:
         self.conflict = conflict
         return conflict if is_new else None
 
-    def clear_conflict(self) -> None:
-        self.conflict = None
-
     def collect(self) -> dict[PeerId, StepOffer]:
         """Return the offers of all devices that are at the same step, including this one."""
         own = self._get_step().offer

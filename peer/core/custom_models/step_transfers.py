@@ -19,10 +19,10 @@ from ..events import Action, Seconds, Train, Trained
 from ..jobs import ReadAppStep
 from ..overlay.connection_table import Link
 from .model_transfers import RETRY_S, STALLED_RETRY_S, Transfer, Transfers
+from .payload_transfers import WINDOW_BYTES
 from .peer_messaging import Channel
 from .training_run import CustomRun
 
-WINDOW_BYTES: Final = 32 * MAX_CHUNK_BYTES
 LENGTH_BYTES: Final = 8
 
 

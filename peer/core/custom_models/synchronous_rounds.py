@@ -113,16 +113,12 @@ class SynchronousProtocol(RosterProtocol):
 
     def _list_sources(self) -> list[PeerId]:
         """Return the peers with the most advanced checkpoint, if it is ahead of the local one."""
-        peers = self.channel.peers.items()
-        usable = {
-            peer: status
-            for peer, status in peers
-            if self.transfers.is_available(peer) and self._wants_checkpoint(status)
-        }
         ranks = {
             peer: (status.phase == "finished", status.round, status.digest)
-            for peer, status in usable.items()
+            for peer, status in self.channel.peers.items()
             if status.digest
+            and self.transfers.is_available(peer)
+            and self._wants_checkpoint(status)
         }
         return [
             peer
@@ -131,11 +127,8 @@ class SynchronousProtocol(RosterProtocol):
         ]
 
     def _on_model(self, peer: PeerId, part: str, model: Checkpoint) -> bool:
-        if (
-            model.progress.stopped is not None,
-            model.progress.round,
-            model.progress.digest,
-        ) <= self._rank:
+        progress = model.progress
+        if (progress.stopped is not None, progress.round, progress.digest) <= self._rank:
             return False
         self._counted_examples = 0
         self._set_checkpoint(model)

@@ -93,16 +93,9 @@ class DriftPart(AveragedPart):
         if self.own is None or self.mixed is None or float(self.own["rows"]) == rows:
             return []
         added_rows, uncentred = rows - float(self.own["rows"]), self.weights.uncentred
-        return self.set_local_input(
-            from_weighted_control(
-                rows,
-                {
-                    n: value + added_rows * uncentred[n]
-                    for n, value in weighted_control(self.own).items()
-                },
-            ),
-            now,
-        )
+        before = weighted_control(self.own)
+        weighted = {n: value + added_rows * uncentred[n] for n, value in before.items()}
+        return self.set_local_input(from_weighted_control(rows, weighted), now)
 
     def apply_exchange(self, delta: Arrays, took_s: float, now: float) -> list[Any]:
         records = super().apply_exchange(delta, took_s, now)

@@ -30,6 +30,7 @@ from ..jobs import ComputeStatistics
 from ..persisted_records import HoldState, KeepResult
 from ..rounds import Rounds
 from .base import Part, Snapshot, TaskContext
+from .sgd_replica import select_prefix
 from .statistics import StatisticsPart
 
 PROGRESS_STORAGE_NAME: Final = "iteration"
@@ -128,9 +129,7 @@ class IterativeStatistics(StatisticsPart):
     # Epochs
 
     def on_data_loaded(self, own: Arrays, rows: int, now: float) -> list[Any]:
-        self.alone = {
-            name.removeprefix("alone/"): a for name, a in own.items() if name.startswith("alone/")
-        }
+        self.alone = select_prefix(own, "alone/")
         own = {name: a for name, a in own.items() if not name.startswith("alone/")}
         self._initial = own
         if self.own is None or float(self.own["step"]) == float(own["step"]):
