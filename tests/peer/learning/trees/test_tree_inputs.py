@@ -10,7 +10,7 @@ import pytest
 
 from peer.cli.tasks.tree_options import check_own_tree_limits
 from peer.daemon.data_sources import build_open_settings
-from peer.home.config import Config, Home, PeerTable, TaskTable, save_config
+from peer.home.config import Config, Home, PeerTable, TaskTable, load_config, save_config
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.learning.local_statistics import compute_statistics
@@ -118,6 +118,7 @@ def test_author_cannot_publish_trees_beyond_the_own_limits(tmp_path):
         Home(tmp_path), Config(peer=PeerTable(name="north", tree_max_bins=8, tree_max_depth=3))
     )
     out = Mock(home=tmp_path)
+    out.load_config.return_value = load_config(Home(tmp_path))
     out.settings.extend_command.return_value = "chinwag task new t --bins 8"
     check_own_tree_limits(out, replace(TASK, settings=Settings(bins=8, depth=2)))
     with pytest.raises(ControlError, match="own limits"):
