@@ -5,6 +5,7 @@ network and to a member.
 from random import Random
 from types import SimpleNamespace
 
+from peer.core.overlay.connection_table import Link
 from peer.core.overlay.membership import Membership
 from peer.core.overlay.membership_commands import MembershipCommands
 from peer.core.persisted_records import FORMER_REVOCATIONS, Saved
@@ -73,7 +74,7 @@ def fuzz_membership(data: bytes) -> None:
     )
     extension = MembershipCommands(context, Saved(), SimpleNamespace(revoke=lambda peer, now: []))
     hello = SimpleNamespace(capabilities=(SETTLED_REVOCATIONS,))
-    link = SimpleNamespace(id=1, peer=MEMBER.peer, hello=hello)
+    link = Link(1, None, MEMBER.certificate, True, NOW, NOW, "10.0.0.1", hello)
     could_invite = membership.identity.may_invite
     while provider:
         if provider.draw_int(1):
