@@ -47,7 +47,7 @@ from .events import Action, Address, DialFailed, Disconnect, LinkId, Seconds, Se
 from .exchange_coordinator import ExchangeCoordinator
 from .extension_router import ExtensionRouter
 from .notifications import DialFailure, FrameRefused, PeerConnected, PeerDisconnected
-from .overlay.connection_table import Link
+from .overlay.connection_table import SIMULTANEOUS_DIAL_S, Link
 from .overlay.membership import INVITER
 from .protocol_extension import NodeContext
 
@@ -264,6 +264,7 @@ class ConnectionManager:
         # Otherwise, the extension offers the sample.
         if RECORD_OFFERS not in hello.capabilities or self._links.is_guest(link):
             sample = self._view.sample(peer, lambda card: link.can_decode(RECORD, card))
+        sample += self._recall_replaced_record(peer, now)
         actions += self._links.send_cards(link, RECORD, (self._membership.record, *sample))
         actions += self._exchanges.on_hello(link, now)
         if (
@@ -273,6 +274,20 @@ class ConnectionManager:
             actions.append(self._links.send_message(link, Witness(card=head)))
         actions += self.send_checkpoint(link, now)
         return actions + self.request_renewal(link, hello, now)
+
+    def _recall_replaced_record(self, peer: PeerId, now: Seconds) -> list[bytes]:
+        """Return the neighbour's record that it has replaced during a simultaneous dial, if any.
+
+        That record may reveal a restore, and the connection that carried it may have been closed.
+        """
+        neighbour = self._view.neighbours[peer]
+        earlier = neighbour.greeted_card
+        is_simultaneous = now - neighbour.greeted_at < SIMULTANEOUS_DIAL_S
+        neighbour.greeted_at = now
+        neighbour.greeted_card = neighbour.card
+        if is_simultaneous and earlier is not None and earlier != neighbour.card:
+            return [earlier]
+        return []
 
     def send_tasks(self, link: Link) -> list[Action]:
         """Send the known task definitions to a neighbour. While sharing is paused, those that this

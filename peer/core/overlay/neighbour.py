@@ -64,6 +64,10 @@ class Neighbour:
     former: PeerRecord | None = None
     """The record that `record` replaced."""
     card: bytes | None = None
+    greeted_at: float = 0.0
+    """Time of the peer's last HELLO."""
+    greeted_card: bytes | None = None
+    """The value of `card` at that time."""
     address_book: AddressBook = field(default_factory=AddressBook)
     last_heard: float | None = None
     silent_since: float | None = None

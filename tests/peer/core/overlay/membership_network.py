@@ -207,6 +207,18 @@ class Network:
                     and self._passes_tls(other, one)
                 ):
                     self._connect(one, other)
+                    self._deliver()
+
+    def dial_each_other(self, one, other, random):
+        """Open a connection in each direction at once, and interleave their events at random."""
+        self._connect(one, other)
+        self._connect(other, one)
+        while self._queue:
+            streams = [(device, event.link) for device, event in self._queue]
+            position = streams.index(random.choice(streams))
+            device, event = self._queue[position]
+            del self._queue[position]
+            self._handle(device, event)
 
     # The daemon's part
 
@@ -280,7 +292,6 @@ class Network:
         self._queue.append(
             (listener, ev.Connected(link, dialler.identity.certificate, None, dialler.address))
         )
-        self._deliver()
 
     def _get_other_end(self, device, link):
         [other] = set(self._links[link]) - {device}

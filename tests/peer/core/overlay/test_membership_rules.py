@@ -3,6 +3,7 @@ combinations.
 """
 
 from dataclasses import replace
+from random import Random
 
 import pytest
 
@@ -161,6 +162,23 @@ def test_restore_closes_the_invites_of_a_backup_made_while_running(
     network.settle()
     assert network.join(founder, invite) is None
     assert network.join(founder, later_invite) is not None
+
+
+@pytest.mark.parametrize("is_restored", [True, False])
+@pytest.mark.parametrize("seed", range(20))
+def test_simultaneous_dial_neither_hides_nor_feigns_a_restore(network, seed, is_restored):
+    [founder] = network.devices
+    member = add(network, founder)
+    invite = network.invite(founder)
+    backup = network.back_up(founder)
+    network.command(founder, "withdraw", digests=[hash_token(invite.token)])
+    for _ in range(8):
+        network.settle()
+    network.restore(founder, backup if is_restored else network.back_up(founder))
+    network.dial_each_other(founder, member, Random(seed))
+    network.settle()
+    assert ("identity.restored" in founder.notices) == is_restored
+    assert network.join(founder, invite) is None
 
 
 @pytest.mark.parametrize("days", [70, 120, 5000, 30_000, -200, -20_000])
