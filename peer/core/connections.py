@@ -24,7 +24,7 @@ from protocol.custom_models.app_steps import APPS
 from protocol.exchange import PLANS
 from protocol.forwarding.addresses import is_forwarded
 from protocol.forwarding.messages import FORWARDING
-from protocol.membership.identity import MemberCertificate, is_renewable
+from protocol.membership.identity import MemberCertificate, PeerId, is_renewable
 from protocol.membership.peer_records import RECORD, format_address
 from protocol.membership.revocations import REVOCATION
 from protocol.messages import (
