@@ -22,7 +22,7 @@ from .event_counts import add_event_counts
 from .glm_likelihood import differentiate_glm, evaluate_family
 from .joint_tests import add_joint_tests
 from .mixed_models import find_groups, fit_generalized_mixed, fit_linear_mixed
-from .newton import Fit, maximize_likelihood
+from .newton import Fit, maximize_likelihood, multiply
 from .order_statistics import compute_moments, sum_reals
 from .robust_covariance import describe_errors, estimate_sandwich, list_cluster_notes
 from .tail_probabilities import Z_95, compute_t_p, tabulate_coefficients
@@ -268,8 +268,8 @@ def unstandardize(
     beta: Floats, covariance: Floats, centre: Floats, scale: Floats
 ) -> tuple[Floats, Floats]:
     """Convert regression coefficients (intercept first) and their covariance from standardized
-    features back to the original units.
+    features back to the original units. The coefficients are bit-identical on every platform.
     """
     transform = np.diag(np.append(1.0, 1 / scale))
     transform[0, 1:] = -centre / scale
-    return transform @ beta, transform @ covariance @ transform.T
+    return multiply(transform, beta), transform @ covariance @ transform.T
