@@ -61,7 +61,7 @@ def wait_until(tmp_path: Path, is_so: Any) -> bool:
 
 @pytest.mark.slow
 def test_json_run_reports_that_every_peer_learned(tmp_path: Path) -> None:
-    process = start(tmp_path, "--seconds", "6", "--json")
+    process = start(tmp_path, "--json")
     out, err = process.communicate(timeout=100)
     assert process.returncode == 0, err + out
     assert "Draw a digit in a browser: http://127.0.0.1:" in err
