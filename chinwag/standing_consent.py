@@ -36,6 +36,7 @@ def allow(
     noisy_only: bool = False,
     until: date | str | None = None,
     no_end: bool = False,
+    use: str | None = None,
     dry_run: bool = False,
     home: str | Path | None = None,
 ) -> dict[str, Any]:
@@ -70,6 +71,8 @@ def allow(
         The last day of the consent. By default, it lasts 90 days.
     no_end : bool
         Whether the consent lasts until it is revoked.
+    use : {"shared", "personalized", "local", "best"}, optional
+        The model that this device serves for the accepted tasks. By default, it is the shared one.
     home : path, optional
         The home folder of the daemon.
 
@@ -97,6 +100,7 @@ def allow(
         epsilon=epsilon,
         noisy_only=noisy_only,
         no_end=no_end,
+        use=use,
     )
     if columns is not None:
         limits = limits._replace(columns=[columns] if isinstance(columns, str) else list(columns))

@@ -10,6 +10,7 @@ from sklearn.utils.validation import check_is_fitted, validate_data
 
 from peer.client.raw_rows import AMBIGUOUS_COLUMNS, RawRowEncoder
 from peer.learning.errors import DataError
+from peer.learning.learned_ranges import describe_unlearned_values
 from peer.tabular.profiling.column_types import IDENTIFIER_NAME, accepts_encoded_features
 from peer.tabular.profiling.outliers import find_column_outliers
 from peer.text.shell_quoting import append_next_step
@@ -18,6 +19,7 @@ from protocol.model_registry import KINDS, ModelKind
 
 from ..caller_warnings import warn_caller
 from ..dataframe_encoding import FrameReader, _to_cells, build_frame_reader, find_non_numeric_column
+from ..networks import TaskNetwork
 from . import task_from_arrays as inmemory
 from .parameter_checks import check_parameters, get_model_kind
 from .site_simulation import pop_site_column
@@ -128,6 +130,14 @@ class InputValidationMixin:
         allows them in training.
         """
         check_is_fitted(self, "model_")
+        features = self._encode_for_predict(X)
+        # Only the devices' own files are clipped in training. A simulation uses X as it is.
+        if self._selects_columns or isinstance(self.network, str | TaskNetwork):
+            for note in describe_unlearned_values(self.model_, features):
+                warn_caller(note, UserWarning)
+        return features
+
+    def _encode_for_predict(self, X: Any) -> Any:
         media = getattr(self, "_media_inputs", None)
         features = self._encode_raw_rows(X) if media is None else media.encode(X)
         if features is not None:

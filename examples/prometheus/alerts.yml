@@ -61,6 +61,13 @@ groups:
         annotations:
           summary: "The model of {{ $labels.task }} on {{ $labels.instance }} has not been updated for a week."
 
+      - alert: ChinwagModelWorseThanLocal
+        expr: chinwag_model_worse_than_local == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} serves a model of {{ $labels.task }} that is clearly worse than its own. Run chinwag status on it."
+
       - alert: ChinwagDevicesMissing
         expr: chinwag_model_missing_devices > 0 unless ignoring (state) chinwag_task_state{state="ended"}
         for: 4d

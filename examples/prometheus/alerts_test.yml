@@ -79,3 +79,17 @@ tests:
           - exp_labels: {instance: pi, severity: warning, task: air}
             exp_annotations:
               summary: The model of air on pi has not been updated for a week.
+
+  - interval: 4m
+    input_series:
+      - series: 'chinwag_model_worse_than_local{instance="pi", task="air"}'
+        values: 1x200
+      - series: 'chinwag_model_worse_than_local{instance="nas", task="air"}'
+        values: 0x200
+    alert_rule_test:
+      - alertname: ChinwagModelWorseThanLocal
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: pi, severity: warning, task: air}
+            exp_annotations:
+              summary: pi serves a model of air that is clearly worse than its own. Run chinwag status on it.

@@ -23,7 +23,13 @@ from ..tabular.encoding.typed_columns import read_typed_columns
 from ..tabular.io.file_validation import source_label
 from ..tabular.io.source_spec import Source, SourceLike
 from ..tabular.io.table import Table, process_table
-from ..tabular.mapping.column_names import ABSENT, UNIT_KEY_SUFFIX, resolve_mapping, split_key
+from ..tabular.mapping.column_names import (
+    ABSENT,
+    LEGACY_KEY,
+    UNIT_KEY_SUFFIX,
+    resolve_mapping,
+    split_key,
+)
 from ..tabular.mapping.column_request import (
     ColumnRequest,
     MapCommand,
@@ -162,7 +168,7 @@ def _check_mapping(
     """
     numeric = [column.name for column in card.columns if column.is_numeric and not column.is_date]
     for key, value in mapping.items():
-        if split_key(key, names)[0] is None:
+        if key != LEGACY_KEY and split_key(key, names)[0] is None:
             raise DataError(
                 describe_unknown_column(key.removesuffix(UNIT_KEY_SUFFIX), names),
                 "write --map STUDY_COLUMN=FILE_COLUMN",

@@ -29,6 +29,7 @@ class GrantLimits(NamedTuple):
     no_end: bool = False
     open_tasks: bool = False
     later_columns: bool = False
+    use: str | None = None
 
     def restrict_to(self, draft: StandingGrantSummary) -> GrantLimits:
         """Return limits with the topics or columns that the owner saw, so that a dataset which
@@ -59,6 +60,8 @@ def allow_device(
         body["open_tasks"] = True
     if limits.later_columns:
         body["later_columns"] = True
+    if limits.use is not None:
+        body["use"] = limits.use
     if limits.topics:
         body["topics"] = limits.topics
     if limits.source is not None:

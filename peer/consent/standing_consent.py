@@ -26,6 +26,7 @@ from .study_disclosures import derive_study_record
 from .task_disclosures import derive_task_record
 
 UpdatePolicy = Literal["batched", "per-site", "immediate"]
+Variant = Literal["shared", "personalized", "local", "best"]
 
 MIN_CELL: Final = 5
 """The smallest cell that a covered study may show. It is the default of a new study."""
@@ -128,6 +129,7 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     else, its later columns are covered too.
     `open_tasks` allows tasks without secure aggregation, such as all tasks between two devices.
     `later_columns` covers every column that the dataset gains, and so also patterns of names.
+    `use` is the model that this device serves for a newly accepted task; null means the shared one.
     """
 
     device: str
@@ -145,6 +147,7 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     broker: str | None = None
     open_tasks: bool = False
     later_columns: bool = False
+    use: Variant | None = None
 
     def has_ended(self, now: float) -> bool:
         """Return True if the end date has passed at the Unix time `now`."""

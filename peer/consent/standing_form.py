@@ -98,6 +98,10 @@ def _list_details(terms: StandingTerms, last_day: str | None) -> list[str]:
         "have left or declined.",
         "If several other participants share what they know, they may be able to work out this device's own sums.",
     ]
+    if terms.use is not None:
+        details.append(
+            f"For a task that is accepted this way, this device serves the {terms.use} model."
+        )
     if terms.updates in ("per-site", "immediate"):
         details.append(
             f"The first request with {terms.updates} updates ends the protection of batched updates for this dataset, for good."

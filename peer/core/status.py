@@ -28,7 +28,12 @@ from .release_rule.legacy_task_status import find_legacy_shortage
 from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.statistics import SecureStatistics
-from .tasks.cell_warnings import describe_damaged_lines, describe_suspect_cells, has_worsened
+from .tasks.cell_warnings import (
+    describe_damaged_lines,
+    describe_doubtful_rows,
+    describe_suspect_cells,
+    has_worsened,
+)
 from .tasks.participation import Participation
 from .tasks.participation_status import describe_status, find_removal_wait, find_state
 from .tasks.status_fields import CoveredDevice, TaskStatus
@@ -75,6 +80,7 @@ class StatusReporter:
             task_status |= describe_stored_coverage(p, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
             task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
+            task_status |= describe_doubtful_rows(p, task_status)
             task_status |= describe_damaged_lines(p, task_status)
             tasks.append(task_status)
         empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}

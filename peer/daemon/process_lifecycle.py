@@ -58,6 +58,7 @@ from .logs import log_event
 from .membership_warnings import explain_pending_revocation, find_membership_warnings
 from .runtime import PeerRuntime
 from .sd_notify import SystemdNotifier
+from .serving_warning import add_serving_warning
 from .stop_signals import handle_signals, watch_stdin
 from .task_tables import TaskTables
 
@@ -226,7 +227,8 @@ class Daemon:
         )
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
         tasks = self._active_runtime.jobs.add_data_status(tasks)
-        status = {**result, "tasks": self.sources.add_serving(tasks), **own}
+        tasks = [add_serving_warning(task) for task in self.sources.add_serving(tasks)]
+        status = {**result, "tasks": tasks, **own}
         status["membership"] = self.node.extensions.get(MembershipCommands).describe(
             status["members"], self.clock.now()
         )

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from ..learning.suspect_cells import OUTLIERS_KEY_SUFFIX
 from ..tabular.mapping.column_names import (
     KIND_KEY_SUFFIX,
     UNIT_KEY_SUFFIX,
@@ -195,7 +196,8 @@ def _is_usable_alias(
 
 def _is_usable_recode(column: WantedColumn, cell: str, meaning: str) -> bool:
     if column.is_numeric:
-        return _is_number_or_missing(meaning) or f":{cell}" == KIND_KEY_SUFFIX
+        is_setting = f":{cell}" in (KIND_KEY_SUFFIX, OUTLIERS_KEY_SUFFIX)
+        return is_setting or _is_number_or_missing(meaning)
     # A card that lists the local spelling, but not the recoded one, needs the value as it is.
     listed = {value.strip().casefold() for value in column.values}
     return cell.strip().casefold() not in listed or meaning.strip().casefold() in listed

@@ -63,6 +63,8 @@ class Rows:
     max_bins: int | None = None
     """The owner's limit on the bins per column, for trees that choose their number."""
     suspect_cells: tuple[SuspectCell, ...] = ()
+    originals: Rows | None = None
+    """The rows in which a gross error was clipped, as they were before."""
 
     def __len__(self) -> int:
         return len(self.X)
@@ -71,6 +73,19 @@ class Rows:
     def weights(self) -> NDArray[np.float64]:
         """The sample weights (n,), which default to ones."""
         return np.ones(len(self.X)) if self.weight is None else self.weight
+
+    def undo_clipping(self) -> None:
+        """Put the original values back in place. Scores must describe what a prediction does."""
+        originals = self.originals
+        if originals is None:
+            return
+        assert self.positions is not None
+        assert originals.positions is not None
+        _, ours, theirs = np.intersect1d(self.positions, originals.positions, return_indices=True)
+        self.X[ours] = originals.X[theirs]
+        self.y[ours] = originals.y[theirs]
+        if self.targets is not None and originals.targets is not None:
+            self.targets[ours] = originals.targets[theirs]
 
     def take(self, indices: NDArray[np.intp] | slice) -> Rows:
         """Return the rows at the given indices. A slice shares their memory."""

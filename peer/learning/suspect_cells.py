@@ -12,6 +12,16 @@ from ..text.user_messages import UserMessage, add_hint
 DAMAGED_LINES: Final = "damaged-lines"
 """The cause of the note on lines that were skipped because their cells do not fit the header."""
 
+CONTRADICTING_ROWS: Final = "contradicting-rows"
+"""The cause of the note on later rows that contradict the earlier ones."""
+
+LEGACY_READING: Final = "legacy-reading"
+"""The cause of the note on released rows that are still read by the rules of an earlier release."""
+
+OUTLIERS_KEY_SUFFIX: Final = ": outliers"
+KEEP: Final = "keep"
+"""The mapping entry "width: outliers" = "keep" confirms all values of a column, future ones too."""
+
 
 class SuspectCell(Struct, frozen=True):
     """A number that lies far from the others in its column.
@@ -41,21 +51,20 @@ class SuspectCell(Struct, frozen=True):
 
     @property
     def confirmation(self) -> tuple[str, str]:
-        """The key and the value of the mapping entry that keeps the number as it is."""
-        number = f"{self.value:.13g}"
-        return f"{self.column}:{number}", number
+        """The key and the value of the mapping entry that keeps all of the column's numbers."""
+        return self.column + OUTLIERS_KEY_SUFFIX, KEEP
 
     def describe(self, task_name: str) -> UserMessage:
-        """Return the note for the owner, with the command that confirms the value."""
-        key, number = self.confirmation
+        """Return the note for the owner, with the command that confirms the column."""
+        number = f"{self.value:.13g}"
         statement = f"In {self.location}, {self.column} is {number}, far from its usual values."
         if self.n_gross > 1:
             statement += f" The column has {self.n_gross:,} such values."
         if self.is_clipped:
-            statement += " Training clips such values to the ordinary range."
+            statement += " Training clips such values to the ordinary range, but scores and predictions do not."
         elif self.n_gross:
             statement += " Training clips such values from the next update with new rows."
-        command = shlex.join(["chinwag", "data", "map", task_name, f"{key}={number}"])
+        command = shlex.join(["chinwag", "data", "map", task_name, "=".join(self.confirmation)])
         return add_hint(
-            f"{statement} Correct the file if it is wrong.", f"If it is right: {command}"
+            f"{statement} Correct the file if it is wrong.", f"If such values are right: {command}"
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Literal
 
 import numpy as np
@@ -16,6 +17,7 @@ from numpy.typing import NDArray
 from protocol.cards.task_record import list_derived_names
 from protocol.cards.tasks import DEFAULT_MAX_ROWS, Column, Task
 
+from ..learning.contradicting_rows import note_contradiction
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.errors import DataError
 from ..text.user_messages import add_hint
@@ -255,24 +257,33 @@ def _load_rows(
     if not is_known.all():
         X = X[is_known]
         y = y[is_known]
-    winsorizer = Winsorizer(mapped, lines, is_clipping=not keep_outliers)
-    if not allow_missing:
-        winsorizer.add_features(task, X, is_known)
-        winsorizer.add_target(task, y, is_known)
-    notes += [cell.describe(task.name) for cell in winsorizer.cells if cell.n_gross]
+    is_kept = prepared.expand(is_known)
     rows = Rows(
         X,
         y,
         tuple(notes),
         texts=features.texts(),
+        positions=np.flatnonzero(is_kept),
         conventions=features.conventions(),
-        suspect_cells=winsorizer.cells,
     )
-    return (
-        _apply_secagg_limits(task, mapped.table, rows, allow_missing=allow_missing),
-        prepared.source,
-        prepared.expand(is_known),
-    )
+    rows = _apply_secagg_limits(task, mapped.table, rows, allow_missing=allow_missing)
+    if not allow_missing:
+        describe_row = partial(_describe_row, mapped.table, lines, is_known)
+        rows = Winsorizer(mapped, describe_row, is_clipping=not keep_outliers).apply(task, rows)
+        rows = note_contradiction(task, rows, describe_row)
+    return rows, prepared.source, is_kept
+
+
+def _describe_row(
+    table: Table, lines: Sequence[Sequence[int]], is_kept: NDArray[np.bool_], row: int
+) -> str:
+    """Return the place of one of the kept rows. `lines` holds the line numbers of each block."""
+    position = int(np.flatnonzero(is_kept)[row])
+    for block_lines in lines:
+        if position < len(block_lines):
+            return table.describe_line(block_lines[position])
+        position -= len(block_lines)
+    raise AssertionError("every row belongs to a block")
 
 
 def _load_several_targets(
@@ -312,14 +323,9 @@ def _load_several_targets(
     X = features.matrix()
     labels = np.full((len(X), len(names)), np.nan)
     notes = [*mapped.describe(), *features.notes()]
-    winsorizer = Winsorizer(mapped, lines, is_clipping=not keep_outliers)
-    if not allow_missing:
-        winsorizer.add_features(prepared.task, X, np.ones(len(X), dtype=bool))
     for k, target in targets.items():
         target.labels.check()
         y = target.y[target.is_known]
-        if not allow_missing:
-            winsorizer.add_target(tasks[k], y, target.is_known)
         limited = _apply_secagg_limits(
             tasks[k],
             table,
@@ -328,7 +334,6 @@ def _load_several_targets(
         )
         labels[target.is_known, k] = limited.y
         notes += [*target.labels.notes(), *limited.notes]
-    notes += [cell.describe(task.name) for cell in winsorizer.cells if cell.n_gross]
     known = np.asarray(~np.isnan(labels).all(axis=1))
     if not known.any():
         raise DataError(
@@ -343,16 +348,22 @@ def _load_several_targets(
     if len(tasks) < len(names):
         note = add_hint(note, "If a target has another name here, use chinwag data map.")
     notes.append(note)
-    y = np.nan_to_num(labels[known, 0]).astype(np.int64 if task.is_classification else np.float64)
+    is_read = np.ones(len(X), dtype=bool)
     rows = Rows(
-        X[known],
-        y,
+        X,
+        np.nan_to_num(labels[:, 0]).astype(np.int64 if task.is_classification else np.float64),
         tuple(notes),
-        targets=labels[known],
+        targets=labels,
+        positions=np.flatnonzero(prepared.expand(is_read)),
         conventions=features.conventions(),
-        suspect_cells=winsorizer.cells,
     )
-    return rows, prepared.source, prepared.expand(known)
+    if not allow_missing:
+        describe_row = partial(_describe_row, table, lines, is_read)
+        winsorizer = Winsorizer(mapped, describe_row, is_clipping=not keep_outliers)
+        rows = winsorizer.apply(prepared.task, rows)
+        rows.y[:] = np.nan_to_num(labels[:, 0])
+        rows = note_contradiction(prepared.task, rows, describe_row)
+    return rows.take(np.flatnonzero(known)), prepared.source, prepared.expand(known)
 
 
 def _apply_secagg_limits(task: Task, table: Table, rows: Rows, *, allow_missing: bool) -> Rows:

@@ -120,6 +120,8 @@ def build_vertical_block(task: VerticalTaskStatus) -> StatusBlock:
         details.append(
             f"dropped as too rare to stay hidden (add rows or merge categories): {'; '.join(report.dropped)}"
         )
+    if report.clipped:
+        details.append(f"clipped a few values far from the usual ones: {', '.join(report.clipped)}")
     if report.replaced_rows:
         details.append(
             f"replaced {plural(report.replaced_rows, 'row')} that stood out from all others"

@@ -5,7 +5,7 @@ device.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
@@ -16,10 +16,17 @@ from numpy.typing import NDArray
 from protocol.vertical import MAX_FEATURES
 
 from ..learning.stats.sufficient_statistics import Floats
+from ..tabular.encoding.real_spikes import list_indicators
+from ..tabular.encoding.winsorizing import find_largest_ordinary, find_largest_real
 
 Columns = Mapping[str, NDArray[Any]]
 
 SPLINE_SEGMENTS: Final = 4
+
+MAX_DISTINCT_ERRORS: Final = 7
+"""Number of different gross values above which they count as real. The column that responds to them
+may be another party's, so recurrence is often the only evidence.
+"""
 
 
 class Ramp(Struct, frozen=True, tag=True):
@@ -37,9 +44,13 @@ class Ramp(Struct, frozen=True, tag=True):
     def label(self) -> str:
         return f"{self.column}: {self.low:g} to {self.high:g}"
 
-    def encode(self, columns: Columns) -> Floats:
+    def scale(self, columns: Columns) -> Floats:
+        """Return the scaled values without clipping them."""
         values = np.nan_to_num(columns[self.column], nan=self.median)
-        return np.asarray(np.clip((values - self.low) / (self.high - self.low), 0.0, 1.0))
+        return np.asarray((values - self.low) / (self.high - self.low))
+
+    def encode(self, columns: Columns) -> Floats:
+        return np.clip(self.scale(columns), 0.0, 1.0)
 
 
 class Indicator(Struct, frozen=True, tag=True):
@@ -62,6 +73,27 @@ class Indicator(Struct, frozen=True, tag=True):
 
 
 Feature = Ramp | Indicator
+
+
+def clip_gross_errors(columns: Columns, confirmed: Collection[str]) -> dict[str, Floats]:
+    """Return clipped copies of the numeric columns that have gross errors and are not `confirmed`.
+
+    Features that are chosen on these copies clip the errors in training and in prediction.
+    """
+    numeric = {name: values for name, values in columns.items() if values.dtype != object}
+    labels = [values for values in columns.values() if values.dtype == object]
+    clipped = {}
+    for name, values in numeric.items():
+        is_spike = np.abs(values) > find_largest_ordinary(values)
+        n_distinct = len(np.unique(values[is_spike]))
+        if name in confirmed or not 0 < n_distinct <= MAX_DISTINCT_ERRORS:
+            continue
+        others = [other for other in numeric.values() if other is not values]
+        others += [each for column in labels for each in list_indicators(column, is_spike)]
+        ordinary = values[np.abs(values) <= find_largest_real(values, others)]
+        if len(ordinary) < np.count_nonzero(~np.isnan(values)):
+            clipped[name] = np.clip(values, ordinary.min(), ordinary.max())
+    return clipped
 
 
 def propose_features(columns: Columns, names: Iterable[str], splines: bool) -> list[Feature]:

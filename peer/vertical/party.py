@@ -18,11 +18,19 @@ from ..learning.stats.sufficient_statistics import Floats
 from ..text.cell_text import category_key
 from . import privacy_checks
 from .bfv import Integers, KeyHolder, compute_scale
-from .features import Columns, Feature, Indicator, encode_features, propose_features
+from .features import (
+    Columns,
+    Feature,
+    Indicator,
+    Ramp,
+    clip_gross_errors,
+    encode_features,
+    propose_features,
+)
 from .identifiers import split_holdout
 from .protocol_generators import StepError, require_state
 from .storage import IdentifierLedger, RecordFolder
-from .table_loader import KeyedTable
+from .table_loader import KeyedTable, list_confirmed_columns
 
 
 class Encoding(Struct, frozen=True):
@@ -30,11 +38,12 @@ class Encoding(Struct, frozen=True):
     batches.
 
     If the party holds the target, the target columns come first. `dropped` names the features that
-    privacy checks removed.
+    privacy checks removed, and `clipped` the columns whose gross errors they leave out.
     """
 
     features: list[Feature]
     dropped: list[str]
+    clipped: list[str] = []
 
 
 class Snapshot(Struct, frozen=True):
@@ -94,12 +103,11 @@ class Party:
         privacy_checks.check_row_count(len(train), other_width + len(features))
         tested = holdout[-MAX_EVALUATION_ROWS:]
         quantized = np.rint(matrix * compute_scale(len(train))).astype(np.int32)
-        snapshot = Snapshot(
-            train + holdout,
-            quantized,
-            encode_features(features, table.select(tested), len(tested)),
-            replaced,
-        )
+        test_columns = table.select(tested)
+        test_matrix = encode_features(features, test_columns, len(tested))
+        if self.task.table.target is not None and isinstance(features[0], Ramp):
+            test_matrix[:, 0] = features[0].scale(test_columns)  # Clipping would improve the score.
+        snapshot = Snapshot(train + holdout, quantized, test_matrix, replaced)
         self.files.write(f"snapshot-{batch}", snapshot)
         return snapshot
 
@@ -112,6 +120,10 @@ class Party:
         for privacy. Dropping rare features alternates with replacing rows, because a replacement
         can make further features rare.
         """
+        clipped = clip_gross_errors(
+            columns, list_confirmed_columns(self._root.parent, self.task.table)
+        )
+        columns = {**columns, **clipped}
         targets = self._fit_targets(columns)
         proposed = propose_features(columns, self.task.table.columns, self.card.splines)
         features = proposed
@@ -128,7 +140,7 @@ class Party:
             ) == len(features):
                 break
         omitted = [feature.label for feature in proposed if feature not in features]
-        self.files.write("encoding", Encoding(targets + features, omitted))
+        self.files.write("encoding", Encoding(targets + features, omitted, list(clipped)))
         return targets + features, matrix, replaced
 
     def _encode_later_batch(
@@ -220,4 +232,5 @@ class Party:
             "train_rows": train,
             "replaced_rows": replaced,
         }
-        self.report["dropped"] = self.read_encoding().dropped
+        encoding = self.read_encoding()
+        self.report |= {"dropped": encoding.dropped, "clipped": encoding.clipped}

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
+from shlex import join as join_words
 from shlex import quote
 from typing import Any, Final
 
@@ -18,7 +19,9 @@ from protocol.vertical import MAX_OUTPUTS, MAX_ROWS, JoinRule
 
 from ..core.vertical.stored_state import TableSettings
 from ..core.vertical.task_builder import TableInspection, check_width
+from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError
+from ..learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
 from ..tabular.io.file_validation import source_label
 from ..tabular.io.table import Table, process_table, quote_cell
 from ..tabular.mapping.column_mapping import suggest
@@ -26,8 +29,8 @@ from ..tabular.profiling.column_types import CATEGORICAL_TYPES, CATEGORY, NUMBER
 from ..tabular.profiling.dataset_profile import profile_source
 from ..tabular.profiling.number_format_inference import infer_column_formats
 from ..text.cell_text import category_key
-from ..text.user_messages import get_options, get_plain_text, suggest_options
-from .features import Columns, propose_features
+from ..text.user_messages import add_hint, get_options, get_plain_text, suggest_options
+from .features import Columns, clip_gross_errors, propose_features
 from .identifiers import are_padded_integers, describe_partial_matches, normalize_identifiers
 from .privacy_checks import MIN_MATCHES, MIN_SUPPORT, count_support
 
@@ -125,9 +128,30 @@ def inspect_table(
         ]
     else:
         notes = []
+    notes += [
+        _describe_clipping(name, settings.source) for name in clip_gross_errors(table.columns, ())
+    ]
     is_padded = join.kind == "text" and are_padded_integers(table.identifiers)
     return TableInspection(
         settings, len(table.identifiers), width, spline_width, (*table.notes, *notes), is_padded
+    )
+
+
+def list_confirmed_columns(home: Path, settings: TableSettings) -> list[str]:
+    """Return the columns whose outliers the owner has confirmed for the table's dataset."""
+    dataset = DatasetRegistry(home).find(settings.original or settings.source)
+    recodes = {} if dataset is None else dataset.mapping.recodes
+    key = OUTLIERS_KEY_SUFFIX.removeprefix(":")
+    return [name for name, meanings in recodes.items() if meanings.get(key) == KEEP]
+
+
+def _describe_clipping(name: str, source: str) -> str:
+    command = join_words(
+        ["chinwag", "data", "add", source, "--map", f"{name}{OUTLIERS_KEY_SUFFIX}={KEEP}"]
+    )
+    return add_hint(
+        f"A few values of {name} lie far from its usual ones, and are clipped unless you have confirmed them.",
+        f"If such values are right, run this before the training: {command}",
     )
 
 

@@ -11,6 +11,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar, Final, Literal
 
+import msgspec
+
 from protocol.cards.tasks import Task
 from protocol.studies.study_definition import StudyCard
 
@@ -110,6 +112,11 @@ class TaskRequest(OwnerRequest):
         )
         if table.test or table.sample_weight:
             raise refuse("this device has a test file or row weights for a task of this name")
+        use = standing.statement.terms.use
+        # An earlier choice for a task of this name takes precedence.
+        is_new = not daemon.sources.has_table(task_id, self.card.name)
+        if use is not None and is_new and self.card.has_target:
+            table = msgspec.structs.replace(table, use=use)
 
         proposal = CategoriesProposed()
         if self.card.is_extensible:

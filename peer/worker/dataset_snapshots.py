@@ -15,7 +15,7 @@ import shutil
 import zlib
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final, Literal, TypeVar, cast
 
@@ -29,6 +29,7 @@ from ..learning.secagg.table_cell_hashes import Cells, Indices, SourceRows
 from ..tabular.io.file_listing import list_files
 from ..tabular.io.file_validation import source_id
 from ..tabular.io.source_spec import Source, stat_source
+from ..tabular.mapping.column_names import LEGACY_KEY
 from .array_pool import (
     COMPRESSION_LEVEL,
     MIN_POOLED_BYTES,
@@ -50,6 +51,7 @@ SNAPSHOT_SETTINGS: Final = (
     "split_by",
     "split_time",
     "keep_outliers",
+    "is_legacy",
 )
 """The keys of `SnapshotSettings`, in the order in which views store them."""
 
@@ -157,14 +159,16 @@ class SnapshotStore:
         self._unsplit: set[bytes] = set()
 
     def open(
-        self, scope: bytes, settings: ReadSettings, read: Reader[T], *, waits_to_clip: bool = False
+        self, scope: bytes, settings: ReadSettings, read: Reader[T], *, keeps_reading: bool = False
     ) -> tuple[T, str]:
         """Snapshot and read the dataset of a task or study. Return the data and an id with which
         the same rows can be loaded again.
 
-        If `settings["view"]` holds such an id, load those rows instead. With `waits_to_clip`, a
-        file whose outliers were once released keeps them until it changes. Raises DataError.
+        If `settings["view"]` holds such an id, load those rows instead. With `keeps_reading`, a
+        file that an earlier release has read is read in its way until it changes. Raises DataError.
         """
+        settings = {**settings, "is_legacy": False}
+        read = partial(_read_by_rules, read)
         self._readers[scope] = settings, read
         if stored := settings.get("view"):
             return self.load(stored), stored
@@ -174,10 +178,12 @@ class SnapshotStore:
             own |= {"plans": None, "seed": seed}
             settings = {**settings, "plans": None, "seed": seed}
             data, cells = read(settings)
-        if waits_to_clip and self._was_read_with_outliers(snapshot):
-            # Clipping a cell of the same rows would be an edit, which needs the owner's approval.
-            own["keep_outliers"] = True
-            data, cells = read({**settings, "keep_outliers": True})
+        if keeps_reading and (former := self._find_former_rules(snapshot)):
+            # Another value in the same rows would be an edit, which needs the owner's approval.
+            former_data, former_cells = read({**settings, **former})
+            if not former_cells.equals(cells):
+                own |= former
+                data, cells = former_data, former_cells
         view = self._add_view(scope, origin, snapshot, own, cells)
         self.opened[scope] = [
             *(key for key in self.opened.get(scope, ()) if key != view.id),
@@ -303,9 +309,14 @@ class SnapshotStore:
     def delete_copies(self, snapshots: Collection[str]) -> None:
         self.copies.difference_update(snapshots)
 
-    def _was_read_with_outliers(self, snapshot: str) -> bool:
-        views = [view for view in self.views.values() if view.snapshot == snapshot]
-        return any(view.settings.get("keep_outliers") for view in views)
+    def _find_former_rules(self, snapshot: str) -> SnapshotSettings:
+        """Return the settings with which an earlier release has read a snapshot, or {}."""
+        stored = [view.settings for view in self.views.values() if view.snapshot == snapshot]
+        if any(settings.get("keep_outliers") for settings in stored):
+            return {"keep_outliers": True, "is_legacy": True}
+        if any(settings.get("is_legacy") for settings in stored):
+            return {"is_legacy": True}
+        return {}
 
     def _find_inherited_seed(
         self, scope: bytes, snapshot: str, own: SnapshotSettings
@@ -391,6 +402,7 @@ class SnapshotFolder(SnapshotStore):
             if "holdout" in view.settings:
                 # Up to release 0.7.0, a task read its snapshots without clipping.
                 view.settings.setdefault("keep_outliers", True)
+            view.settings.setdefault("is_legacy", True)
             if all(map(self._pool.attach, view.pooled_arrays)):
                 self.views[path.stem] = view
         self._unsplit = {bytes.fromhex(path.stem) for path in folder.glob("*.unsplit")}
@@ -532,6 +544,13 @@ def _compress_in_pieces(content: bytes) -> list[bytes | memoryview]:
 def _unpack_indices(packed: PackedArray) -> Indices:
     indices: Indices = unpack_array(packed)[0].view("<i4")
     return indices
+
+
+def _read_by_rules(read: Reader[T], settings: ReadSettings) -> tuple[T, Cells]:
+    """Call `read`, and tell it through the mapping if the rules of release 0.8.0 apply."""
+    if settings.get("is_legacy"):
+        settings = {**settings, "map": {**(settings.get("map") or {}), LEGACY_KEY: "yes"}}
+    return read(settings)
 
 
 def _select_snapshot_settings(settings: ReadSettings) -> SnapshotSettings:

@@ -121,7 +121,6 @@ def load_split(
         on_progress=on_progress,
     )
     release_free_memory()
-    rows = replace(rows, positions=np.flatnonzero(is_kept))
     suggested: dict[str, str]
     plans = settings.get("plans")
     test_source = settings.get("test")
@@ -179,9 +178,11 @@ def load_split(
             test_source,
             {key: name for key, name in mapping.items() if key != WEIGHT_KEY},
             is_growing=is_growing,
-            keep_outliers=keep_outliers,
+            keep_outliers=True,
             on_progress=on_progress,
         )
+        test = replace(test, positions=None)  # They would be taken for those of the training file.
+    test.undo_clipping()
     # Scores are unweighted, so that they are comparable across tasks.
     test = replace(test, weight=None)
     train = replace(train, notes=tuple(describe_rare_categories(task, train)))

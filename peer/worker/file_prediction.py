@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import numpy as np
 
 from ..learning.fitted_models import Classifier, Model, Transformer
+from ..learning.learned_ranges import describe_unlearned_values
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.dates.time_zones import add_time_zones
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
@@ -53,7 +54,8 @@ def predict_table(
         texts = (row for block in table.blocks() for row in zip(*block.columns, strict=True))
         return ([*map(style.text, text), *cell] for text, cell in zip(texts, cells, strict=True))
 
-    return [style.text(name) for name in header], rows(), style, table.notes
+    notes = (*table.notes, *describe_unlearned_values(model, X))
+    return [style.text(name) for name in header], rows(), style, notes
 
 
 def format_predictions(

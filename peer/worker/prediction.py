@@ -40,6 +40,7 @@ from ..core.model_jobs import (
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier, Model, Transformer
+from ..learning.learned_ranges import describe_unlearned_values
 from ..learning.models import fit
 from ..learning.score_fields import Assessment
 from ..learning.stats.sufficient_statistics import Floats
@@ -174,6 +175,7 @@ class RowPredictor:
         for an invalid value.
         """
         X, notes = read_manual_row(self._task, values, model.words(), self.add_conventions({}))
+        notes += describe_unlearned_values(model, X)
         baseline = self._predict(self._baseline, X) if self._baseline is not None else None
         return RowPredicted(_get_variant(model), self._predict(model, X), baseline, notes)
 
@@ -186,7 +188,8 @@ class RowPredictor:
         X, _ = read_to_predict(self._task, source, mapping, model.words(), is_growing=is_growing)
         if not len(X):
             raise DataError("There is no row to predict for yet.")
-        return RowPredicted(_get_variant(model), self._predict(model, X[-1:]))
+        notes = describe_unlearned_values(model, X[-1:])
+        return RowPredicted(_get_variant(model), self._predict(model, X[-1:]), notes=notes)
 
     def describe_form(self, model: Model) -> InputForm:
         """Describe the input form, with one field per source column however many features it is

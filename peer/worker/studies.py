@@ -262,7 +262,7 @@ def _open_view(
 
     store = get_store(str(Path(home, "snapshots")))
     settings = ReadSettings(source=_find_source(file, home), map=file.mapping, view=view)
-    return store.open(study, settings, read)
+    return store.open(study, settings, read, keeps_reading=True)
 
 
 def _write_copy(path: Path, frame: Frame, keep: Collection[str]) -> None:

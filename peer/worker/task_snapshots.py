@@ -15,7 +15,9 @@ from protocol.release_rule.policies import IMMEDIATE
 
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.secagg.table_cell_hashes import Cells
+from ..learning.suspect_cells import LEGACY_READING
 from ..tabular.io.growing_file_reader import ProgressCallback
+from ..text.user_messages import UserMessage
 from .dataset_snapshots import SnapshotStore, get_store
 from .dataset_split import DatasetSplit, load_split
 from .release_rule.history_checkpoints import unload_large_histories
@@ -26,6 +28,12 @@ from .requests import ReadSettings
 UNSPLIT_NOTE: Final = (
     "This task trains on all rows here and has no local test score. An earlier analysis used them all, so leaving out only {test_rows} "
     "test rows would reveal those. Test rows are held out again once there are {min_rows}."
+)
+
+LEGACY_NOTE: Final = UserMessage(
+    "This release reads some cells of the file better than the one that shared its rows. That takes effect with the next update that has "
+    "new rows, because changing the shared ones alone would expose them.",
+    cause=LEGACY_READING,
 )
 
 
@@ -95,8 +103,8 @@ def open_split(
         return split, hash_training_rows(task, split, located)
 
     settings = {**settings, "keep_outliers": False}
-    waits_to_clip = task.updates != IMMEDIATE.name
-    split, view = store.open(task_id, settings, read, waits_to_clip=waits_to_clip)
+    keeps_reading = task.updates != IMMEDIATE.name
+    split, view = store.open(task_id, settings, read, keeps_reading=keeps_reading)
     if settings.get("view"):
         return split, view
     if (
@@ -106,8 +114,10 @@ def open_split(
     ):
         note = UNSPLIT_NOTE.format(test_rows=len(split.test), min_rows=task.thresholds.min_rows)
         settings = {**settings, "holdout": 0.0}
-        split, view = store.open(task_id, settings, read, waits_to_clip=waits_to_clip)
+        split, view = store.open(task_id, settings, read, keeps_reading=keeps_reading)
         split = replace(split, notes=(*split.notes, note))
+    if store.views[view].settings.get("is_legacy"):
+        split = replace(split, notes=(*split.notes, LEGACY_NOTE))
     return split, view
 
 

@@ -12,6 +12,7 @@ from peer.core import events as ev
 from peer.core.model_state.stored_statistics import uses_stored_statistics
 from peer.learning.models import fit
 from peer.tabular import loader
+from peer.tabular.encoding import winsorizing
 from peer.tabular.encoding.winsorizing import Winsorizer
 from peer.worker.dataset_snapshots import get_store
 from peer.worker.jobs import JobRunner
@@ -212,12 +213,13 @@ def test_first_of_many_shifted_lines_is_named_only_by_its_device(tmp_path, priva
     assert not any(device.get_status(world.task)["warning"] for device in healthy)
 
 
-def upgrade(world, device):
-    """Restart a device with its views as release 0.7.0 has stored them."""
+def upgrade(world, device, *later_settings):
+    """Restart a device with its views as a release without the `later_settings` has stored them."""
     device.power_off(is_silent=False)
     store = get_store(str(device.trainer.home / "snapshots"))
     for view in list(store.views.values()):
-        del view.settings["keep_outliers"]
+        for name in later_settings:
+            del view.settings[name]
         store.save(view)
     get_store.cache_clear()
     get_last_reads.cache_clear()
@@ -242,7 +244,7 @@ def test_upgrade_clips_released_outliers_without_any_approval(tmp_path, monkeypa
         world.run(SETTLE_S)
     assert get_score(world, a) < 0.5
     for device in world.devices:
-        upgrade(world, device)
+        upgrade(world, device, "keep_outliers", "is_legacy")
     for device in world.devices:
         world.wake(device)
     world.run(SETTLE_S)
@@ -253,3 +255,61 @@ def test_upgrade_clips_released_outliers_without_any_approval(tmp_path, monkeypa
         assert {device.get_status(world.task)["state"] for device in world.devices} == {"running"}
     assert not [event for event in world.events if event[2] == "approval.requested"]
     assert get_score(world, a) > 0.95
+
+
+def add_surges(lines, rows):
+    """Raise the flow of some lines a hundredfold, and their power with it."""
+    for cells in (lines[row] for row in rows):
+        cells[4] = f"{float(cells[4]) + 990 * float(cells[2]):.0f}"
+        cells[2] = f"{100 * float(cells[2]):.0f}"
+
+
+def grow_without_approval(world, device):
+    for growing, count in (([device], 4), ([device], BATCH_ROWS), (world.devices, BATCH_ROWS)):
+        world.grow(growing, count)
+        world.run(SETTLE_S)
+        assert {each.get_status(world.task)["state"] for each in world.devices} == {"running"}
+    assert not [event for event in world.events if event[2] == "approval.requested"]
+    assert not device.get_status(world.task)["warning"]
+    assert device.trainer.runner._datasets[world.task].train.X[:, 0].max() > 1000
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("updates", ["batched", "per-site"])
+def test_upgrade_keeps_released_spikes_without_any_approval(tmp_path, monkeypatch, updates):
+    world = FileNetwork(tmp_path, 0)
+    *others, device = world.devices
+    world.grow(others, INITIAL_ROWS)
+    lines = world.draw_lines(device, INITIAL_ROWS)
+    add_surges(lines, range(50, 200, 30))
+    world.append(device, lines)
+    with monkeypatch.context() as patch:
+        patch.setattr(winsorizing, "are_real_spikes", lambda *_: False)
+        world.start_task("ridge", "sums", updates)
+        world.run(SETTLE_S)
+    for each in world.devices:
+        upgrade(world, each, "is_legacy")
+    for each in world.devices:
+        world.wake(each)
+    world.run(SETTLE_S)
+    assert "next update" in device.get_status(world.task)["warning"]
+    assert not any(each.get_status(world.task)["warning"] for each in others)
+    grow_without_approval(world, device)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("updates", ["batched", "per-site"])
+def test_second_spike_frees_the_first_without_any_approval(tmp_path, updates):
+    world = FileNetwork(tmp_path, 0)
+    *others, device = world.devices
+    world.grow(others, INITIAL_ROWS)
+    lines = world.draw_lines(device, INITIAL_ROWS + 1)
+    add_surges(lines, [50, INITIAL_ROWS])
+    world.append(device, lines[:-1])
+    world.give_test_file(device, 50)  # Otherwise both spikes could be held out.
+    world.start_task("ridge", "sums", updates)
+    world.run(SETTLE_S)
+    assert "line 52 of log.csv" in device.get_status(world.task)["warning"]
+    world.append(device, lines[-1:])
+    world.run(SETTLE_S)
+    grow_without_approval(world, device)

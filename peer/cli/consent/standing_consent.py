@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ...client import routes
+from ...client.models import VARIANTS
 from ...client.responses import unwrap_response
 from ...client.sources import resolve_storable_source
 from ...client.standing_grants import (
@@ -27,11 +28,18 @@ from ...terminal.short_form import format_request
 from ...text.formatting import escape_unprintable
 from ..root_command import Command, yes_option
 from ..tasks.display import require_consent
+from ..tasks.local_choices import BEST_MODEL_NOTE
 from .deadline_option import DeadlineOption
 
 if TYPE_CHECKING:
     from ...consent.standing_consent import StandingTerms
     from ...web.responses.standing_grants import StandingGrantSummary
+
+use_option = click.option(
+    "--use",
+    type=click.Choice(VARIANTS),
+    help="Model that this device serves for the tasks accepted this way (default: best at a prompt, otherwise shared).",
+)
 
 
 @click.command(cls=Command, short_help="Accept a device's requests in advance.")
@@ -85,6 +93,7 @@ if TYPE_CHECKING:
     help="The last day of the consent (default: in 90 days).",
 )
 @click.option("--no-end", is_flag=True, help="Keep the consent until you revoke it.")
+@use_option
 @click.option(
     "--dry-run", "is_dry_run", is_flag=True, help="Show the terms in full, but allow nothing."
 )
@@ -125,6 +134,7 @@ def allow(
     if until is not None:
         limits = limits._replace(until=until.timestamp())
 
+    limits = propose_best_model(out, limits, is_sure=is_sure)
     control = Control.of(out.home)
     draft = allow_device(control, device, limits, is_dry_run=True)
     if is_dry_run:
@@ -142,6 +152,16 @@ def allow(
     grant = allow_device(control, device, limits.restrict_to(draft))
     out.print_result(unwrap_response(grant), *_format_outcome(out, grant))
     out.next("chinwag grants", "to see what it accepts")
+
+
+def propose_best_model(out: CommandOutput, limits: GrantLimits, *, is_sure: bool) -> GrantLimits:
+    """Return the limits with the best model as the served one, if the owner is at a prompt and has
+    not chosen another. The default of scripts stays the shared model.
+    """
+    if limits.use is not None or is_sure or not out.is_terminal:
+        return limits
+    out.print_info(BEST_MODEL_NOTE)
+    return limits._replace(use="best")
 
 
 @click.command(cls=Command, short_help="Revoke a device's standing consent.")
@@ -213,7 +233,7 @@ def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool
         f"Accept similar requests from {name} in future without asking?", default=False
     ):
         return
-    body: dict[str, Any] = {"like": request_id}
+    body: dict[str, Any] = {"like": request_id, "use": "best"}
     if terms.updates is not None and not terms.trees:
         body["trees"] = click.confirm(
             "Also boosted trees and k-means, which often reveal single rows?", default=False

@@ -14,7 +14,7 @@ from ...client.responses import unwrap_response
 from ...client.standing_grants import GrantLimits
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, format_time, get_output
-from ..consent.standing_consent import print_draft
+from ..consent.standing_consent import print_draft, use_option
 from ..duration_option import DurationOption
 from ..root_command import Command, yes_option
 from ..system.start import ensure_daemon
@@ -49,6 +49,7 @@ KEPT: Final = "its id, datasets, consent, ledgers, privacy budgets and models"
 @allow_option
 @trees_option
 @exact_answers_option
+@use_option
 @yes_option
 def recover(
     link: tuple[str, ...],
@@ -57,6 +58,7 @@ def recover(
     allow: bool,
     trees: bool,
     exact_answers: bool,
+    use: str | None,
     is_sure: bool,
 ) -> None:
     """Recover a network whose founder is lost, before or after its memberships expire.
@@ -86,7 +88,9 @@ def recover(
         raise click.UsageError("--move-consent needs a LINK, and replaces --allow.")
     if grantee is not None and not out.is_terminal:
         require_consent(out, is_sure, "")  # Without --yes, this raises before anything has changed.
-    limits = GrantLimits(trees=trees, exact_answers=exact_answers)
+    if use is not None and not allow:
+        raise click.UsageError("--use needs --allow.")
+    limits = GrantLimits(trees=trees, exact_answers=exact_answers, use=use)
     check_consent_options(out, limits, allow=allow, will_ask=not is_sure)
     if link:
         parse_link(text, "recover")

@@ -17,6 +17,7 @@ from ...client.sources import is_empty_feed, is_feed_table
 from ...client.standing_grants import GrantLimits
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
+from ..consent.standing_consent import use_option
 from ..datasets.options import select_sheet, sheet_option
 from ..duration_option import DurationOption
 from ..root_command import Command, yes_option
@@ -91,6 +92,7 @@ Tasmota sensor.
     is_flag=True,
     help="With --exact-answers, also accept studies that show exact event times.",
 )
+@use_option
 @click.option(
     "--service",
     "is_service",
@@ -122,6 +124,7 @@ def setup(
     trees: bool,
     exact_answers: bool,
     exact_times: bool,
+    use: str | None,
     is_service: bool,
     devices: int | None,
     ttl: int | None,
@@ -158,7 +161,7 @@ def setup(
         raise click.UsageError("--map takes THEIRS=OURS or COLUMN:CELL=VALUE.")
     if is_mine and updates not in (None, UPDATES):
         raise click.UsageError(f"--mine contradicts --updates {updates}.")
-    limits = GrantLimits(trees=trees, exact_answers=exact_answers, exact_times=exact_times)
+    limits = GrantLimits(trees=trees, exact_answers=exact_answers, exact_times=exact_times, use=use)
     check_consent_options(out, limits, allow=allow, will_ask=bool(link) and not is_sure)
     text = "".join(link)  # A terminal or mail client may have wrapped the link.
     invite = parse_link(text, "join") if link else None
@@ -171,6 +174,8 @@ def setup(
     elif updates is None and not allow and is_prompted and needs_update_policy(out):
         updates = ask_for_update_policy(out, (*FORM, "To stop sharing at any time: chinwag pause"))
         is_mine = updates == UPDATES
+    if use is not None and not ((allow or is_mine) and (link or devices or is_prompted)):
+        raise click.UsageError("--use needs --mine or --allow, with LINK or --devices.")
     if (allow or is_mine) and link and source is None:
         _require_default_dataset(out, "--allow" if allow else "--mine")
     if needs_form:
@@ -248,7 +253,11 @@ def setup(
             "--exact-answers": exact_answers,
             "--exact-times": exact_times,
         }
-        flags |= {"--service": is_service, "--yes": is_sure and (allow or is_mine)}
+        flags |= {
+            f"--use={use}": use is not None,
+            "--service": is_service,
+            "--yes": is_sure and (allow or is_mine),
+        }
         command = _format_command(
             out, response.link, [flag for flag, is_set in flags.items() if is_set]
         )

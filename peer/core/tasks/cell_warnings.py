@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...learning.suspect_cells import DAMAGED_LINES
+from ...learning.suspect_cells import CONTRADICTING_ROWS, DAMAGED_LINES, LEGACY_READING
 from ...text.user_messages import get_cause, join_messages
 from .participation import Participation
 from .score_history import Points
@@ -64,6 +64,20 @@ def describe_damaged_lines(participation: Participation, status: TaskStatus) -> 
     if not notes:
         return {}
     return {"notice": "; ".join(filter(None, (status["notice"], *notes)))}
+
+
+def describe_doubtful_rows(participation: Participation, status: TaskStatus) -> TaskStatus:
+    """Return the status field `warning` with the notes on contradicting rows and on an outdated
+    reading added, or {} if there are none.
+    """
+    opened = participation.opened
+    if opened is None or participation.decision != "accepted":
+        return {}
+    causes = (CONTRADICTING_ROWS, LEGACY_READING)
+    notes = [note for note in opened.notes if get_cause(note) in causes]
+    if not notes:
+        return {}
+    return {"warning": join_messages(*filter(None, (status["warning"], *notes)))}
 
 
 def has_worsened(participation: Participation) -> bool:

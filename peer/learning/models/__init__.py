@@ -13,6 +13,7 @@ from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
 from ..fitted_models import REGIONS, Bayes, Classifier, Linear, Model, Regression, Transformer
+from ..learned_ranges import LEARNED_RANGES, compute_learned_ranges
 from ..learners.layers import Learner
 from ..model_plugins import find_plugin
 from ..stats.sufficient_statistics import estimate_peer_count, pooled_rows
@@ -95,6 +96,9 @@ def fit(
     regions = fit_regions(task, statistics)
     if regions is not None:
         about[REGIONS] = regions
+    ranges = compute_learned_ranges(task, statistics)
+    if ranges:
+        about[LEARNED_RANGES] = ranges
     return kind_of(task).fit(task, statistics, weights, about)
 
 

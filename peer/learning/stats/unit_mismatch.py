@@ -50,12 +50,12 @@ def describe_unit_mismatch(
     `own` holds this device's statistics, and `pooled` those of all devices including this one.
     With `ignores_spread`, a difference that a few extreme cells could cause does not count.
     """
-    own_moments = _read_moments(task, own, 1.0)
-    pooled_moments = _read_moments(task, pooled, round(estimate_peer_count(pooled) or 1.0))
+    own_moments = read_moments(task, own, 1.0)
+    pooled_moments = read_moments(task, pooled, round(estimate_peer_count(pooled) or 1.0))
     if own_moments is None or pooled_moments is None:
         return None
     clauses = []
-    for index, name in _list_measurements(task).items():
+    for index, name in list_measurements(task).items():
         scale = Scale(*own_moments[1:, index].tolist())
         others = _subtract_moments(pooled_moments[:, index], own_moments[:, index])
         if others is None or (ignores_spread and _differ_in_spread_only([scale, others])):
@@ -75,13 +75,13 @@ def describe_distant_devices(
     """
     all_moments = []
     for _, statistics in devices:
-        moments = _read_moments(task, statistics, 1.0)
+        moments = read_moments(task, statistics, 1.0)
         if moments is None:
             return None
         all_moments.append(moments)
     device_names = [name for name, _ in devices]
     clauses = []
-    for index, name in _list_measurements(task).items():
+    for index, name in list_measurements(task).items():
         scales = [Scale(*moments[1:, index].tolist()) for moments in all_moments]
         if ignores_spread and _differ_in_spread_only(scales):
             continue
@@ -100,7 +100,7 @@ def _differ_in_spread_only(scales: Sequence[Scale]) -> bool:
     return max(scale.deviation for scale in scales) > MIN_SPREAD_RATIO * (max(means) - min(means))
 
 
-def _list_measurements(task: Task) -> dict[int, str]:
+def list_measurements(task: Task) -> dict[int, str]:
     """Return the names of the target and of the columns that are not encoded, by their positions in
     the moments.
     """
@@ -141,7 +141,7 @@ def _subtract_moments(pooled: Floats, own: Floats) -> Scale | None:
     return Scale(pooled_mean + ratio * shift, other_deviation)
 
 
-def _read_moments(task: Task, statistics: Arrays, n_peers: float) -> Floats | None:
+def read_moments(task: Task, statistics: Arrays, n_peers: float) -> Floats | None:
     """Return the count, mean and deviation of each column and the target, with shape (3, d + 1), or
     None if the statistics lack them.
 

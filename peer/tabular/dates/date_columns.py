@@ -79,9 +79,9 @@ def parse_dates(
             f"A private study must be told the order of day and month in {name}.",
             f"{command} {example}   if that is right",
         )
-    if form.is_unclear:
+    if form.is_unclear or form.decisive_cell:
         for k in np.flatnonzero(differs & ~np.isnat(swapped))[:1].tolist():
-            statement = f"{name}: {cells[k]} was read as {dates[k]}."
+            statement = f"{name}: {cells[k]} was read as {dates[k]}{form.reason}."
             notes.append(
                 offer_value(statement, f"is {swapped[k]}", command, name, cells[k], str(swapped[k]))
             )

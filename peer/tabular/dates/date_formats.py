@@ -86,6 +86,8 @@ class DateFormat:
     """The order that fits too, if the format is unclear."""
     is_period: bool = False
     """True if the cells are months, quarters or weeks. Each stands for its first day."""
+    decisive_cell: str = field(default="", compare=False)
+    """The only cell that rules out the other order of day and month, if many others fit both."""
 
     def __setstate__(self, state: Any) -> None:
         if isinstance(state, list):
@@ -111,6 +113,11 @@ class DateFormat:
         return tuple(part for part in is_available if is_available[part])
 
     @property
+    def reason(self) -> str:
+        """The end of a sentence on how a date was read, which names the decisive cell."""
+        return f" because of {self.decisive_cell}" if self.decisive_cell else ""
+
+    @property
     def alternative(self) -> DateFormat:
         """The other format that an unclear column may have."""
         if self.rival_order is not None:
@@ -125,6 +132,7 @@ class DateFormat:
             year_first=order == YEAR_FIRST,
             is_unclear=False,
             rival_order=None,
+            decisive_cell="",
         )
 
     def parse(self, cells: Sequence[str]) -> NDArray[np.datetime64]:
@@ -231,6 +239,8 @@ class DateFormatDetector:
         self._chronologies = [_Chronology() for _ in DATE_ORDERS]
         self._ambiguous_cells: dict[frozenset[int], str] = {}
         """For each pair of orders, the first cell that is a different valid date in each."""
+        self._decisive = {DAY_FIRST: CellExamples(), MONTH_FIRST: CellExamples()}
+        """The cells that are valid only if the day comes first, and only if the month does."""
         self.invalid = CellExamples()
         """The cells that are neither dates nor missing-value markers."""
 
@@ -265,6 +275,8 @@ class DateFormatDetector:
             chronology.add(timestamps)
             if self._counts_days and len(timestamps):
                 chronology.day_counts.add(timestamps // DAY_S)
+        for row in np.flatnonzero(is_valid[DAY_FIRST] != is_valid[MONTH_FIRST])[:2].tolist():
+            self._decisive[DAY_FIRST if is_valid[DAY_FIRST, row] else MONTH_FIRST].add(cells[row])
         for first, second in combinations(DATE_ORDERS, 2):
             differs = is_valid[first] & is_valid[second] & (parsed[first] != parsed[second])
             if differs.any():
@@ -364,6 +376,10 @@ class DateFormatDetector:
             has_date=True, has_time=self._has_time, has_clock=self._has_clock
         ).with_order(order)
         is_period = 0 < int(self._match_counts[order]) <= self.periods.count
+        is_ambiguous = frozenset((DAY_FIRST, MONTH_FIRST)) in self._ambiguous_cells
+        decisive = self._decisive.get(order, CellExamples())
+        if is_ambiguous and decisive.count == 1 and self._count >= MIN_MEASUREMENTS:
+            form = replace(form, decisive_cell=decisive.texts[0])
         return replace(form, is_unclear=rival is not None, rival_order=rival, is_period=is_period)
 
     def _fits(self, reading: int) -> bool:

@@ -304,7 +304,7 @@ class DateEncoder:
                 if SERIAL.fullmatch(cell)
             )
             self._serial = next(found, ("", ""))
-        if form.is_unclear and self._example is None:
+        if (form.is_unclear or form.decisive_cell) and self._example is None:
             swapped = form.alternative.parse(cells)
             for k in np.flatnonzero(
                 (timestamps != swapped) & ~np.isnat(timestamps) & ~np.isnat(swapped)
@@ -344,7 +344,8 @@ class DateEncoder:
         source, messages = self.columns[0].origin, []
         if self._example is not None:
             written, taken, other = self._example
-            statement = f"{source}: {written} was read as {taken}."
+            reason = self._form.reason if self._form else ""
+            statement = f"{source}: {written} was read as {taken}{reason}."
             entry = f"{source}:{written}={other}"
             messages.append(_suggest_mapping(statement, f"If it is {other}", task, entry))
         if self._serial is not None and self._serial[0]:

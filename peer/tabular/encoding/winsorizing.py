@@ -3,28 +3,34 @@
 One such value, such as a lost decimal point or a sensor's overflow code, dominates the pooled mean
 and variance. It would thus ruin the column, or for a target the whole model, on every device. The
 rule is much stricter than the one that only warns (`profiling/outliers.py`), so that long tails
-stay as they are.
+stay as they are. So do real spikes (`real_spikes.py`).
 
 It applies to every built-in model, except where the task declares a range. Studies do not use it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
 import numpy as np
+from msgspec import structs
 from numpy.typing import NDArray
 
+from protocol.cards.multi_model_tasks import list_target_tasks
 from protocol.cards.tasks import Task
 
 from ...learning.embeddings import find_embedding
+from ...learning.encoded_dataset import Rows
 from ...learning.measurement_units import convert_values
 from ...learning.stats.sufficient_statistics import Floats
-from ...learning.suspect_cells import SuspectCell
+from ...learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX, SuspectCell
 from ...text.cell_text import parse_float
+from ..mapping.column_names import LEGACY_KEY
 from ..mapping.mapped_table import MappedTable
 from .encoders import select_overrides
+from .real_spikes import are_real_spikes, list_indicators
 
 MAX_GROSS_SHARE: Final = 0.05
 """Largest share of a column's nonzero values that can be gross errors. One value always can."""
@@ -47,67 +53,96 @@ extreme.
 """
 
 
-class Winsorizer:
-    """Winsorizes the columns of one table in place, and collects the cells that its owner should
-    check.
+@dataclass(frozen=True, slots=True, eq=False)
+class _Column:
+    """A view of one feature or target. `is_discrete` is true if its values are class indices."""
 
-    `lines` holds the line numbers of the table's blocks. Unless `is_clipping`, no value changes.
+    name: str
+    values: Floats
+    is_discrete: bool
+    may_be_clipped: bool
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class GrossErrors:
+    """The `rows` of a column whose magnitude exceeds `limit`, and that the owner has not
+    confirmed.
+    """
+
+    rows: NDArray[np.intp]
+    limit: float
+
+
+class Winsorizer:
+    """Winsorizes the rows of one table, and collects the cells that its owner should check.
+
+    `describe_row` gives the place of a row in its file. Unless `is_clipping`, no value changes.
     """
 
     def __init__(
-        self, mapped: MappedTable, lines: Sequence[Sequence[int]], *, is_clipping: bool
+        self, mapped: MappedTable, describe_row: Callable[[int], str], *, is_clipping: bool
     ) -> None:
         self._mapped = mapped
-        self._lines = lines
+        self._describe_row = describe_row
         self._is_clipping = is_clipping
         self._gross: list[SuspectCell] = []
-        self._most_extreme: SuspectCell | None = None
+        self._most_extreme: list[SuspectCell] = []
         self._largest_excess = MIN_EXCESS
 
-    @property
-    def cells(self) -> tuple[SuspectCell, ...]:
-        """The first gross error of each column, and the most extreme of the other cells."""
-        if self._most_extreme is None:
-            return tuple(self._gross)
-        return (*self._gross, self._most_extreme)
+    def apply(self, task: Task, rows: Rows) -> Rows:
+        """Clip the gross errors in place, and return the rows with their `suspect_cells`, notes and
+        `originals`.
 
-    def add_features(self, task: Task, X: Floats, is_kept: NDArray[np.bool_]) -> None:
-        """Winsorize the numeric features. `is_kept` marks the table's rows that `X` holds."""
-        # With noise, no row may influence how another is read. Nobody types an embedding.
-        if task.epsilon is not None or find_embedding(task) is not None:
-            return
-        for index, column in enumerate(task.columns):
-            if column.source is None and not column.is_category and column.high is None:
-                self._add_column(column.name, X[:, index], is_kept)
+        The suspect cells are the first gross error of each column, and the most extreme other cell.
+        """
+        if task.epsilon is not None:
+            return rows  # With noise, no row may influence how another is read.
+        columns = _list_columns(task, rows)
+        # Every column is judged before any is clipped, because its spikes may support the others'.
+        found = [(each, self._inspect(each, columns)) for each in columns if each.may_be_clipped]
+        errors = [(column, error) for column, error in found if error is not None]
+        originals = None
+        if errors and self._is_clipping:
+            originals = rows.take(np.unique(np.concatenate([error.rows for _, error in errors])))
+            for column, error in errors:
+                _clip_to_earlier_rows(column.values, error)
+        return replace(
+            rows,
+            notes=(*rows.notes, *(cell.describe(task.name) for cell in self._gross)),
+            suspect_cells=(*self._gross, *self._most_extreme),
+            originals=originals,
+        )
 
-    def add_target(self, task: Task, y: Floats, is_kept: NDArray[np.bool_]) -> None:
-        """Winsorize a regression target. `is_kept` marks the table's rows that `y` holds."""
-        if task.epsilon is None and task.does == "estimates" and task.target.high is None:
-            self._add_column(task.target.name, y, is_kept)
-
-    def _add_column(self, name: str, values: Floats, is_kept: NDArray[np.bool_]) -> None:
-        is_confirmed = self._mark_confirmed(name, values)
+    def _inspect(self, column: _Column, columns: Sequence[_Column]) -> GrossErrors | None:
+        """Record the suspect cell of a column, and return its gross errors if it has any."""
+        name = column.name
+        values = column.values
+        if self._mapped.mapping.get(name + OUTLIERS_KEY_SUFFIX) == KEEP:
+            return None
         limit = find_largest_ordinary(values)
+        if limit < np.inf and LEGACY_KEY not in self._mapped.mapping:
+            others = _list_other_values(column, columns, np.abs(values) > limit)
+            limit = find_largest_real(values, others)
+        is_confirmed = self._mark_confirmed(name, values)
         gross_rows = np.flatnonzero((np.abs(values) > limit) & ~is_confirmed)
         if len(gross_rows):
-            row = gross_rows[0]
-            location = self._locate(row, is_kept)
-            value = self._convert_to_file_unit(name, values[row])
+            cell = self._describe_cell(column, int(gross_rows[0]))
             self._gross.append(
-                SuspectCell(location, name, value, len(gross_rows), self._is_clipping)
+                structs.replace(cell, n_gross=len(gross_rows), is_clipped=self._is_clipping)
             )
-            if self._is_clipping:
-                _clip_to_earlier_rows(values, gross_rows, np.flatnonzero(np.abs(values) <= limit))
-            return
+            return GrossErrors(gross_rows, limit)
         excess = _compute_excess(values)
         excess[is_confirmed] = 0.0
         if excess.max(initial=0.0) > self._largest_excess:
-            row = excess.argmax()
+            row = int(excess.argmax())
             self._largest_excess = excess[row]
-            value = self._convert_to_file_unit(name, values[row])
-            location = self._locate(row, is_kept)
-            is_remote = bool(excess[row] > MIN_GAP)
-            self._most_extreme = SuspectCell(location, name, value, is_remote=is_remote)
+            cell = self._describe_cell(column, row)
+            self._most_extreme = [structs.replace(cell, is_remote=bool(excess[row] > MIN_GAP))]
+        return None
+
+    def _describe_cell(self, column: _Column, row: int) -> SuspectCell:
+        value = self._convert_to_file_unit(column.name, column.values[row])
+        return SuspectCell(self._describe_row(row), column.name, value)
 
     def _mark_confirmed(self, name: str, values: Floats) -> NDArray[np.bool_]:
         """Return a mask of the numbers that the owner's mapping gives to a column's cells."""
@@ -129,17 +164,51 @@ class Winsorizer:
         given, wanted = self._mapped.conversions[name]
         return float(convert_values(np.array([value]), wanted, given)[0])
 
-    def _locate(self, row: np.intp, is_kept: NDArray[np.bool_]) -> str:
-        position = int(np.flatnonzero(is_kept)[row])
-        for lines in self._lines:
-            if position < len(lines):
-                return self._mapped.table.describe_line(lines[position])
-            position -= len(lines)
-        raise AssertionError("every row belongs to a block")
+
+def _list_columns(task: Task, rows: Rows) -> list[_Column]:
+    """Return the features and the targets. Only plain numbers without a range may be clipped."""
+    columns = []
+    is_typed = find_embedding(task) is None  # Nobody types an embedding.
+    for column, values in zip(task.columns, rows.X.T, strict=True):
+        is_plain = is_typed and column.source is None and not column.is_category
+        may_be_clipped = is_plain and column.high is None
+        columns.append(_Column(column.name, values, bool(column.is_category), may_be_clipped))
+    labels = [rows.y] if rows.targets is None else rows.targets.T
+    for each, values in zip(list_target_tasks(task), labels, strict=True):
+        may_be_clipped = each.does == "estimates" and each.target.high is None
+        columns.append(_Column(each.target.name, values, each.is_classification, may_be_clipped))
+    return columns
+
+
+def _list_other_values(
+    column: _Column, columns: Sequence[_Column], is_spike: NDArray[np.bool_]
+) -> list[Floats]:
+    """Return the columns that could respond to a column's spikes, with an indicator for each class
+    or category that recurs in their rows.
+    """
+    others = []
+    for other in columns:
+        if other.is_discrete:
+            others += list_indicators(other.values, is_spike)
+        elif other is not column:
+            others.append(other.values)
+    return others
+
+
+def find_largest_real(values: Floats, others: Sequence[Floats]) -> float:
+    """Return the magnitude above which the values of a column are gross errors and not spikes to
+    which one of the `others` responds, or infinity.
+    """
+    magnitudes = np.abs(values)
+    limit = find_largest_ordinary(values)
+    while limit < np.inf and are_real_spikes(values, magnitudes > limit, others):
+        # An overflow code may lie as far above the spikes as they do above the other values.
+        limit = find_largest_ordinary(values[magnitudes > limit])
+    return limit
 
 
 def find_largest_ordinary(values: Floats) -> float:
-    """Return the magnitude above which the values of a column are gross errors, or infinity if it
+    """Return the magnitude above which the values of a column are gross outliers, or infinity if it
     has none. Missing values are NaN.
     """
     magnitudes = np.abs(values)
@@ -175,17 +244,16 @@ def _compute_excess(values: Floats) -> Floats:
     return excess
 
 
-def _clip_to_earlier_rows(
-    values: Floats, gross_rows: NDArray[np.intp], ordinary_rows: NDArray[np.intp]
-) -> None:
+def _clip_to_earlier_rows(values: Floats, errors: GrossErrors) -> None:
     """Clip each gross value in place to the range of the ordinary values before it.
 
     Appended rows then leave the replacement as it is. Otherwise it would count as an edit, which
     restarts training.
     """
+    ordinary_rows = np.flatnonzero(np.abs(values) <= errors.limit)
     ordinary = values[ordinary_rows]
-    n_earlier = np.searchsorted(ordinary_rows, gross_rows)
+    n_earlier = np.searchsorted(ordinary_rows, errors.rows)
     last = np.minimum(np.maximum(n_earlier, MIN_RANGE_VALUES), len(ordinary)) - 1
     low = np.minimum.accumulate(ordinary)[last]
     high = np.maximum.accumulate(ordinary)[last]
-    values[gross_rows] = np.clip(values[gross_rows], low, high)
+    values[errors.rows] = np.clip(values[errors.rows], low, high)

@@ -6,6 +6,7 @@ The mapping of a task or study has these entries, keyed by the card's column nam
     "sex:kvinna": "F"         the meaning of a local value
     "temp: unit": "°F"        the local unit
     "kwh: readings": "total"  the kind of a forecast's series, keyed by the series' name
+    "kwh: outliers": "keep"   no value of the column is clipped
 
 The daemon and the commands use this module too, so it imports nothing from the reader.
 """
@@ -26,6 +27,11 @@ never start with a space.
 
 KIND_KEY_SUFFIX: Final = ": readings"
 """Suffix of the key that says whether a series is a level, an amount, a total or an angle."""
+
+LEGACY_KEY: Final = "(read as 0.8.0)"
+"""A key that the store of snapshots adds to a mapping while it reads rows that release 0.8.0 or an
+earlier one has released. They must keep their values, because a change would need an approval.
+"""
 
 WITH_FACTOR: Final = re.compile(
     r"(.*?(?<!10))\*([0-9]{0,12}\.?[0-9]{1,18}(?:e[+-]?[0-9]{1,2})?|FACTOR)"

@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from ...learning.measurement_units import looks_like_unit
 from ...text.cell_text import MISSING, unwrap_cell
@@ -68,6 +68,14 @@ FIRST_CELLS: Final = 1000
 MAX_EXAMPLES: Final = 3
 """Maximum number of example cells in a note."""
 
+MIN_EVIDENCE_CELLS: Final = 3
+MIN_EVIDENCE_SHARE: Final = 0.1
+"""Cells decide how others are read if this many differ, or if they amount to this share of the
+others. Fewer may be errors, such as one code that a logger repeats.
+"""
+
+OTHER_MARK: Final = {".": ",", ",": "."}
+
 
 @dataclass(slots=True)
 class CellExamples:
@@ -83,6 +91,17 @@ class CellExamples:
         if len(self.texts) <= MAX_EXAMPLES and text not in self.texts:
             self.texts.append(text)
 
+    def update(self, other: CellExamples) -> None:
+        self.count += other.count
+        for text in other.texts:
+            self.add(text, 0)
+
+    def outweighs(self, n_others: int) -> bool:
+        """Return True if the cells are enough evidence to decide how `n_others` are read."""
+        if len(self.texts) >= MIN_EVIDENCE_CELLS:
+            return True
+        return self.count > 0 and self.count >= MIN_EVIDENCE_SHARE * n_others
+
     def format_count(self, of: str = "row") -> str:
         return plural(self.count, of)
 
@@ -93,16 +112,33 @@ class CellExamples:
         )
 
 
+def _create_evidence() -> dict[str, CellExamples]:
+    return {mark: CellExamples() for mark in OTHER_MARK}
+
+
+class SeparatorReading(NamedTuple):
+    """The meaning of the mark in a number such as 1,476. `reason` names the few cells that decided
+    it, if there are any.
+    """
+
+    is_certain: bool
+    is_thousands: bool
+    reason: str = ""
+
+
 @dataclass(slots=True)
 class FileConventions:
     """The decimal separators and missing-value markers found in a file's unambiguous columns, used
     to interpret its ambiguous columns.
     """
 
-    decimals: set[str] = field(default_factory=set)
+    decimals: dict[str, CellExamples] = field(default_factory=_create_evidence)
+    """The cells that show a mark to be the decimal separator."""
+    stated_decimals: set[str] = field(default_factory=set)
+    """The decimal separators that follow from the user's overrides."""
     words: set[str] = field(default_factory=set)
     codes: set[float] = field(default_factory=set)
-    likely_groups: set[str] = field(default_factory=set)
+    likely_groups: dict[str, CellExamples] = field(default_factory=dict)
     """The marks that probably separate thousands, judging by the integers beside them."""
 
 
@@ -125,8 +161,11 @@ class FormatDetector:
     """The name under which the user maps the column's cells, if it is not `name`."""
     is_declared_number: bool = False
     """True if the column is read as numbers however many of its cells are invalid."""
+    is_legacy: bool = False
+    """True to let any single cell decide a format, as release 0.8.0 did."""
     is_text: bool = False
-    is_code: bool = False
+    codes: CellExamples = field(default_factory=CellExamples)
+    """The cells that have the form of a code, such as 007."""
     values: MissingCodeDetector = field(default_factory=MissingCodeDetector)
     ambiguous_values: MissingCodeDetector = field(default_factory=MissingCodeDetector)
     """Values such as 1.476, which are kept apart until their scale is known."""
@@ -151,17 +190,26 @@ class FormatDetector:
     annotated: CellExamples = field(default_factory=CellExamples)
     footnotes: set[str] = field(default_factory=set)
     """The first few footnote marks, with "" for numbers that have none."""
-    stated_marks: set[str] = field(default_factory=set)
-    """The separators whose meaning the user has stated."""
-    decimals: set[str] = field(default_factory=set)
-    groups: set[str] = field(default_factory=set)
+    stated_marks: dict[str, bool] = field(default_factory=dict)
+    """The separators whose meaning the user has stated, with True for a thousands separator."""
+    decimal_cells: dict[str, CellExamples] = field(default_factory=_create_evidence)
+    grouped_cells: dict[str, CellExamples] = field(default_factory=_create_evidence)
+    """The cells in which a mark clearly separates decimals and thousands, respectively."""
     ambiguous: dict[str, str] = field(default_factory=dict)
     """Marks that could be thousands or decimal separators, each with its first example."""
-    has_hundreds: bool = False
-    has_thousands: bool = False
-    """True if the column has integers without separators of three digits and of four or more,
-    respectively.
-    """
+    hundreds: CellExamples = field(default_factory=CellExamples)
+    thousands: CellExamples = field(default_factory=CellExamples)
+    """The integers without separators of three digits and of four or more, respectively."""
+
+    @property
+    def is_code(self) -> bool:
+        return self.codes.count > 0
+
+    @property
+    def decimals(self) -> set[str]:
+        """The marks that separate decimals in any cell, or according to the user."""
+        seen = {mark for mark, cells in self.decimal_cells.items() if cells.count}
+        return seen | {mark for mark, is_thousands in self.stated_marks.items() if not is_thousands}
 
     def add(self, cells: Sequence[str]) -> None:
         """Update the evidence for the column's number format with a batch of cells.
@@ -219,13 +267,14 @@ class FormatDetector:
                 is_duration and not is_ambiguous_duration(cell)
             )
             return
-        self.is_code = self.is_code or is_code
+        if is_code:
+            self.codes.add(cell, count)
         self.units[found.unit] += count
         self.examples.setdefault(found.unit, cell)
         if found.decimal:
-            self.decimals.add(found.decimal)
-        if found.groups:
-            self.groups.add(found.groups)
+            self.decimal_cells[found.decimal].add(cell, count)
+        if found.groups in self.grouped_cells:
+            self.grouped_cells[found.groups].add(cell, count)
         if found.is_limit:
             self.limits.add(cell, count)
         if found.footnote:
@@ -239,9 +288,8 @@ class FormatDetector:
         else:
             self.values.add(found.value, count)
             self.extremes.add(found.value)
-        if not (found.ambiguous or found.decimal or found.groups):
-            self.has_hundreds = self.has_hundreds or 100 <= abs(found.value) < 1000
-            self.has_thousands = self.has_thousands or abs(found.value) >= 1000
+        if abs(found.value) >= 100 and not (found.ambiguous or found.decimal or found.groups):
+            (self.hundreds if abs(found.value) < 1000 else self.thousands).add(cell, count)
         if len(self.distinct_numbers) < MIN_MEASUREMENTS:
             self.distinct_numbers.add(found.value)
 
@@ -261,8 +309,7 @@ class FormatDetector:
             ):
                 self.has_clear_parts, self.has_hours = True, value == long
             if (found := parse_formatted_number(cell)) is not None and found.ambiguous:
-                (self.decimals if value == found.value else self.groups).add(found.ambiguous)
-                self.stated_marks.add(found.ambiguous)
+                self.stated_marks[found.ambiguous] = value != found.value
 
     @property
     def flags(self) -> frozenset[str]:
@@ -392,15 +439,21 @@ class FormatDetector:
         """
         values = replace(self.values, codes=self.values.codes.copy())
         ambiguous = self.ambiguous_values
-        if any(self._classify_separator(mark, file)[1] for mark in self.ambiguous):
+        if any(self._classify_separator(mark, file).is_thousands for mark in self.ambiguous):
             scale = 1000.0
         else:
             scale = 1.0
-        for value in filter(math.isfinite, (ambiguous.low, ambiguous.high, *ambiguous.codes)):
+        ends = {ambiguous.low, ambiguous.inner_low, ambiguous.inner_high, ambiguous.high}
+        for value in filter(math.isfinite, (*ends, *ambiguous.codes)):
             values.add(round(scale * value, 3), ambiguous.codes.get(value, 0))
         values.count = self.values.count + ambiguous.count
         explained = {*self.overrides.values(), *self._find_declared_codes()}
-        missing, doubtful = ([], []) if self.is_code else values.classify(file.codes)
+        if self._is_evidence(self.codes, values.count):
+            return [], []
+        missing, doubtful = values.classify(file.codes)
+        if not self.is_legacy:
+            missing = sorted({*missing, *values.list_hidden_codes(file.codes)})
+            doubtful = [code for code in doubtful if code not in missing]
         if IDENTIFIER_NAME.search(self.name):
             doubtful = []  # Identifiers have gaps.
         return [code for code in missing if code not in explained], [
@@ -442,14 +495,14 @@ class FormatDetector:
         thousands = ""
         inferred_example = ""
         for mark, example in self.ambiguous.items():
-            is_certain, is_thousands = self._classify_separator(mark, file)
+            is_certain, is_thousands, reason = self._classify_separator(mark, file)
             thousands += mark if is_thousands else ""
             digits = AMBIGUOUS.findall(example.translate(TO_ASCII))[0]
             as_integer = digits.replace(mark, "")
             as_decimal = digits.replace(mark, ".")
             taken, other = (as_integer, as_decimal) if is_thousands else (as_decimal, as_integer)
             if not is_certain:
-                statement = f"{self.name}: {digits} was read as {taken}."
+                statement = f"{self.name}: {digits} was read as {taken}{reason}."
                 notes.append(self._offer(statement, f"is {other}", digits, other))
             if (
                 is_thousands != (mark == "," and not self.has_semicolons)
@@ -562,30 +615,67 @@ class FormatDetector:
             texts = [*self.invalid.texts, *self.examples.values()]
             yield f"{self.name}: {_format_examples(texts)} is not a duration and counts as missing ({plural(others, 'cell')})."
 
+    def add_conventions(self, file: FileConventions) -> None:
+        """Add the evidence of a numeric column to that of its file."""
+        for mark, other in OTHER_MARK.items():
+            file.decimals[mark].update(self.decimal_cells[mark])
+            file.decimals[mark].update(self.grouped_cells[other])
+        for mark, is_thousands in self.stated_marks.items():
+            file.stated_decimals.add(OTHER_MARK[mark] if is_thousands else mark)
+        file.words |= self.missing_words if self.units else set()
+        n_ambiguous = self.ambiguous_values.count
+        has_decimals = any(self._is_evidence(c, n_ambiguous) for c in self.decimal_cells.values())
+        has_decimals = has_decimals or not all(self.stated_marks.values())
+        min_ambiguous = min(MIN_EVIDENCE_CELLS, MIN_EVIDENCE_SHARE * self.hundreds.count)
+        has_several = self.is_legacy or n_ambiguous >= min_ambiguous
+        if self._continues_integers and has_several and not has_decimals:
+            file.likely_groups |= dict.fromkeys(self.ambiguous, self.hundreds)
+
+    def _is_evidence(self, cells: CellExamples, n_others: int) -> bool:
+        return cells.outweighs(0 if self.is_legacy else n_others)
+
     @property
-    def continues_integers(self) -> bool:
+    def _continues_integers(self) -> bool:
         """True if the integers without a mark stop below 1,000, which suggests that a mark groups
         the digits of the larger ones.
         """
-        return self.has_hundreds and not self.has_thousands
+        n_ambiguous = self.ambiguous_values.count
+        has_hundreds = self._is_evidence(self.hundreds, n_ambiguous)
+        return has_hundreds and not self._is_evidence(self.thousands, n_ambiguous)
 
-    def _classify_separator(self, mark: str, file: FileConventions) -> tuple[bool, bool]:
-        """Decide what the comma or point in a number such as 1,476 separates. Return (is_certain,
-        is_thousands_separator).
+    def _classify_separator(self, mark: str, file: FileConventions) -> SeparatorReading:
+        """Decide what the comma or point in a number such as 1,476 separates.
 
         Evidence from this column takes precedence, followed by the other columns and the convention
         for the file's delimiter.
         """
-        other = "," if mark == "." else "."
-        if mark in self.groups:
-            return True, True
-        for decimals in (self.decimals, file.decimals):
-            if (mark in decimals) != (other in decimals):
-                return True, other in decimals
-        is_usual_group = mark == "," and not self.has_semicolons
-        if self.continues_integers or mark in file.likely_groups:
-            return is_usual_group, True
-        return False, is_usual_group
+        if mark in self.stated_marks:
+            return SeparatorReading(True, self.stated_marks[mark])
+        is_usual = mark == "," and not self.has_semicolons
+        other = OTHER_MARK[mark]
+        n_ambiguous = self.ambiguous_values.count
+        if self._is_evidence(self.grouped_cells[mark], n_ambiguous):
+            return self._build_reading(self.grouped_cells[mark], True, is_usual=is_usual)
+        for cells, stated in ((self.decimal_cells, set()), (file.decimals, file.stated_decimals)):
+            n_others = n_ambiguous + cells[mark].count + cells[other].count
+            decimals = stated | {each for each in cells if self._is_evidence(cells[each], n_others)}
+            if len(decimals) == 1:
+                [decimal] = decimals
+                return self._build_reading(cells[decimal], decimal == other, is_usual=is_usual)
+        integers = self.hundreds if self._continues_integers else file.likely_groups.get(mark)
+        if integers is not None:
+            reading = self._build_reading(integers, True, is_usual=is_usual)
+            return reading._replace(is_certain=is_usual)
+        return SeparatorReading(False, is_usual)
+
+    def _build_reading(
+        self, evidence: CellExamples, is_thousands: bool, *, is_usual: bool
+    ) -> SeparatorReading:
+        """Return a reading, which is doubtful if a few cells overrule the convention for many."""
+        is_few = 0 < len(evidence.texts) <= MAX_EXAMPLES < self.ambiguous_values.count
+        if is_few and is_thousands != is_usual:
+            return SeparatorReading(False, is_thousands, f" because of {evidence}")
+        return SeparatorReading(True, is_thousands)
 
     def _offer(self, statement: str, alternative: str, cell: str, meaning: str) -> str:
         """Return a note with which the user can specify how a value in this column is

@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import numpy as np
@@ -86,11 +86,14 @@ study reads hundreds of columns.
 class MissingCodeDetector:
     """A detector of numbers that stand for missing values in a column, such as -999.
 
-    It counts candidates and tracks the range of the other values.
+    It counts candidates and tracks the range of the other values. The inner range lacks their
+    lowest and their highest cell.
     """
 
     low: float = math.inf
     high: float = -math.inf
+    inner_low: float = math.inf
+    inner_high: float = -math.inf
     count: int = 0
     codes: Counter[float] = field(default_factory=Counter)
 
@@ -98,21 +101,33 @@ class MissingCodeDetector:
         self.count += count
         if value in CODES:
             self.codes[value] += count
-        else:
-            self.low, self.high = min(self.low, value), max(self.high, value)
+        elif not self.inner_low <= value <= self.inner_high:
+            self._widen([value] * min(max(count, 1), 2))
+
+    def _widen(self, values: list[float]) -> None:
+        self.low, self.inner_low, *_ = sorted([self.low, self.inner_low, *values])
+        *_, self.inner_high, self.high = sorted([self.high, self.inner_high, *values])
 
     def add_array(self, values: Floats) -> None:
         """Update the column's range and its counts of possible missing-value codes with an array of
         finite values.
 
-        Only values outside the range seen so far are considered as codes.
+        Only values outside the inner range seen so far are considered as codes.
         """
         self.count += len(values)
-        if len(outside := values[(values < self.low) | (values > self.high)]):
+        if len(outside := values[(values < self.inner_low) | (values > self.inner_high)]):
             is_code = np.isin(outside, _CODE_ARRAY)
             self.codes.update(outside[is_code].tolist())
-            self.low = float(outside[~is_code].min(initial=self.low))
-            self.high = float(outside[~is_code].max(initial=self.high))
+            others = np.sort(outside[~is_code])
+            self._widen([*others[:2].tolist(), *others[2:][-2:].tolist()])
+
+    def list_hidden_codes(self, known: Collection[float]) -> list[float]:
+        """Return the codes that are missing values if the most extreme cells are strays. One such
+        cell must not turn all codes of its column into measurements.
+        """
+        if self.count < MIN_RANGE_VALUES or self.inner_low >= self.inner_high:
+            return []
+        return replace(self, low=self.inner_low, high=self.inner_high).classify(known)[0]
 
     def classify(self, known: Collection[float] = ()) -> tuple[list[float], list[float]]:
         """Return two lists of the column's suspected missing-value codes: those to treat as missing

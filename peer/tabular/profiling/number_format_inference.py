@@ -21,6 +21,7 @@ from ..io.number_formats import ColumnFormat
 from ..io.reshaping import UNIT_COLUMN
 from ..io.table import Table
 from ..io.tokenizer import Block
+from ..mapping.column_names import LEGACY_KEY
 from .column_format_detector import CellExamples as CellExamples
 from .column_format_detector import FileConventions, FormatDetector
 from .missing_codes import MIN_OTHERS
@@ -88,6 +89,7 @@ def infer_column_formats(
         )
     for detector in detectors:
         detector.is_declared_number = detector.name in declared_numbers
+        detector.is_legacy = LEGACY_KEY in (mapping or {})
         detector.apply_overrides()
     irregular = IrregularLines()
     stated_units: dict[int, set[str]] = {
@@ -149,12 +151,7 @@ def _build_formats(
     conventions = FileConventions()
     numeric = [detector for detector in detectors if detector.is_number]
     for detector in numeric:
-        conventions.decimals |= detector.decimals | {
-            "," if mark == "." else "." for mark in detector.groups & {".", ","}
-        }
-        conventions.words |= detector.missing_words if detector.units else set()
-        if detector.continues_integers and not detector.decimals:
-            conventions.likely_groups.update(detector.ambiguous)
+        detector.add_conventions(conventions)
     for detector in numeric:
         conventions.codes.update(detector.classify_codes(replace(conventions, codes=set()))[0])
     return tuple(

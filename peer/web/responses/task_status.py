@@ -265,8 +265,8 @@ class SourceSize(ResponseModel, frozen=True):
 
 
 class SuspectCell(ResponseModel, frozen=True):
-    """A cell of this device that is probably an error. To confirm it, accept the task with `key`
-    mapped to `value`.
+    """A cell of this device that is probably an error. To confirm all values of its column, accept
+    the task with `key` mapped to `value`.
     """
 
     location: str
@@ -338,6 +338,7 @@ class TaskStatus(ResponseModel, frozen=True):
     classes: ClassCoverage | UnsetType = UNSET
     cluster: str | UnsetType = UNSET
     suspect_cells: list[SuspectCell] | UnsetType = UNSET
+    is_worse_than_local: bool | UnsetType = UNSET
     forecast: ForecastSummary | UnsetType | None = UNSET
     submodels: Submodels | UnsetType | None = UNSET
     unread: UnreadRows | UnsetType = UNSET

@@ -41,7 +41,8 @@ class VerticalReport(ResponseModel, frozen=True):
 
     Only the device that created the task, which holds any labels, has scores. `dropped` names the
     features that were excluded because their rare values could identify individual rows.
-    `determined_columns` names the columns whose values the scores would reveal.
+    `clipped` names the columns whose gross errors are clipped, and `determined_columns` those whose
+    values the scores would reveal.
     """
 
     batches: int | UnsetType = UNSET
@@ -53,6 +54,7 @@ class VerticalReport(ResponseModel, frozen=True):
     columns: int | UnsetType = UNSET
     determined_columns: list[str] | UnsetType = UNSET
     dropped: list[str] | UnsetType = UNSET
+    clipped: list[str] | UnsetType = UNSET
     metric: str | UnsetType | None = UNSET
     alone: float | UnsetType | None = UNSET
     joint: float | UnsetType | None = UNSET

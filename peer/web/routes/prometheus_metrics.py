@@ -231,6 +231,12 @@ def _render_task_metrics(
     yield from _render_metric(
         "model_missing_devices", "Participants whose rows the model lacks.", missing
     )
+    worse = [(labels, bool(task.is_worse_than_local)) for labels, task in active if task.assessment]
+    yield from _render_metric(
+        "model_worse_than_local",
+        "1 while this device serves a shared model that is clearly worse than its own.",
+        worse,
+    )
     unreadable = [(labels, len(task.unreadable)) for labels, task in active]
     yield from _render_metric(
         "task_unreadable_files",

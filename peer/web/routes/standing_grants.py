@@ -13,6 +13,7 @@ from starlette.routing import Route
 from ...consent.standing_consent import (
     StandingTerms,
     UpdatePolicy,
+    Variant,
     derive_limits,
     find_excess_disclosure,
     list_local_columns,
@@ -71,6 +72,7 @@ class NewStandingGrant(RequestModel, frozen=True):
     topics: bool | list[str] = False
     open_tasks: bool = False
     later_columns: bool = False
+    use: Variant | None = None
     dry_run: bool = False
 
 
@@ -238,7 +240,11 @@ class StandingGrantApi:
             name: getattr(params, name) for name in names if getattr(params, name) is not UNSET
         }
         terms = msgspec.structs.replace(
-            terms, open_tasks=params.open_tasks, later_columns=params.later_columns, **given
+            terms,
+            open_tasks=params.open_tasks,
+            later_columns=params.later_columns,
+            use=params.use,
+            **given,
         )
         self._check_terms(terms)
         if params.topics:

@@ -107,6 +107,28 @@ def test_splines_fit_a_curve_in_a_partner_column(split_table):
     assert table.train(OPEN, splines=True)["report"]["joint"] > 0.95
 
 
+def test_overflow_codes_are_clipped_in_training_but_not_in_the_score(split_table):
+    table = split_table(classes=0)
+    is_held_out = np.isin(table.ids, split_holdout(table.ids.tolist(), BY_TEXT)[1])
+    flow = table.X[:, 4].copy()
+    flow[np.flatnonzero(~is_held_out)[:3]] = 4294967.29
+    table.write(1, x4=flow)
+    assert table.train(OPEN)["report"]["joint"] > 0.9
+    assert table.simulation.parties[1].task.report["clipped"] == ["x4"]
+
+    table = split_table(classes=0)
+    table.write(0, y=np.where(np.arange(400) == is_held_out.argmax(), 7000.0, table.y))
+    assert table.train(OPEN)["report"]["joint"] < 0.5
+
+
+def test_recurring_spikes_that_only_another_party_follows_stay(split_table):
+    table = split_table(classes=0)
+    table.X[::25, 4] *= 100
+    table.write(1)
+    table.write(0, y=table.X.sum(axis=1))
+    assert table.train(OPEN)["report"]["joint"] > 0.9
+
+
 # Interruptions
 
 

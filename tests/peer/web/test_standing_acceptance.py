@@ -60,6 +60,7 @@ def test_study_and_three_models_need_one_action_per_owner(capsys):
                 "per-site",
                 "--exact-answers",
                 "--trees",
+                *(["--use", "best"] if index == 2 else []),
                 "--yes",
             )
         allow(
@@ -68,6 +69,7 @@ def test_study_and_three_models_need_one_action_per_owner(capsys):
             updates="per-site",
             exact_answers=True,
             trees=True,
+            use="local",
             home=network.peers[4].home,
         )
 
@@ -85,6 +87,9 @@ def test_study_and_three_models_need_one_action_per_owner(capsys):
         _wait_until(
             lambda: [task["peers"] for task in controls[0].get("/status")["tasks"]] == [5, 5, 5]
         )
+        for index, use in ((1, "shared"), (2, "best"), (4, "local")):
+            tasks = controls[index].get("/status")["tasks"]
+            assert {task["serving"]["use"] for task in tasks} == {use}
         run(0, "study", "start", "cohort")
         assert json.loads(run(0, "--json", "ask", "mean", "age"))["answer"]["rows"] == 1000
 

@@ -8,9 +8,10 @@ import { state } from "./state.js";
 
 const MAX_NAME_POLLS = 50;
 const NAME_POLL_MS = 200;
+const BEST_MODEL_NOTE = "Each device answers with the best model for its rows. You can change that for a task under “How it learned”.";
 
 export const renderOwnDevicesForm = () =>
-	renderParagraphs([...state.ownDevices.form, "To stop sharing at any time, choose “Pause everything” under Sharing."], "soft");
+	renderParagraphs([...state.ownDevices.form, BEST_MODEL_NOTE, "To stop sharing at any time, choose “Pause everything” under Sharing."], "soft");
 
 /** Return true if this device's invitations should let the new device invite others. */
 export const passesOnInviting = () => state.ownDevices.is_agreed && !state.ownDevices.inviter;
@@ -26,7 +27,7 @@ async function waitForName(id) {
 
 async function allowInviter(inviter) {
 	await waitForName(inviter);
-	await post("/standing-grants", { device: inviter, until: null, open_tasks: true, later_columns: true });
+	await post("/standing-grants", { device: inviter, until: null, open_tasks: true, later_columns: true, use: "best" });
 }
 
 /** Record the answer. A device that was invited and has data also gives its inviter standing consent. */

@@ -2,7 +2,7 @@
 
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
-import { createCheckbox, createSelect, readEndOfDay, renderCheckbox, renderField, renderFold, renderSection, UPDATE_POLICIES } from "./controls.js";
+import { createCheckbox, createSelect, readEndOfDay, renderCheckbox, renderField, renderFold, renderSection, UPDATE_POLICIES, VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
 import { formatList } from "./format.js";
 import { renderAnswerButtons, renderRequestCard, renderShortForm } from "./request-card.js";
@@ -10,6 +10,7 @@ import { state } from "./state.js";
 
 const PLAIN = { class: "button plain" };
 const TREES_LABEL = "Boosted trees and k-means, which often reveal single rows";
+const USE_LABEL = "Model that this device answers with";
 const POLICIES = [...UPDATE_POLICIES, ["", "Only results with noise"]];
 
 let offer = null; // The card that follows a first acceptance, until the owner answers it.
@@ -28,7 +29,8 @@ export async function offerStandingConsent(id, author) {
 	if (!draft) return;
 	const trees = createCheckbox();
 	const terms = h("div", {}, renderTerms(draft));
-	const readBody = () => ({ like: id, ...(trees.checked && { trees: true }) });
+	const use = createSelect("standing-offer-use", VARIANTS);
+	const readBody = () => ({ like: id, use: use.value, ...(trees.checked && { trees: true }) });
 	trees.addEventListener("change", async () => terms.replaceChildren(...renderTerms(await preview(readBody()))));
 	const close = () => (offer = null);
 	const accept = () => post("/standing-grants", readBody()).then(close);
@@ -36,6 +38,7 @@ export async function offerStandingConsent(id, author) {
 		h("h2", {}, `Accept similar requests from ${author} without asking?`),
 		terms,
 		draft.terms.updates && !draft.terms.trees && renderCheckbox(trees, `Also accept: ${TREES_LABEL.toLowerCase()}`),
+		renderField(USE_LABEL, use),
 		renderAnswerButtons(accept, close),
 	);
 }
@@ -98,6 +101,7 @@ function renderForm(peers) {
 	const epsilon = h("input", { id: "standing-epsilon", type: "number", min: 0.1, max: 100, step: "any" });
 	const until = h("input", { id: "standing-until", type: "date" });
 	const hasNoEnd = createCheckbox();
+	const use = createSelect("standing-use", VARIANTS);
 	hasNoEnd.onchange = () => (until.disabled = hasNoEnd.checked);
 	const review = h("div");
 	function showColumns() {
@@ -117,6 +121,7 @@ function renderForm(peers) {
 			trees: trees.checked,
 			exact_answers: exactAnswers.checked,
 			exact_times: exactTimes.checked,
+			use: use.value,
 			epsilon: epsilon.valueAsNumber || null,
 			until: hasNoEnd.checked ? null : (readEndOfDay(until.value) ?? undefined),
 		};
@@ -141,6 +146,7 @@ function renderForm(peers) {
 		renderField("Requests with noise, up to this epsilon (optional)", epsilon),
 		renderField("Last day of the consent (by default in 90 days)", until),
 		renderCheckbox(hasNoEnd, "No end date"),
+		renderField(USE_LABEL, use),
 		h("div", {}, actionButton("Review the consent", "The terms are shown.", showReview, PLAIN)),
 		review,
 	);

@@ -1,4 +1,4 @@
-// The controls with which an owner confirms the suspect cells that a task's warning names.
+// The controls with which an owner confirms the columns of the suspect cells that a task's warning names.
 
 import { actionButton } from "./action-button.js";
 import { accept } from "./api.js";
@@ -8,8 +8,8 @@ import { findMappingOf } from "./state.js";
 export function renderSuspectCells(task) {
 	const renderButton = ({ column, key, value }) =>
 		actionButton(
-			`${value} is right for ${column}`,
-			"The value is used as it is.",
+			`Such values of ${column} are right`,
+			`All values of ${column} are used as they are, future ones too.`,
 			() => accept(task.id, { map: { ...findMappingOf(task.id), [key]: value } }),
 			{ class: "button plain" },
 		);

@@ -151,6 +151,7 @@ export function renderResults(report) {
 		!label && report.joint != null && h("p", {}, `The components explain ${Math.round(100 * report.joint)}% of the variance.`),
 		h("p", {}, `${pluralize(report.matched_rows, "row")} matched${tested}.`),
 		report.answered_rows > 0 && h("p", {}, `Scores were sent on request for ${pluralize(report.answered_rows, "row")}.`),
+		report.clipped?.length > 0 && h("p", { class: "soft" }, `A few values far from the usual ones were clipped in: ${report.clipped.join(", ")}.`),
 		report.dropped.length > 0 && h("p", { class: "soft" }, `Left out as too rare to stay hidden: ${report.dropped.join("; ")}.`),
 		report.note && h("p", { class: "soft" }, report.note),
 	];

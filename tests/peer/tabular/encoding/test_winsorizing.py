@@ -71,7 +71,7 @@ def test_value_is_named_and_confirmed_in_the_unit_of_its_file(make_file):
     key, _, meaning = shlex.split(suspect.describe("draft").partition("right: ")[2])[-1].partition(
         "="
     )
-    assert meaning == "612.3"
+    assert suspect.value == pytest.approx(612.3)
     assert read_rows(task, source, mapping | {key: meaning}).X[7, 0] == pytest.approx(612.3 * 2.54)
 
 

@@ -61,6 +61,8 @@ BLOCKED = PUMPS | {
     "blocked": {"cause": "approval"},
     "approval": {"kind": "correction"},
     "coverage": COVERAGE,
+    "assessment": {"versus_local": "worse"},
+    "is_worse_than_local": True,
 }
 
 needs_promtool = pytest.mark.skipif(
@@ -131,6 +133,7 @@ def test_blocked_task_and_membership_are_reported():
         f"chinwag_model_contributors{{{task}}} 3.0",
         f"chinwag_model_missing_devices{{{task}}} 2.0",
         f"chinwag_task_unreadable_files{{{task}}} 1.0",
+        f"chinwag_model_worse_than_local{{{task}}} 1.0",
         f"chinwag_model_offline_rows_age_seconds{{{task}}} 600.0",
         'chinwag_requests_waiting{of="approval"} 1.0',
         "chinwag_certificate_expiry_time_seconds 1797000000.0",

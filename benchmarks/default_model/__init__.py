@@ -1,0 +1,1 @@
+"""The default model beside scikit-learn, on public tables and real sensor logs."""

@@ -1,0 +1,171 @@
+"""The detection of later rows that contradict the earlier ones of a table.
+
+Columns that change places, a stuck sensor and exchanged labels have one symptom: a linear model of
+the earlier rows stops predicting the target, and does not recover. The change may be real, so the
+owner is only told. The cost does not grow with the table, because a sample of the rows is used.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from protocol.cards.multi_model_tasks import list_target_tasks
+from protocol.cards.tasks import Task
+
+from ..text.user_messages import UserMessage
+from .encoded_dataset import Rows
+from .stats.sufficient_statistics import Floats, one_hot
+from .suspect_cells import CONTRADICTING_ROWS
+
+MIN_EARLIER_ROWS: Final = 80
+MIN_ROWS_PER_FEATURE: Final = 5
+MIN_LATER_ROWS: Final = 20
+
+MAX_FEATURES: Final = 64
+"""Number of features above which a table is not tested, because the cost grows with its square."""
+
+SAMPLE_ROWS: Final = 400
+"""Number of rows that are sampled from each end of a table, and at equal distances between them."""
+
+N_STARTS: Final = 8
+"""Number of beginnings of the table to which a model is fitted."""
+
+MAX_EARLIER_LOSS: Final = 0.5
+"""Largest share of the target's variance that the earlier rows' own model may leave unexplained."""
+
+MIN_ERROR_RATIO: Final = 3.0
+MIN_RELATIVE_ERROR: Final = 0.4
+"""A number is mispredicted if its error exceeds both this multiple of the model's usual error, and
+this share of the target's deviation.
+"""
+
+MIN_MISPREDICTED_SHARE: Final = 0.3
+MIN_SHARE_RATIO: Final = 4.0
+"""Smallest share of mispredicted later rows, and its smallest ratio to that of the earlier rows."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _EarlierModel:
+    """A ridge regression of the target, or of its class indicators, on the earlier rows.
+
+    `loss` is its mean squared error on them, and `variance` that of always predicting `offset`.
+    """
+
+    means: Floats
+    coef: Floats
+    offset: Floats
+    loss: float
+    variance: float
+
+    @classmethod
+    def fit(cls, X: Floats, Y: Floats) -> _EarlierModel:
+        means = X.mean(axis=0)
+        offset = Y.mean(axis=0)
+        centred = X - means
+        gram = centred.T @ centred
+        # A constant column gets no weight.
+        variances = gram.diagonal() / len(X)
+        is_varying = (np.ptp(X, axis=0) > 0.0) & (variances > 0.0)
+        gram[np.diag_indices_from(gram)] += np.where(is_varying, variances, 1.0)
+        coef = np.linalg.solve(gram, centred.T @ (Y - offset))
+        loss = np.mean(np.square(Y - offset - centred @ coef))
+        return cls(means, coef, offset, float(loss), float(np.mean(np.square(Y - offset))))
+
+    def mark_mispredicted(self, X: Floats, Y: Floats) -> NDArray[np.bool_]:
+        predicted = self.offset + (X - self.means) @ self.coef
+        if Y.shape[1] > 1:
+            classes = Y.argmax(axis=1)
+            # A class that the earlier rows lack is new, and contradicts nothing.
+            return np.asarray((predicted.argmax(axis=1) != classes) & (self.offset[classes] > 0.0))
+        deviations = np.maximum(np.abs(Y - self.offset), np.sqrt(self.variance))
+        tolerances = np.maximum(MIN_RELATIVE_ERROR * deviations, MIN_ERROR_RATIO * self.loss**0.5)
+        return np.asarray(np.abs(Y - predicted) > tolerances).ravel()
+
+
+def note_contradiction(task: Task, rows: Rows, describe_row: Callable[[int], str]) -> Rows:
+    """Return the rows, with a note if those from some line on contradict the earlier ones."""
+    features = [k for k, column in enumerate(task.columns) if not column.is_category]
+    if not task.has_target or not 0 < len(features) <= MAX_FEATURES:
+        return rows
+    labels = [rows.y] if rows.targets is None else rows.targets.T
+    for each, y in zip(list_target_tasks(task), labels, strict=True):
+        start = find_contradiction(rows.X, features, y, len(each.target.classes))
+        if start is not None:
+            note = UserMessage(
+                f"From about {describe_row(start)} on, the rows contradict the earlier ones, which no longer predict {each.target.name}. "
+                "Check whether columns have changed places, a sensor is stuck or labels are exchanged. The rows are used as they are.",
+                cause=CONTRADICTING_ROWS,
+            )
+            return replace(rows, notes=(*rows.notes, note))
+    return rows
+
+
+def find_contradiction(
+    X: Floats, features: list[int], y: NDArray[Any], n_classes: int
+) -> int | None:
+    """Return the first of the rows that the earlier ones do not predict, or None.
+
+    Parameters
+    ----------
+    X : ndarray of shape (n_rows, n_columns)
+        The rows in the order of their file, with NaN for missing values.
+    features : list of int
+        The columns of `X` from which to predict.
+    y : ndarray of shape (n_rows,)
+        Numbers or class indices, with NaN for missing ones.
+    n_classes : int
+        The number of classes, or 0 for a numeric target.
+    """
+    oldest = np.arange(min(SAMPLE_ROWS, len(y)))
+    spread = np.arange(0, len(y), len(y) // SAMPLE_ROWS + 1)
+    sample = np.unique(np.concatenate([oldest, spread, len(y) - 1 - oldest]))
+    rows, X_sample, Y_sample = _select(X, features, y, n_classes, sample)
+    first = max(MIN_EARLIER_ROWS, MIN_ROWS_PER_FEATURE * len(features))
+    last = len(rows) - MIN_LATER_ROWS
+    if last < first:
+        return None
+    # Exchanging two of many labels concerns only a small share of the rows.
+    min_share = min(MIN_MISPREDICTED_SHARE, 1.0 / max(n_classes, 1))
+    sizes = np.unique(np.linspace(first, last, N_STARTS + 1, dtype=int)).tolist()
+    for size, next_size in zip(sizes, [*sizes[1:], last], strict=True):
+        model = _EarlierModel.fit(X_sample[:size], Y_sample[:size])
+        is_wrong = model.mark_mispredicted(X_sample, Y_sample)
+        start = _find_start(is_wrong, min_share)
+        # A later beginning gives a better model, so each one judges only the rows up to the next.
+        is_useful = n_classes > 0 or model.loss < MAX_EARLIER_LOSS * model.variance
+        if is_useful and size <= start <= next_size and _is_lasting(is_wrong, start, min_share):
+            nearby = np.arange(rows[start - MIN_LATER_ROWS], rows[start + MIN_LATER_ROWS - 1] + 1)
+            nearby, X_nearby, Y_nearby = _select(X, features, y, n_classes, nearby)
+            is_wrong = model.mark_mispredicted(X_nearby, Y_nearby)
+            return int(nearby[_find_start(is_wrong, min_share)])
+    return None
+
+
+def _select(
+    X: Floats, features: list[int], y: NDArray[Any], n_classes: int, rows: NDArray[np.intp]
+) -> tuple[NDArray[np.intp], Floats, Floats]:
+    """Return those of `rows` that have a label, with their imputed features and targets."""
+    rows = rows[~np.isnan(y[rows])]
+    selected = X[np.ix_(rows, features)]
+    is_missing = np.isnan(selected)
+    means = np.nansum(selected, axis=0) / np.maximum(np.count_nonzero(~is_missing, axis=0), 1)
+    targets = one_hot(y[rows].astype(np.intp), n_classes) if n_classes else y[rows, None]
+    return rows, np.where(is_missing, means, selected), targets
+
+
+def _find_start(is_wrong: NDArray[np.bool_], min_share: float) -> int:
+    """Return the row from which the mispredicted ones most exceed their tolerated share (CUSUM)."""
+    excess = np.cumsum(is_wrong[::-1] - min_share / 2)[::-1]
+    return int(excess.argmax())
+
+
+def _is_lasting(is_wrong: NDArray[np.bool_], start: int, min_share: float) -> bool:
+    """Return True if a model fails from `start` on, in each half of the later rows."""
+    earlier_share = (np.count_nonzero(is_wrong[:start]) + 1) / start
+    later_share = min(half.mean() for half in np.array_split(is_wrong[start:], 2))
+    return bool(later_share >= max(min_share, MIN_SHARE_RATIO * earlier_share))

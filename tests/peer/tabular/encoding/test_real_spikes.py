@@ -1,0 +1,126 @@
+"""Tests that real spikes stay, that slips are clipped, and that neither flatters a score."""
+
+import numpy as np
+import pytest
+
+from peer.learning.learned_ranges import describe_unlearned_values
+from peer.tabular.encoding.winsorizing import find_largest_real
+from peer.tabular.loader import read_rows
+from peer.tabular.mapping.column_names import LEGACY_KEY
+from peer.worker.dataset_split import load_split
+from peer.worker.file_prediction import predict_table
+from peer.worker.jobs import fit_local_model
+from protocol.cards.task_drafts import draft_task
+from protocol.cards.tasks import Column, Target
+
+N_ROWS = 600
+SPIKES = np.arange(40, N_ROWS, 47)
+COLUMNS = (Column("watts", True), Column("room", True))
+TASK = draft_task(COLUMNS, Target("water", ()), "ridge", 1e-6)
+
+
+def draw_heater(spikes=SPIKES):
+    """Return the watts, room and water of a heater that is on in the rows `spikes`."""
+    random = np.random.default_rng(0)
+    watts = random.uniform(2, 4, N_ROWS)
+    watts[spikes] = random.normal(1500, 150, len(spikes))
+    room = random.normal(20, 2, N_ROWS)
+    return np.column_stack([watts, room, room + 0.04 * watts + random.normal(0, 2, N_ROWS)]).round(
+        1
+    )
+
+
+def format_table(table):
+    return "watts,room,water\n" + "".join(",".join(map(str, row)) + "\n" for row in table.tolist())
+
+
+def test_spikes_that_the_target_follows_stay(make_file):
+    table = draw_heater()
+    rows = read_rows(TASK, make_file(format_table(table)), {})
+    np.testing.assert_array_equal(rows.X, table[:, :2])
+    assert not any(cell.n_gross for cell in rows.suspect_cells)
+
+
+def test_spikes_of_a_class_stay(make_file):
+    table = draw_heater().astype(object)
+    table[:, 2] = np.where(table[:, 0] > 100, "heating", "idle")
+    task = draft_task(COLUMNS, Target("water", ("heating", "idle")), "lda", 1e-6)
+    assert read_rows(task, make_file(format_table(table)), {}).X[SPIKES, 0].min() > 1000
+
+
+def test_spikes_of_one_constant_value_stay():
+    watts, _, water = draw_heater().T
+    watts[SPIKES] = 1500.0
+    assert find_largest_real(watts, [water]) == np.inf
+
+
+def test_overflow_code_above_real_spikes_is_clipped():
+    watts, _, water = draw_heater().T
+    watts[300] = 4294967295.0
+    assert find_largest_real(watts, [water]) == watts[SPIKES].max()
+
+
+@pytest.mark.parametrize("n_slips", [1, 2, 3, 6, 20])
+def test_slips_in_the_newest_rows_gain_no_support_from_a_counter(n_slips):
+    watts, room, _ = draw_heater([]).T
+    watts[-n_slips:] *= 1000.0
+    assert find_largest_real(watts, [room, np.arange(N_ROWS, dtype=float)]) <= 4.0
+
+
+def test_repeated_line_of_codes_is_clipped():
+    table = draw_heater([])
+    table[SPIKES] = 65535.0
+    assert find_largest_real(table[:, 0], [table[:, 1], table[:, 2]]) <= 4.0
+
+
+def test_appended_rows_never_clip_spikes_that_were_kept():
+    watts, _, water = draw_heater().T
+    # Later, the water is often hot without the heater.
+    water[200::2] = 90.0
+    is_kept = [find_largest_real(watts[:n], [water[:n]]) == np.inf for n in range(100, N_ROWS)]
+    assert all(is_kept)
+
+
+def test_rows_that_an_earlier_release_shared_stay_clipped(make_file):
+    rows = read_rows(TASK, make_file(format_table(draw_heater())), {LEGACY_KEY: "yes"})
+    assert rows.X[:, 0].max() <= 4.0
+
+
+def test_one_entry_confirms_a_column_with_its_future_values(make_file):
+    table = draw_heater([])
+    table[SPIKES, 0] = np.linspace(4100, 4900, len(SPIKES))
+    [cell] = read_rows(TASK, make_file(format_table(table[:300])), {}).suspect_cells
+    rows = read_rows(TASK, make_file(format_table(table)), dict([cell.confirmation]))
+    np.testing.assert_array_equal(rows.X, table[:, :2])
+    assert not rows.notes
+
+
+@pytest.mark.parametrize("column", [0, 2])
+@pytest.mark.parametrize("split_by", ["seed", "plan", "file"])
+def test_test_rows_are_not_clipped(make_file, tmp_path, column, split_by):
+    table = draw_heater([])
+    table[5::25, column] = np.linspace(4100, 4900, 24)
+    source = make_file(format_table(table))
+    settings = {"source": source, "holdout": 0.5}
+    if split_by == "plan":
+        settings["plans"] = str(tmp_path / "plans.json")
+    if split_by == "file":
+        settings["test"] = source
+    split = load_split(TASK, settings)
+    expected = table if split_by == "file" else table[split.test.positions]
+    np.testing.assert_array_equal(np.column_stack([split.test.X, split.test.y]), expected)
+    assert expected.max() > 4000
+    assert max(split.train.X.max(), split.train.y.max()) < 100
+
+
+def test_prediction_names_a_value_that_training_would_have_clipped(make_file):
+    source = make_file(format_table(draw_heater([300])))
+    model = fit_local_model(TASK, read_rows(TASK, source, {}))
+    *_, notes = predict_table(model, source, {}, "-", None)
+    [note] = [note for note in notes if "far beyond" in note]
+    assert note.startswith(f"watts: {draw_heater([300])[300, 0]:g} ")
+
+
+def test_prediction_is_silent_on_learned_spikes(make_file):
+    rows = read_rows(TASK, make_file(format_table(draw_heater())), {})
+    assert describe_unlearned_values(fit_local_model(TASK, rows), rows.X) == []
