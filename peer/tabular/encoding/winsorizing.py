@@ -23,6 +23,7 @@ from protocol.cards.tasks import Task
 
 from ...learning.embeddings import find_embedding
 from ...learning.encoded_dataset import Rows
+from ...learning.errors import DataError
 from ...learning.measurement_units import convert_values
 from ...learning.stats.sufficient_statistics import Floats
 from ...learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX, SuspectCell
@@ -117,8 +118,13 @@ class Winsorizer:
         """Record the suspect cell of a column, and return its gross errors if it has any."""
         name = column.name
         values = column.values
-        if self._mapped.mapping.get(name + OUTLIERS_KEY_SUFFIX) == KEEP:
+        key = name + OUTLIERS_KEY_SUFFIX
+        choice = self._mapped.mapping.get(key)
+        if choice == KEEP:
             return None
+        if choice:
+            remedy = self._mapped.request.command.format({key: KEEP})
+            raise DataError(f"The only choice for {key!r} is {KEEP!r}, not {choice!r}.", remedy)
         limit = find_largest_ordinary(values)
         if limit < np.inf and LEGACY_KEY not in self._mapped.mapping:
             others = _list_other_values(column, columns, np.abs(values) > limit)

@@ -138,6 +138,9 @@ including the Indian 1,23,456.
 AMBIGUOUS: Final = re.compile(r"[1-9]\d{0,2}[.,]\d{3}")
 """Pattern for numbers such as 1.476, whose separator could mark thousands or decimals."""
 
+PLAIN: Final = re.compile(rf"-?(?!{AMBIGUOUS.pattern}$)[0-9]{{1,20}}(\.[0-9]{{1,20}})?")
+"""Pattern for the most common numbers, which need none of the patterns above."""
+
 
 def parse_floats(cells: Sequence[str], has_decimal_comma: bool) -> tuple[list[float], list[int]]:
     """Parse cells as floats. Return the values, with NaN for missing or invalid cells, and the
@@ -182,6 +185,8 @@ def parse_formatted_number(cell: str) -> ParsedNumber | None:
     """Parse a number with optional separators, unit, currency, footnote mark and < or > prefix.
     Return None for other cells.
     """
+    if plain := PLAIN.fullmatch(cell):
+        return ParsedNumber(float(cell), decimal="." if plain[1] else "")
     footnote = FOOTNOTE.search(cell)
     if footnote is not None:
         cell = cell[: footnote.start()] + cell[footnote.end() :]

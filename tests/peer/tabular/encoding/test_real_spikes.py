@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 
+from peer.learning.errors import DataError
 from peer.learning.learned_ranges import describe_unlearned_values
 from peer.tabular.encoding.winsorizing import find_largest_real
 from peer.tabular.loader import read_rows
@@ -93,6 +94,11 @@ def test_one_entry_confirms_a_column_with_its_future_values(make_file):
     rows = read_rows(TASK, make_file(format_table(table)), dict([cell.confirmation]))
     np.testing.assert_array_equal(rows.X, table[:, :2])
     assert not rows.notes
+
+
+def test_unknown_choice_for_outliers_is_refused(make_file):
+    with pytest.raises(DataError, match="keep"):
+        read_rows(TASK, make_file(format_table(draw_heater())), {"watts: outliers": "drop"})
 
 
 @pytest.mark.parametrize("column", [0, 2])
