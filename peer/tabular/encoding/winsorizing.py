@@ -125,11 +125,12 @@ class Winsorizer:
         if choice:
             remedy = self._mapped.request.command.format({key: KEEP})
             raise DataError(f"The only choice for {key!r} is {KEEP!r}, not {choice!r}.", remedy)
+        is_confirmed = self._mark_confirmed(name, values)
         limit = find_largest_ordinary(values)
         if limit < np.inf and LEGACY_KEY not in self._mapped.mapping:
-            others = _list_other_values(column, columns, np.abs(values) > limit)
-            limit = find_largest_real(values, others)
-        is_confirmed = self._mark_confirmed(name, values)
+            is_spike = np.abs(values) > limit
+            limit = find_largest_real(values, _list_other_values(column, columns, is_spike))
+            is_confirmed |= is_spike & (np.abs(values) <= limit)
         gross_rows = np.flatnonzero((np.abs(values) > limit) & ~is_confirmed)
         if len(gross_rows):
             cell = self._describe_cell(column, int(gross_rows[0]))

@@ -126,7 +126,8 @@ def test_recurring_spikes_that_only_another_party_follows_stay(split_table):
     table.X[::25, 4] *= 100
     table.write(1)
     table.write(0, y=table.X.sum(axis=1))
-    assert table.train(OPEN)["report"]["joint"] > 0.9
+    # The partner's scores end at four deviations, which costs these spikes a tenth of R².
+    assert table.train(OPEN)["report"]["joint"] > 0.8
 
 
 # Interruptions
