@@ -56,6 +56,25 @@ The partners must differ, because two peers that have just averaged always agree
 class GossipRounds(Rounds):
     """Schedules periodic averaging with a random neighbour. If `period_s` is None, the period
     adapts to the exchange duration.
+
+    Attributes
+    ----------
+    due
+        The time at which the next exchange should begin.
+    exchange_s
+        The moving average of an exchange's duration, or 0 before the first one.
+    still
+        The number of consecutive exchanges that changed the state only negligibly.
+    failures
+        The number of consecutive failed exchanges, which sets the delay of a retry.
+    partner_now
+        The partner of the latest exchange.
+    company
+        The number of partners that were available for it.
+    agreed
+        The partners of the `still` exchanges.
+    slowdown
+        The shortest period, as a multiple of the configured or usual one. 0 sets no limit.
     """
 
     follows_plans: ClassVar = True
@@ -69,7 +88,6 @@ class GossipRounds(Rounds):
     partner_now: PeerId | None = None
     company: int = 1
     agreed: set[PeerId | None] = field(default_factory=set)
-    """Partners in the current run of negligible exchanges."""
     slowdown: float = 0.0
 
     def slow_down(self, factor: float) -> None:

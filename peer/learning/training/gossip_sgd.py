@@ -1,13 +1,14 @@
 """Gossip SGD with control variates, which trains linear models and neural networks.
 
-    local update   STEPS times: w -= g (batch gradient - h), with g = RATE / sqrt(1 + round / 20)
-    exchange       d = n_j / (n_i + n_j) (w_j - w_i); then w += d and h += GAIN d / (RATE STEPS), on
-                   both peers or neither
+    local update   STEPS times: w -= g (n / v) (batch gradient - h), where
+                   g = RATE / sqrt(1 + round / 20)
+    exchange       d = v_j / (v_i + v_j) (w_j - w_i); then w += d and
+                   h += GAIN (v / n) d / (RATE STEPS), on both peers or neither
 
-That exchange is the basic rule. Under it, a device with few rows would hardly move its partners,
-and so would block mixing between them. In the present rule (`sgd_replica.py`) it therefore averages
-with a weight v above its n rows, multiplies g by n / v, and multiplies the change of h by v / n.
-The optimum remains that of the pooled rows.
+A device has n rows and the averaging weight v. With v = n, a device with few rows would hardly move
+its partners, and so would block mixing between them. Its v therefore exceeds n, and the two factors
+keep the optimum at that of the pooled rows. This module computes the local update, and
+`sgd_replica.py` applies both steps.
 
 Plain averaging does not reach the pooled optimum on non-IID data. The control variate h estimates
 and cancels the difference between the local and the global gradient. The row-weighted updates of
