@@ -94,7 +94,7 @@ def train_together(peers, variant: str, **settings) -> np.ndarray:
 def run_script(peers, index: int, model, seed: int, variant: str, settings) -> list[float]:
     import torch
 
-    from examples.digits_cnn import load_images, measure_accuracy, train_one_epoch
+    from examples.digits_cnn import build_loader, load_images, measure_accuracy, train
 
     (images, labels), test = load_images(index, len(peers), seed)
     attack, curve = variant if index == len(peers) - 1 else None, []
@@ -108,7 +108,7 @@ def run_script(peers, index: int, model, seed: int, variant: str, settings) -> l
     with chinwag.participate(f"{variant} {seed}", model, **options, **settings) as run:
         for current in run.rounds(ROUNDS):
             curve += [measure_accuracy(model, *test)] if index == 0 else []
-            train_one_epoch(model, images, 9 - labels if attack == "label flip" else labels)
+            train(model, build_loader(images, 9 - labels if attack == "label flip" else labels))
             for weights in model.state_dict().values() if attack in ("sign flip", "noise") else ():
                 if attack == "sign flip":
                     weights.copy_(-3 * weights)
@@ -121,10 +121,10 @@ def run_script(peers, index: int, model, seed: int, variant: str, settings) -> l
 def train_pooled(seed: int) -> float:
     import torch
 
-    from examples.digits_cnn import build_model, load_images, measure_accuracy, train_one_epoch
+    from examples.digits_cnn import build_loader, build_model, load_images, measure_accuracy, train
 
     torch.manual_seed(seed)
-    model, (train, test) = build_model(), load_images(0, 1, seed)
+    model, (training, test) = build_model(), load_images(0, 1, seed)
     for _ in range(ROUNDS):
-        train_one_epoch(model, *train)
+        train(model, build_loader(*training))
     return measure_accuracy(model, *test)

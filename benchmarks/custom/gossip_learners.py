@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import importlib.resources
 import itertools
-from collections.abc import Callable, Sequence
+import math
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any
@@ -16,6 +17,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from chinwag.custom_models.equal_steps import BatchCycle
 from peer.client.model_adapters import ModelAdapter
 from peer.learning.custom_models.weight_updates import Layout, Weights
 from protocol.custom_models.task_definition import SharedTensor
@@ -72,6 +74,38 @@ def partition(examples: Examples, n_devices: int, skew: float | None, seed: int)
             return [examples.take(owners == device) for device in range(n_devices)]
 
 
+@dataclass(frozen=True)
+class Loader:
+    """A shuffling loader of examples."""
+
+    examples: Examples
+    batch_size: int
+    random: np.random.Generator
+
+    def __len__(self) -> int:
+        return math.ceil(len(self.examples.labels) / self.batch_size)
+
+    def __iter__(self) -> Iterator[Examples]:
+        order = self.random.permutation(len(self.examples.labels))
+        for start in range(0, len(order), self.batch_size):
+            yield self.examples.take(order[start : start + self.batch_size])
+
+
+class EqualSteps:
+    """The batches of each device, as `round.batches` gives them. By default, `steps` is one epoch
+    of the largest device.
+    """
+
+    def __init__(self, shares: Sequence[Examples], seed: int, batch_size: int = BATCH) -> None:
+        random = np.random.default_rng(seed)
+        loaders = [Loader(share, batch_size, random) for share in shares]
+        self.steps = max(map(len, loaders))
+        self._cycles = [BatchCycle(loader) for loader in loaders]
+
+    def take(self, device: int) -> Iterator[Examples]:
+        return itertools.islice(self._cycles[device], self.steps)
+
+
 class Perceptron:
     """A 196-64-10 network that is trained by SGD at a rate of 0.05."""
 
@@ -80,8 +114,9 @@ class Perceptron:
         self.tensors = [SharedTensor(name, "F32", shape) for name, shape in shapes.items()]
         self._layout = Layout(self.tensors)
         self._random = np.random.default_rng(seed)
-        self._shares = partition(load_digits()[0], n_devices, skew, seed)
-        self.examples = [len(share.labels) for share in self._shares]
+        shares = partition(load_digits()[0], n_devices, skew, seed)
+        self._batches = EqualSteps(shares, seed)
+        self.examples = [len(share.labels) for share in shares]
         self.initial = np.zeros(self._layout.size, np.float32)
         for tensor in self._layout.split(self.initial).values():
             if tensor.ndim == 2:
@@ -90,9 +125,7 @@ class Perceptron:
     def train(self, device: int, weights: Weights) -> Weights:
         weights = weights.copy()
         a, b, c, d = self._layout.split(weights).values()
-        order = self._random.permutation(self.examples[device])
-        for start in range(0, len(order), BATCH):
-            batch = self._shares[device].take(order[start : start + BATCH])
+        for batch in self._batches.take(device):
             hidden = np.maximum(batch.inputs @ a + b, 0)
             logits = hidden @ c + d
             error = np.exp(logits - logits.max(1, keepdims=True))
@@ -128,9 +161,8 @@ class TorchLearner:
         self._adapter = ModelAdapter(model, ())
         self.tensors = self._adapter.shared
         self._layout = Layout(self.tensors)
-        self._shares = shares
+        self._batches = EqualSteps(shares, 0, batch_size)
         self._test = test
-        self._batch_size = batch_size
         trainable = [parameter for parameter in model.parameters() if parameter.requires_grad]
         self._optimizers = [make_optimizer(trainable) for _ in shares]
         self.examples = [len(share.labels) for share in shares]
@@ -138,7 +170,7 @@ class TorchLearner:
 
     def train(self, device: int, weights: Weights) -> Weights:
         self._adapter.write(self._layout.split(weights))
-        train_epoch(self._model, self._optimizers[device], self._shares[device], self._batch_size)
+        train_batches(self._model, self._optimizers[device], self._batches.take(device))
         return self._read()
 
     def score(self, weights: Weights) -> float:
@@ -151,15 +183,14 @@ class TorchLearner:
         return weights
 
 
-def train_epoch(model: Any, optimizer: Any, examples: Examples, batch_size: int = BATCH) -> None:
+def train_batches(model: Any, optimizer: Any, batches: Iterable[Examples]) -> None:
     import torch
 
     model.train()
-    inputs = torch.from_numpy(examples.inputs)
-    labels = torch.from_numpy(examples.labels)
-    for batch in torch.randperm(len(labels)).split(batch_size):
+    for batch in batches:
         optimizer.zero_grad()
-        torch.nn.functional.cross_entropy(model(inputs[batch]), labels[batch]).backward()
+        outputs = model(torch.from_numpy(batch.inputs))
+        torch.nn.functional.cross_entropy(outputs, torch.from_numpy(batch.labels)).backward()
         optimizer.step()
 
 

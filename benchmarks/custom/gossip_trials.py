@@ -15,7 +15,7 @@ from peer.learning.custom_models.weight_updates import Layout, Weights
 from protocol.custom_models.task_definition import SharedTensor
 
 from ..gossip.tables import load_rows
-from .gossip_learners import BATCH, Examples, partition
+from .gossip_learners import BATCH, EqualSteps, Examples, partition
 from .gossip_worlds import World
 
 HIDDEN = 32
@@ -26,9 +26,9 @@ TEST_ROWS = 1500
 class Trial:
     """A world, and the script that its devices run.
 
-    `kept` is the fraction of its rows that each device keeps. `steps` limits the batches of an
-    epoch. `schedule` is a cosine decay by the script's own count of "turns", as with
-    `scheduler.step()`, or by the round's "number".
+    `kept` is the fraction of its rows that each device keeps. A round has `steps` batches, or else
+    `epochs` epochs of the largest device. `schedule` is a cosine decay by the script's own count
+    of "turns", as with `scheduler.step()`, or by the round's "number".
     """
 
     world: World
@@ -89,6 +89,8 @@ class TrialLearner:
         self.tensors = [SharedTensor(name, "F32", shape) for name, shape in shapes.items()]
         self._layout = Layout(self.tensors)
         self._shares = self._divide(training, seed)
+        self._batches = EqualSteps(self._shares, seed)
+        self._batches.steps = trial.steps or trial.epochs * self._batches.steps
         self.examples = [len(share.labels) for share in self._shares]
         self.initial = np.zeros(self._layout.size, np.float32)
         for tensor in self._layout.split(self.initial).values():
@@ -106,7 +108,7 @@ class TrialLearner:
             # The skew applies to the deciles of the target.
             classes = np.argsort(np.argsort(classes)) * 10 // len(classes)
         positions = Examples(np.arange(len(classes)), classes)
-        parts = partition(positions, len(world.epoch_s), world.skew, seed)
+        parts = partition(positions, len(world.round_s), world.skew, seed)
         shares = []
         for part, kept in zip(parts, self._trial.kept or [1] * len(parts), strict=True):
             n_rows = max(int(len(part.inputs) * kept), 1)
@@ -123,15 +125,9 @@ class TrialLearner:
                 done = self.round_number - 1
             rate *= (1 + math.cos(math.pi * min(done / trial.rounds, 1))) / 2
         state.turns += 1
-        n_rows = self.examples[device]
-        batches = []
-        for _ in range(trial.epochs):
-            order = self._random.permutation(n_rows)
-            batches += np.split(order, range(BATCH, n_rows, BATCH))[: trial.steps]
         weights = weights.copy()
-        for rows in batches:
-            batch = self._shares[device].take(rows)
-            gradient = self._compute_gradient(weights, batch, min(BATCH, n_rows))
+        for batch in self._batches.take(device):
+            gradient = self._compute_gradient(weights, batch, min(BATCH, self.examples[device]))
             step = self._compute_step(state, gradient)
             weights -= np.float32(rate) * (step + np.float32(trial.decay) * weights)
         return weights
@@ -172,13 +168,13 @@ class TrialLearner:
 
 
 def _world(
-    epoch_s: tuple[float, ...], skew: float | None, joins_at: tuple[float, ...] = ()
+    round_s: tuple[float, ...], skew: float | None, joins_at: tuple[float, ...] = ()
 ) -> World:
-    return World(epoch_s, skew, transfer_s=0.2, joins_at=joins_at)
+    return World(round_s, skew, transfer_s=0.2, joins_at=joins_at)
 
 
-def _adamw(epoch_s: tuple[float, ...], schedule: str) -> Trial:
-    return Trial(_world(epoch_s, SKEW), rate=0.01, is_adam=True, decay=0.01, schedule=schedule)
+def _adamw(round_s: tuple[float, ...], schedule: str) -> Trial:
+    return Trial(_world(round_s, SKEW), rate=0.01, is_adam=True, decay=0.01, schedule=schedule)
 
 
 EQUAL = (2, 2, 2, 2)
@@ -218,10 +214,8 @@ TRIALS = {
     "weight decay, skew, equal": Trial(_world(EQUAL, SKEW), rate=0.1, decay=0.02),
     "late joiner, own classes": Trial(_world(EQUAL, OWN, joins_at=(0, 0, 0, 45))),
     "sizes 1:20, skew": Trial(_world(EQUAL, SKEW), rows=4000, kept=(1, 0.05, 1, 0.05)),
-    "equal hardware, sizes 5:1, IID, two devices": Trial(
-        _world((5, 1), IID), rate=0.01, kept=(1, 0.2)
-    ),
-    "equal hardware, sizes 10:1:1, skew": Trial(_world((10, 1, 1), SKEW), kept=(1, 0.1, 0.1)),
+    "sizes 5:1, IID, two devices": Trial(_world((5, 5), IID), rate=0.01, kept=(1, 0.2)),
+    "sizes 10:1:1, skew": Trial(_world((10, 10, 10), SKEW), kept=(1, 0.1, 0.1)),
     "momentum, own classes, two 5x slower": Trial(_world((1, 1, 5, 5), OWN), momentum=0.9),
     "ten rounds, skew, equal": Trial(_world(EQUAL, SKEW), 10, rate=0.1),
 }

@@ -1,21 +1,19 @@
 """Unequal, sleeping and distant devices that train a model of their own, through the real core.
 
-The baselines are gossip without control variates, which is that of release 0.6.0, and plain
-asynchronous pairwise averaging for the same virtual time.
+As in the guide, every device trains the same number of steps per round. The baseline is federated
+averaging with a server, for the same rounds and steps.
 """
 
 from __future__ import annotations
 
-import heapq
 import itertools
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 import numpy as np
 
-from peer.core.custom_models.training_coordinator import CustomModels
 from peer.learning.custom_models.weight_updates import Weights
 from protocol.custom_models.task_definition import CustomTask, SharedTensor
 from scenarios.sim.custom_models import CustomSimulation, Script
@@ -31,10 +29,10 @@ class Learner(Protocol):
     initial: Weights
     examples: Sequence[int]
     round_number: int | None
-    """The round of the next epoch, which a simulation sets for learning-rate schedules."""
+    """The round of the next turn, which a simulation sets for learning-rate schedules."""
 
     def train(self, device: int, weights: Weights) -> Weights:
-        """Return the weights after one epoch on a device."""
+        """Return the weights after one round on a device."""
 
     def score(self, weights: Weights) -> float:
         """Return the test accuracy in per cent."""
@@ -51,30 +49,23 @@ class Sleep:
 class World:
     """`skew` is a Dirichlet concentration, or None if each class is on only one device.
 
-    `transfer_s` is the time in which one link carries the model in single precision. `joins_at`
-    holds the time at which each device joins, unless all are there from the start.
+    `round_s` holds each device's time for the steps of a round. `transfer_s` is the time in which
+    one link carries the model in single precision. `joins_at` holds the time at which each device
+    joins, unless all are there from the start.
     """
 
-    epoch_s: tuple[float, ...]
+    round_s: tuple[float, ...]
     skew: float | None = 0.1
     sleeps: tuple[Sleep, ...] = ()
     is_ring: bool = False
     transfer_s: float = 1 / 3
     joins_at: tuple[float, ...] = ()
 
-    def scale_epochs(self, examples: Sequence[int]) -> World:
-        """Return the world in which `epoch_s` applies to a device with the mean number of examples,
-        and an epoch's time follows the size of the data.
-        """
-        pairs = zip(self.epoch_s, examples, strict=True)
-        epoch_s = [seconds * count * len(examples) / sum(examples) for seconds, count in pairs]
-        return replace(self, epoch_s=tuple(epoch_s))
-
     def get_start(self, device: int) -> float:
         return self.joins_at[device] if self.joins_at else 0.0
 
     def list_edges(self) -> list[tuple[int, int]]:
-        n_devices = len(self.epoch_s)
+        n_devices = len(self.round_s)
         pairs = itertools.combinations(range(n_devices), 2)
         return [(a, b) for a, b in pairs if not self.is_ring or b - a in (1, n_devices - 1)]
 
@@ -115,18 +106,14 @@ WORLDS = {
 
 @dataclass(frozen=True)
 class Result:
-    """`during` is the devices' mean score over the second half of the run. `traffic` is all that a
-    device sends per epoch, in single-precision models.
-    """
+    """`traffic` is all that a device sends per round that it trains, in single-precision models."""
 
-    end: float
-    during: float
+    score: float
     traffic: float
-    seconds: float
 
 
 class WorldSimulation(CustomSimulation):
-    """A simulation that scores the models of the online devices, until they have all finished."""
+    """A simulation that runs until the online devices have finished, and scores their models."""
 
     def __init__(
         self, world: World, learner: Learner, settings: Mapping[str, Any], seed: int
@@ -134,9 +121,8 @@ class WorldSimulation(CustomSimulation):
         self._plan = world
         self._learner = learner
         self._finished: set[int] = set()
-        self._curve: list[tuple[float, list[Weights]]] = []
-        self._epochs = 0
-        scripts = [self._make_script(device) for device in range(len(world.epoch_s))]
+        self._turns = 0
+        scripts = [self._make_script(device) for device in range(len(world.round_s))]
         faults = []
         for sleep in world.sleeps:
             until = sleep.end_s if math.isfinite(sleep.end_s) else None
@@ -153,32 +139,28 @@ class WorldSimulation(CustomSimulation):
             faults=tuple(faults),
             weather=weather,
             seconds=MAX_SECONDS,
-            sample_every_s=min(world.epoch_s),
+            sample_every_s=min(world.round_s),
         )
 
-    def measure(self, n_samples: int = 6) -> Result:
-        """Run the simulation. `n_samples` moments of its second half are scored."""
+    def measure(self) -> Result:
         violations = self.run().violations
         assert not violations, violations
         assert self._is_over(), "the devices did not finish"
-        seconds, final = self._curve[-1]
-        half = [models for time_s, models in self._curve[:-1] if time_s > seconds / 2 and models]
-        samples = half[:: max(len(half) // n_samples, 1)] if n_samples else []
-        scores = [self._learner.score(weights) for models in samples for weights in models]
-        distinct = {weights.tobytes(): weights for weights in final}
-        end = np.mean([self._learner.score(weights) for weights in distinct.values()])
-        traffic = sum(self.network.bytes_sent) / self._epochs / self._learner.initial.nbytes
-        return Result(float(end), float(np.mean(scores or [math.nan])), traffic, seconds)
+        checkpoints = [self.get_protocol(host).run.checkpoint for host in self.hosts if host.is_up]
+        distinct = {each.progress.digest: each.state[0] for each in checkpoints}
+        score = np.mean([self._learner.score(weights) for weights in distinct.values()])
+        traffic = sum(self.network.bytes_sent) / self._turns / self._learner.initial.nbytes
+        return Result(float(score), traffic)
 
     def _make_script(self, device: int) -> Script:
         def train(weights: Weights) -> tuple[Weights, dict[str, float]]:
-            self._epochs += 1
+            self._turns += 1
             checkpoint = self.get_protocol(self.hosts[device]).run.checkpoint
             self._learner.round_number = checkpoint.progress.round + 1
             return self._learner.train(device, weights), {}
 
         examples = self._learner.examples[device]
-        return Script(train, examples, self._plan.epoch_s[device], self._plan.get_start(device))
+        return Script(train, examples, self._plan.round_s[device], self._plan.get_start(device))
 
     def _draft_task(
         self,
@@ -187,13 +169,6 @@ class WorldSimulation(CustomSimulation):
         fields: Mapping[str, Any],
     ) -> CustomTask:
         return super()._draft_task(self._learner.tensors, settings, fields)
-
-    def _sample(self) -> None:
-        super()._sample()
-        tables = [host.node.extensions.get(CustomModels).runs for host in self.hosts if host.is_up]
-        runs = [table[self.task_id] for table in tables if self.task_id in table]
-        models = [run.checkpoint.state[0].copy() for run in runs if run.checkpoint is not None]
-        self._curve.append((self.queue.now, models))
 
     def _record_event(self, host: int, kind: str, facts: Mapping[str, Any]) -> None:
         super()._record_event(host, kind, facts)
@@ -205,36 +180,11 @@ class WorldSimulation(CustomSimulation):
         return self._finished >= {each for each in devices if self._plan.is_on(each, MAX_SECONDS)}
 
 
-def run_plain_gossip(world: World, learner: Learner, seconds: float, seed: int) -> float:
-    """Return the score of averaging with a random neighbour after each epoch.
-
-    Transfers are in single precision. The final average of the online devices is free.
-    """
-    random = np.random.default_rng(seed)
-    devices = range(len(world.epoch_s))
-    weights = [learner.initial.copy() for _ in devices]
-    starts = [learner.initial for _ in devices]
-    events = [(world.epoch_s[device] + random.random() / 6, device) for device in devices]
-    heapq.heapify(events)
-    while events[0][0] <= seconds:
-        now, device = heapq.heappop(events)
-        edges = [edge for edge in world.list_edges() if device in edge]
-        partners = [sum(edge) - device for edge in edges]
-        partners = [partner for partner in partners if world.is_on(partner, now)]
-        if world.is_on(device, now) and partners:
-            weights[device] += learner.train(device, starts[device]) - starts[device]
-            pair = [device, int(random.choice(partners))]
-            mean = _average(weights, learner.examples, pair)
-            for member in pair:
-                weights[member] = mean.copy()
-        starts[device] = weights[device].copy()
-        epoch_s = world.epoch_s[device] * random.uniform(0.95, 1.05)
-        heapq.heappush(events, (now + world.transfer_s + epoch_s, device))
-    online = [device for device in devices if world.is_on(device, seconds)]
-    return learner.score(_average(weights, learner.examples, online))
-
-
-def _average(weights: Sequence[Weights], examples: Sequence[int], devices: list[int]) -> Weights:
-    counts = [examples[device] for device in devices]
-    mean = np.average([weights[device] for device in devices], axis=0, weights=counts)
-    return mean.astype(np.float32)
+def run_federated_averaging(learner: Learner, rounds: int) -> float:
+    """Return the score of FedAvg with a server, which waits for every device in every round."""
+    weights = learner.initial
+    for number in range(1, rounds + 1):
+        learner.round_number = number
+        models = [learner.train(device, weights) for device in range(len(learner.examples))]
+        weights = np.average(models, axis=0, weights=learner.examples).astype(np.float32)
+    return learner.score(weights)

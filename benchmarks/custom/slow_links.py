@@ -19,12 +19,23 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+
 from peer.client import subprocesses
 from scenarios.lan import Lan
 from scenarios.testbed.devices import Device, provision_network, until
 
 from ..table import Row
-from .gossip_learners import N_CLASSES, SIDE, load_digits, measure_accuracy, partition, train_epoch
+from .gossip_learners import (
+    BATCH,
+    N_CLASSES,
+    SIDE,
+    Loader,
+    load_digits,
+    measure_accuracy,
+    partition,
+    train_batches,
+)
 
 DEVICES = 4
 LINK_KBIT = 20_000
@@ -139,18 +150,21 @@ class Participant:
 
         training, self.test = load_digits()
         self.share = partition(training, DEVICES, 0.1, SEED)[index]
+        self.loader = Loader(self.share, BATCH, np.random.default_rng(index))
         self.model = build_model()
         self.optimizer = torch.optim.SGD(self.model.parameters(), 0.05)
         # PyTorch initializes itself during its first steps.
         measure_accuracy(self.model, self.test)
         spare = build_model()
-        train_epoch(spare, torch.optim.SGD(spare.parameters(), 0.05), self.share.take(slice(32)))
+        train_batches(
+            spare, torch.optim.SGD(spare.parameters(), 0.05), [self.share.take(slice(32))]
+        )
         print("ready", flush=True)
         sys.stdin.read()
         self.started_at = time.monotonic()
 
     def train(self) -> None:
-        train_epoch(self.model, self.optimizer, self.share)
+        train_batches(self.model, self.optimizer, self.loader)
 
     def report_if_done(self, rounds: int, training_s: float = 0.0) -> None:
         seconds = time.monotonic() - self.started_at

@@ -9,6 +9,7 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -36,6 +37,14 @@ from protocol.custom_models.task_builder import (
 from protocol.custom_models.task_definition import CustomTask, compute_min_quorum, open_custom_task
 from protocol.wire import WireError
 
+from .equal_steps import (
+    UNEQUAL_EPOCHS_WARNING,
+    Batch,
+    BatchCycle,
+    compute_size_ratio,
+    follows_sizes,
+    is_very_unequal,
+)
 from .run_results import RoundReport
 from .stored_tensors import (
     load_reported_round,
@@ -90,7 +99,7 @@ def participate(
 
         with chinwag.participate("birdsong", model) as run:
             for round in run.rounds(50):
-                loss = train_one_epoch(model, loader)
+                loss = train(model, round.batches(loader, 200))
                 round.submit(examples=len(loader.dataset), metrics={"loss": loss})
 
     Parameters
@@ -160,6 +169,9 @@ class Round:
 
     def __init__(self, run: TrainingRun, turn: Instruction, earlier_rounds: int = 0) -> None:
         self._run = run
+        self._earlier_cycles = run.cycles
+        self.cycles: dict[int, BatchCycle[Any]] = {}
+        """The loaders of this round by their ids. The others, and their workers, are released."""
         self._turn = turn
         self.number: int = earlier_rounds + turn.round + 1
         self.metrics: dict[str, float] = turn.metrics
@@ -168,6 +180,26 @@ class Round:
         that the new update differs.
         """
         self.state = "open"
+
+    def batches(self, loader: Iterable[Batch], steps: int) -> Iterator[Batch]:
+        """Return the next `steps` batches of a loader, or of any other iterable.
+
+        A round continues where the last one stopped, and the loader is started again whenever it
+        ends, so that it reshuffles. Use the same number on every device, such as the batches in one
+        epoch of the largest, and still submit the size of the whole dataset as `examples`. A small
+        device then passes its data several times per round, which a DP-SGD accountant must count.
+
+        Raises ValueError if `steps` is no positive integer, or the loader is empty or exhausted.
+        """
+        if not hasattr(steps, "__index__") or steps < 1:
+            raise ModelError(f"steps must be a positive number of batches, not {steps!r}.")
+        if not isinstance(loader, Iterable) and not hasattr(loader, "__getitem__"):
+            raise ModelError(f"Batches come from a loader or an iterable, not from {loader!r}.")
+        # Each cycle refers to its loader, so no other object can have that id.
+        key = id(loader)
+        if key not in self.cycles:
+            self.cycles[key] = self._earlier_cycles.get(key) or BatchCycle(loader)
+        return islice(self.cycles[key], steps)
 
     def submit(self, examples: int, metrics: Mapping[str, Any] | None = None) -> None:
         """Contribute the model's current weights, which were trained on `examples` examples.
@@ -226,6 +258,10 @@ class TrainingRun:
         self._version = ""
         self._announced_round = 0
         self._last_number = 0
+        self._n_turns = 0
+        self._examples = 0
+        self.cycles: dict[int, BatchCycle[Any]] = {}
+        """The loaders from which the last round that used any has taken batches."""
         if (found := find_task(home, name)) is not None:
             self._attach(found.id)
 
@@ -236,6 +272,7 @@ class TrainingRun:
         self.close()
 
     def close(self) -> None:
+        self.cycles = {}
         if self._client is not None:
             self._client.close()
 
@@ -282,8 +319,11 @@ class TrainingRun:
                 "chinwag task accept TASK",
                 Exit.REFUSED,
             )
+        self._check_pace(turn)
         if turn.state == "ended":
             self._reporter.report(turn.why or "the task has ended")
+            if turn.warning:
+                self._reporter.warn(turn.warning)
         else:
             self._reporter.report(f"this script stops after round {count}")
 
@@ -346,6 +386,7 @@ class TrainingRun:
                 "the update is all zeros; check that the optimizer trains the model that was passed to participate()"
             )
         delta = self._encode_change()
+        self._examples = examples
         save_local_layers(self._home, self._task_id, self._adapter)
         self._reporter.start_waiting()
         header = {
@@ -569,13 +610,33 @@ class TrainingRun:
         if current.number > self._last_number + 1:
             self._reporter.warn(SKIPPED_ROUNDS_WARNING)
         self._last_number = current.number
+        self._n_turns += 1
+        # The first turn includes a framework's warm-up, and each check costs a request.
+        if self._n_turns > 2 and self._n_turns.bit_count() == 1:
+            self._check_pace(turn)
         yield current
+        self.cycles = current.cycles or self.cycles
         if current.state == "open":
             raise ModelError(
                 f"Round {current.number} ended without a call to round.submit(examples=...)."
             )
         if current.state == "refused":
             self._version = ""
+
+    def _check_pace(self, turn: Instruction) -> None:
+        """Warn if the script seems to train whole epochs on very unequal devices.
+
+        This uses only the round's totals and the devices' times, which masks do not hide.
+        """
+        size_ratio = compute_size_ratio(self._examples, turn.examples, turn.devices)
+        if self.cycles or self._n_turns < 2 or not is_very_unequal(size_ratio):
+            return
+        name = Control.of(self._home).get("/status")["name"]
+        devices = self._read_status().get("devices", ())
+        times = {device["name"]: device["seconds_per_round"] for device in devices}
+        own_s = times.pop(name, None)
+        if own_s and follows_sizes(size_ratio, own_s, [each for each in times.values() if each]):
+            self._reporter.warn(UNEQUAL_EPOCHS_WARNING)
 
     def _wait_for_turn(self, count: int | None) -> Instruction:
         assert self._client is not None

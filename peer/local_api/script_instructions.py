@@ -21,6 +21,8 @@ class Instruction(Struct, frozen=True):
         Whether weights accompany the line, and whether they are in the shared memory.
     version
         The name of those weights, which the script quotes so that they are not sent again.
+    warning
+        The participants whose updates the final model lacks, and the remedy.
     round
         The number of completed rounds.
     devices, examples, metrics
@@ -36,6 +38,7 @@ class Instruction(Struct, frozen=True):
     is_buffered: bool = False
     version: str = ""
     notice: str | None = None
+    warning: str | None = None
     round: int = 0
     devices: int = 0
     examples: int = 0

@@ -43,6 +43,8 @@ def format_custom_status(task: TaskStatus) -> list[str]:
     total = "" if run.is_endless else f" of {run.rounds:,}"
     lines = [f"  task {task.name} (custom)   {task.state}   round {run.round:,}{total}{cluster}"]
     lines += [f"    {text}" for text in (task.why, task.notice) if text]
+    if task.warning:
+        lines.append(f"    warning: {task.warning}")
     if run.epsilon is not None:
         lines.append(f"    epsilon {run.epsilon:.3g} spent, for this device's data as a whole")
     for latest in run.history[-1:]:
@@ -109,14 +111,17 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
     """
     import safetensors.numpy
 
+    from protocol.custom_models.messages import CUSTOM
     from protocol.custom_models.task_definition import open_custom_task
 
+    from ...core.custom_models.training_run import describe_missing_devices, get_missing_key
     from ...home.atomic_files import write_atomic
     from ...home.store import read_saved
 
+    saved = read_saved(out.home)
     tasks = {
         task_id: task
-        for task_id, stored in read_saved(out.home).tasks.items()
+        for task_id, stored in saved.tasks.items()
         if (task := open_custom_task(stored.card))
     }
     matches = [
@@ -148,6 +153,10 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
             "round": completed,
             "protocol": task.protocol,
         }
+        missing = json.loads(saved.values.get(CUSTOM, {}).get(get_missing_key(task_id), b"[]"))
+        if missing:
+            facts["missing_devices"] = missing
+            out.print_info(f"{out.bad('warning')}: {describe_missing_devices(missing)}")
         tensors = _remove_wrapper_names(out, tensors)
     metadata = {"format": "pt", "chinwag.custom": json.dumps(facts)}
     write_atomic(target, _sort_metadata(safetensors.numpy.save(tensors, metadata)))

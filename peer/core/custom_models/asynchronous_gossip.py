@@ -18,6 +18,7 @@ from typing import Final
 from protocol.custom_models.gossip_messages import GossipContributor, PayloadRequest
 from protocol.custom_models.messages import (
     CUSTOM,
+    MAX_CONTRIBUTORS,
     MAX_EXAMPLES,
     ModelRefusal,
     RunStatus,
@@ -123,6 +124,19 @@ class AsynchronousGossip(RoundProtocol):
             )
             devices.append(device)
         return devices
+
+    def _list_omitted(self, participants: set[PeerId]) -> set[PeerId]:
+        assert self.run.checkpoint is not None
+        history = self.run.checkpoint.progress.history
+        n_averaged = history[-1].devices if history else 0
+        if not 0 < n_averaged < len(participants):
+            return set()
+        included = {contributor.peer for contributor in self._models.table.list_contributors()}
+        omitted = {peer for peer in participants if peer not in included}
+        # A device that has missed the exchanges knows only about its own updates.
+        if not n_averaged <= len(included) < MAX_CONTRIBUTORS:
+            return omitted & {self.me}
+        return omitted
 
     def _describe_contributor(self, contributor: GossipContributor) -> str:
         status = self.channel.peers.get(PeerId(contributor.peer))
@@ -417,7 +431,8 @@ class AsynchronousGossip(RoundProtocol):
         present = self._models.table.list_present(replica.round, now)
         self._present = {member.peer for member in present}
         reports = training.exchanges.reports
-        recent = [report for peer, report in reports.items() if peer in self._present]
+        active = self._present & set(filter(self.channel.is_training, reports))
+        recent = [report for peer, report in reports.items() if peer in active]
         average = merge_metrics([replica.metrics, *recent])
         state = replica.weights[None].copy()
         if average is None or not present:

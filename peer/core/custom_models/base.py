@@ -9,6 +9,7 @@ changes; `advance` makes all decisions.
 from __future__ import annotations
 
 import hashlib
+import json
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
@@ -40,7 +41,7 @@ from ..persisted_records import StoreValue
 from .checkpoints import Checkpoint, StoreCheckpoint
 from .model_transfers import Transfers
 from .peer_messaging import Channel
-from .training_run import CustomRun, DeviceShare
+from .training_run import CustomRun, DeviceShare, get_missing_key
 
 MIN_TURN_S: Final = 0.03
 """Minimum seconds between turns. A round takes up to nine messages per link, of which four are
@@ -155,6 +156,10 @@ class RoundProtocol(ABC):
     def _list_private_values(self) -> list[StoreValue]:
         """Return the other records that are stored with the latest checkpoint."""
         return []
+
+    def _list_omitted(self, participants: set[PeerId]) -> set[PeerId]:
+        """Return those of the `participants` whose updates the checkpoint is known to lack."""
+        return set()
 
     # The script
 
@@ -522,10 +527,23 @@ class RoundProtocol(ABC):
         state = checkpoint.state[:1] if self._is_finished else checkpoint.state
         stored = Checkpoint(checkpoint.progress, state)
         latest = StoreCheckpoint(self.run.task_id, "latest", stored, private_rows)
-        write = Persist((latest, *self._list_private_values()))
+        write = Persist((latest, *self._list_private_values(), *self._record_missing()))
         if self._is_finished:
             return [write, RoundsFinished(self.task.name, round=self._round)]
         return [write]
+
+    def _record_missing(self) -> list[StoreValue]:
+        """Update the run's `missing` devices, and return the request to store any change."""
+        channel = self.channel
+        participants = {self.me, *channel.peers}
+        # The cluster of a device that is offline is unknown.
+        if not self.run.cluster and not any(each.cluster for each in channel.received.values()):
+            participants.update(channel.context.view.list_participants(self.run.task_id))
+        missing = tuple(channel.list_names(self._list_omitted(participants)))
+        if missing == self.run.missing:
+            return []
+        self.run.missing = missing
+        return [StoreValue(CUSTOM, get_missing_key(self.run.task_id), json.dumps(missing).encode())]
 
     def save_if_best(self, progress: Progress) -> list[Action]:
         """Save the current weights as the best checkpoint if the training history `progress`

@@ -3,10 +3,10 @@
     update      w += update + h
     exchange    d = m_j / (m_i + m_j) (w_j - w_i); then w += d and h += 0.4 d m / n, on both devices
 
-This is the rule of the built-in models (`gossip_sgd.py`), applied outside the user's optimizer. The
-weight m starts at the device's n examples and fades until its next update. The changes of n h in an
-exchange are opposite, so their sum over all devices stays zero. The weights can therefore rest only
-where the sum of n times the update is zero, however often each device trains.
+This is the rule of the built-in models (`sgd_replica.py`), applied outside the user's optimizer.
+The weight m starts at the device's n examples and fades until its next update. The changes of n h
+in an exchange are opposite, so their sum over all devices stays zero. The weights can therefore
+rest only where the sum of n times the update is zero, however often each device trains.
 
 The others' control variates stand in for a device that is switched off, and the absence anchor
 keeps them from following that estimate too far. `delay_compensation.py` corrects an update for the
@@ -159,10 +159,13 @@ class Replica:
     def become_relay(self) -> None:
         """Only pass the model on until the next update, provided that the last one was exchanged.
 
-        With a fading weight, a device whose script has stopped would separate its neighbours.
+        With a fading weight, a device whose script has stopped would separate its neighbours. Its
+        metrics describe an earlier model, so only its count of examples remains.
         """
         if self._age:
             self._age = RELAY_AGE
+        if self._age and self.metrics is not None:
+            self.metrics = MetricAverage(1, self.metrics.examples, (), (), ())
 
     def apply_update(
         self, update: Update, start: Weights, took_ms: int, round: int, now: float

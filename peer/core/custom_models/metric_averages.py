@@ -20,15 +20,16 @@ def read_metrics(update: Update) -> MetricAverage:
 
 
 def merge_metrics(averages: Iterable[MetricAverage | None]) -> MetricAverage | None:
-    """Average the metrics that the first entry names, each over the entries that have it. Entries
-    that are None are skipped.
+    """Average the metrics of the first entry that has any, each over the entries that have it.
+    Entries that are None are skipped.
     """
     present = [average for average in averages if average is not None]
     if not present:
         return None
+    names = next((average.names for average in present if average.names), ())
     values = []
     counts = []
-    for name in present[0].names:
+    for name in names:
         reports = [(each, each.names.index(name)) for each in present if name in each.names]
         weights = [report.counts[index] for report, index in reports]
         mean = np.average([report.values[index] for report, index in reports], weights=weights)
@@ -36,7 +37,7 @@ def merge_metrics(averages: Iterable[MetricAverage | None]) -> MetricAverage | N
         counts.append(min(sum(weights), MAX_EXAMPLES))
     devices = min(sum(average.devices for average in present), MAX_DEVICES)
     examples = min(sum(average.examples for average in present), MAX_EXAMPLES)
-    return MetricAverage(devices, examples, present[0].names, tuple(values), tuple(counts))
+    return MetricAverage(devices, examples, names, tuple(values), tuple(counts))
 
 
 def summarize(round: int, average: MetricAverage) -> RoundSummary:

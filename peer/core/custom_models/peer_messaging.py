@@ -86,9 +86,10 @@ class Channel:
 
     def is_gossip_neighbour(self, peer: PeerId) -> bool:
         """Return False if a participant is reached only through other participants that train."""
-        return self.context.links.is_gossip_neighbour(peer, self._is_training)
+        return self.context.links.is_gossip_neighbour(peer, self.is_training)
 
-    def _is_training(self, peer: PeerId) -> bool:
+    def is_training(self, peer: PeerId) -> bool:
+        """Return True if a connected participant's script runs and has not finished."""
         return peer in self.peers and self.peers[peer].phase not in ("idle", "finished")
 
     def is_paced(self, peer: PeerId) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from protocol.custom_models.messages import Roster
+from protocol.custom_models.messages import MAX_CONTRIBUTORS, Roster
 from protocol.custom_models.task_definition import MAX_8_BIT_ROSTER, OPTIMIZER_SLOTS
 from protocol.membership.identity import PeerId
 
@@ -67,6 +67,12 @@ class SynchronousProtocol(RosterProtocol):
     def _list_contributors(self) -> list[PeerId]:
         contributors = self.run.checkpoint.progress.contributors if self.run.checkpoint else None
         return [PeerId(peer) for peer in contributors or ()]
+
+    def _list_omitted(self, participants: set[PeerId]) -> set[PeerId]:
+        included = self._list_contributors() or self._fixed_members or ()
+        if not 0 < len(included) < MAX_CONTRIBUTORS:
+            return set()
+        return participants.difference(included)
 
     def _finish_if_spent(self) -> bool:
         """Make the current model final if repeated rounds have used up this device's privacy

@@ -4,7 +4,7 @@ device's owner.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, Protocol
 
@@ -24,7 +24,7 @@ from ...consent.short_forms import build_custom_form
 from ...privacy.device_level import compute_epsilon, compute_rho
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ...status.wording import Subject, describe_wait
-from ...text.formatting import format_bytes
+from ...text.formatting import format_bytes, join_names
 from ..events import TaskId
 from ..tasks.participation_status import TaskState, explain_denial
 from ..tasks.status_fields import TaskStatus, TrainingFields
@@ -101,6 +101,15 @@ class CustomRun:
     bytes_received: int = 0
     gossip_record: bytes | None = None
     """The encoded state of asynchronous gossip that was stored with the checkpoint."""
+    missing: tuple[str, ...] = ()
+    """The names of the participants whose updates the stored checkpoint is known to lack."""
+
+    @property
+    def warning(self) -> str | None:
+        """The warning that the model of a task that has ended lacks some participants."""
+        if not self.missing or self._find_state().name != "ended":
+            return None
+        return describe_missing_devices(self.missing)
 
     @property
     def gossip_key(self) -> str:
@@ -235,6 +244,7 @@ class CustomRun:
         return {
             **status,
             "notice": self.notice,
+            "warning": self.warning,
             "peers": history[-1].devices if history else None,
             "rows_total": history[-1].examples if history else None,
             "exchanges": training["round"],
@@ -269,6 +279,19 @@ class CustomRun:
         if self.protocol is None or self.protocol.script == "absent":
             return TaskState("listening", Wait(WaitCause.NO_SCRIPT))
         return TaskState("running", self.protocol.find_wait())
+
+
+def get_missing_key(task_id: bytes) -> str:
+    """Return the key of the stored value that holds `CustomRun.missing` as a JSON list."""
+    return f"missing/{task_id.hex()}"
+
+
+def describe_missing_devices(names: Sequence[str]) -> str:
+    """Return the warning about the participants that a model lacks, with the remedy."""
+    return (
+        f"the model holds no update from {join_names(names)}; start every script in time, and train "
+        "fewer steps per round or set a longer deadline in a new task"
+    )
 
 
 def _describe_stop(task: CustomTask, progress: Progress) -> str:

@@ -192,6 +192,7 @@ class TurnHeader(msgspec.Struct, kw_only=True):
     base: str | UnsetType = UNSET
     version: str | UnsetType = UNSET
     notice: str | UnsetType | None = UNSET
+    warning: str | UnsetType | None = UNSET
     has_weights: bool = False
     metrics: dict[str, float] | UnsetType = UNSET
     devices: int | UnsetType = UNSET
@@ -550,6 +551,7 @@ def _describe_turn(protocol: RoundProtocol, query: TurnQuery) -> TurnHeader:
     header.base = turn.base.hex()
     header.version = turn.version
     header.notice = protocol.run.notice
+    header.warning = protocol.run.warning
     header.has_weights = turn.version != query.have or action == "stop"
     header.metrics = {}
     if progress.history:

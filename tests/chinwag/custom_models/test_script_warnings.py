@@ -1,16 +1,22 @@
 """The refusals and warnings that keep a script from a wrong model."""
 
+import json
+import threading
 import time
 
 import numpy as np
 import pytest
+import safetensors
 from sklearn.cluster import MiniBatchKMeans
 
 import chinwag
+from chinwag.custom_models.equal_steps import UNEQUAL_EPOCHS_WARNING
 from chinwag.custom_models.local_test_network import start_local_peers
 from chinwag.custom_models.training_loop import NOT_FINITE_ADVICE, SKIPPED_ROUNDS_WARNING
 from peer.client.frozen_checksums import encode_buffer_checksums
 from peer.client.model_adapters import ModelAdapter, ModelError
+from peer.core.custom_models.training_run import describe_missing_devices
+from peer.local_api.api_client import Control
 from protocol.custom_models.task_builder import draft_custom_task
 from tests.chinwag.custom_models.harness import train_together
 
@@ -94,3 +100,47 @@ def test_script_that_skips_rounds_is_warned_once(peers, capsys):
     train_together(peers, "skips", [make_model() for _ in peers], train, 25, protocol="gossip")
     assert len(numbers) < 20
     assert capsys.readouterr().err.count(SKIPPED_ROUNDS_WARNING) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("protocol", "uses_batches"), [("synchronous", False), ("gossip", False), ("gossip", True)]
+)
+def test_whole_epochs_on_unequal_devices_are_warned_of_once(peers, capsys, protocol, uses_batches):
+    def train(index, model, current):
+        examples = 2000 if index == 0 else 100
+        model["w"] += sum(current.batches([1], 2)) if uses_batches else 1
+        time.sleep(examples / 4000)
+        current.submit(examples=examples)
+
+    models = [make_model() for _ in peers]
+    train_together(peers, f"{protocol} {uses_batches}", models, train, 3, protocol=protocol)
+    n_warned = capsys.readouterr().err.count(UNEQUAL_EPOCHS_WARNING)
+    assert n_warned in ((0,) if uses_batches else (1, 2, 3))
+
+
+@pytest.mark.slow
+def test_device_that_the_final_model_lacks_is_named_everywhere(peers, capsys, tmp_path):
+    has_ended = threading.Event()
+    control = Control.of(peers[0].home)
+
+    def train(index, model, current):
+        model["w"] += 1
+        while index == 2 and not has_ended.wait(0.1):
+            if get_status()["state"] == "ended":
+                has_ended.set()
+        current.submit(examples=5)
+
+    def get_status():
+        return next(task for task in control.get("/status")["tasks"] if task["name"] == "late")
+
+    models = [make_model() for _ in peers]
+    train_together(peers, "late", models, train, 3, protocol="gossip", deadline=1)
+    name = Control.of(peers[2].home).get("/status")["name"]
+    warning = describe_missing_devices([name])
+    assert capsys.readouterr().err.count(warning) == 3
+    assert get_status()["warning"] == warning
+    path = tmp_path / "late.safetensors"
+    chinwag.main(["--home", str(peers[0].home), "model", "export", "late", "-o", str(path)])
+    with safetensors.safe_open(path, "numpy") as file:
+        assert json.loads(file.metadata()["chinwag.custom"])["missing_devices"] == [name]

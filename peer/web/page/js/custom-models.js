@@ -58,6 +58,7 @@ function renderProgress(task) {
 		traffic = task.bytes_sent ? ` ${formatBytes(task.bytes_sent)} sent.` : "";
 	return [
 		task.wait && h("p", {}, task.wait.text),
+		task.warning && h("p", { class: "trouble" }, `${capitalize(task.warning)}.`),
 		task.notice && h("p", {}, `${capitalize(task.notice)}.`),
 		task.custom.epsilon != null && h("p", {}, `Privacy spent so far: ε ${task.custom.epsilon.toFixed(2)}.`),
 		latest && h("p", { class: "soft" }, `Last round: ${pluralize(latest.devices, "device")}${place}, ${pluralize(latest.examples, "example")}.${traffic}`),

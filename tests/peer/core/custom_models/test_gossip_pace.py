@@ -251,3 +251,26 @@ def test_first_round_waits_for_a_script_that_only_a_neighbour_knows_of():
     finish(run)
     assert min(list_times(run, 1, "round.completed")) > 1.5
     assert get_checkpoint(run, 1).progress.history[-1].devices == 4
+
+
+def list_missing(run):
+    return [run.get_protocol(host).run.missing for host in run.hosts if host.is_up]
+
+
+@pytest.mark.parametrize("protocol", ["gossip", "synchronous"])
+@pytest.mark.parametrize(("slowest_s", "missing"), [(0.3, ()), (60.0, ("peer-3",))])
+def test_finished_task_names_the_device_that_it_lacks(protocol, slowest_s, missing):
+    scripts = [*(make_counter(0.1) for _ in range(3)), make_counter(slowest_s)]
+    run = simulate(scripts, protocol=protocol, rounds=4, deadline=1, seconds=12)
+    assert get_checkpoint(run, 0).progress.stopped
+    assert list_missing(run)[:3] == [missing] * 3
+
+
+def test_metric_of_a_stopped_script_is_not_counted_again():
+    scripts = [Script(lambda w, k=k: (w + 1, {"loss": k // 2}), seconds=0.1) for k in range(3)]
+    run = build(scripts, protocol="gossip", rounds=30, seconds=12)
+    run.queue.after(2.0, run.command, (run.hosts[2], "attach", False))
+    finish(run)
+    history = get_checkpoint(run, 0).progress.history
+    assert any(summary.metrics["loss"] > 0 for summary in history[:8])
+    assert [summary.metrics["loss"] for summary in history[-3:]] == [0, 0, 0]

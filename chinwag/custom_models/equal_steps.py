@@ -1,0 +1,81 @@
+"""Equal numbers of training steps on devices that hold unequal amounts of data.
+
+An epoch's update grows with a device's examples, and is then weighted by them again, so a small
+device counts by the square of its share. Under gossip, small devices also use up the rounds. The
+same number of steps on every device avoids both.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from statistics import fmean
+from typing import Final, Generic, TypeVar
+
+from peer.client.model_adapters import ModelError
+
+Batch = TypeVar("Batch")
+
+MIN_SIZE_RATIO: Final = 3.0
+"""Ratio between a device's examples and the others' mean above which whole epochs do harm."""
+
+TIME_EXPONENTS: Final = (0.6, 1.3)
+"""Training times follow the sizes if their ratio is that of the sizes to a power in this range. A
+fixed cost per round, such as a validation, lowers the power.
+"""
+
+UNEQUAL_EPOCHS_WARNING: Final = (
+    "the devices hold very unequal amounts of data, and their training times follow them; if the "
+    "script trains whole epochs, the model will be poor, so train the same number of steps on "
+    "every device, as in `for batch in round.batches(loader, 200)`"
+)
+
+
+class BatchCycle(Generic[Batch]):
+    """An endless iterator over a loader, which it starts again at the end of each pass.
+
+    Unlike `itertools.cycle`, it keeps no batches, and a loader that shuffles does so in each pass.
+    """
+
+    def __init__(self, loader: Iterable[Batch]) -> None:
+        self.loader = loader
+        self._batches: Iterator[Batch] = iter(())
+
+    def __iter__(self) -> Iterator[Batch]:
+        return self
+
+    def __next__(self) -> Batch:
+        for batch in self._batches:
+            return batch
+        self._batches = iter(self.loader)
+        for batch in self._batches:
+            return batch
+        if self._batches is self.loader:
+            raise ModelError(
+                "The iterator of batches is exhausted, and cannot be started again. Pass the "
+                "loader itself, a list, or an endless generator."
+            )
+        raise ModelError(
+            "The loader yields no batch. Check that it has data that can be read repeatedly, and "
+            "that drop_last does not discard its only batch."
+        )
+
+
+def compute_size_ratio(own_examples: int, all_examples: int, n_devices: int) -> float:
+    """Return the ratio of a device's examples to the others' mean, or 1 if that is unknown."""
+    if n_devices < 2 or not 0 < own_examples < all_examples:
+        return 1.0
+    return own_examples * (n_devices - 1) / (all_examples - own_examples)
+
+
+def is_very_unequal(size_ratio: float) -> bool:
+    return max(size_ratio, 1.0 / size_ratio) > MIN_SIZE_RATIO
+
+
+def follows_sizes(size_ratio: float, own_s: float, others_s: Sequence[float]) -> bool:
+    """Return True if very unequal devices need about the time that whole epochs would take."""
+    if not is_very_unequal(size_ratio) or not others_s:
+        return False
+    exponent = math.log(own_s / fmean(others_s)) / math.log(size_ratio)
+    low, high = TIME_EXPONENTS
+    return low <= exponent <= high
