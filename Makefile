@@ -3,6 +3,7 @@
 # make gate         Run the most valuable part of every other suite. CI runs it after `make test`.
 # make docs         Build the manual into build/site. A broken link or an unlisted page is an error.
 # make typing       Check the types for Windows and macOS.
+# make eslint       Lint the JavaScript of the web page. This needs Node and npm.
 # make slow         Run the tests that are marked slow.
 # make versions     Run the unit tests on the other installed Python versions.
 # make lan          Test real daemons in network namespaces.
@@ -55,7 +56,7 @@ UNITS := tests/protocol $(if $(GATE),tests/peer/learning tests/peer/tabular test
 CONFORMANCE := tests/conformance/test_daemon.py tests/interop
 WITHOUT_SUITES := $(addprefix --ignore=,tests/lan tests/page $(CONFORMANCE))
 
-.PHONY: help demo examples test gate check docs typing quick slow lan page picture versions same-bytes soak scenarios conformance mutants fuzz platforms bench clean
+.PHONY: help demo examples test gate check docs typing eslint quick slow lan page picture versions same-bytes soak scenarios conformance mutants fuzz platforms bench clean
 .PHONY: $(VERSIONS:%=unit-%)
 
 help:
@@ -66,9 +67,9 @@ demo: .venv/installed
 	@.venv/bin/chinwag demo $(ARGS)
 
 # The sequences on both sides of "+" run side by side.
-GATE_SUITES := typing slow lan page,versions+examples,scenarios,docs conformance soak+mutants
+GATE_SUITES := eslint typing slow lan page,versions+examples,scenarios,docs conformance soak+mutants
 # At full size, the scenarios need both cores.
-LONG_SUITES := typing slow lan platforms+fuzz page,versions,docs+examples scenarios soak conformance mutants
+LONG_SUITES := eslint typing slow lan platforms+fuzz page,versions,docs+examples scenarios soak conformance mutants
 
 ifdef LONG
 test: .venv/fuzz .venv/docs
@@ -94,6 +95,12 @@ docs: .venv/docs
 
 typing: .venv/tools
 	@printf '%s\n' win32 darwin | xargs -P 2 -I SYSTEM .venv/bin/mypy --platform SYSTEM --cache-dir .mypy_cache/SYSTEM
+
+ESLINT := eslint@9.39.1 @eslint/js@9.39.1 globals@16.5.0
+
+eslint:
+	@npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/eslint $(ESLINT)
+	@NODE_PATH=build/eslint/node_modules build/eslint/node_modules/.bin/eslint --config tests/page/eslint.config.cjs --max-warnings 0 peer/web/page
 
 # Some tests wait for a daemon, so each worker needs a core of its own.
 JOBS ?= 2
