@@ -43,6 +43,11 @@ MAX_CONFUSION_CLASSES: Final = 32
 only per-class counts.
 """
 
+MAX_MAGNITUDE: Final = 1e28
+"""Largest target or error whose squares fit a secure sum. A test row may hold a larger overflow
+code, which spoils the score but must not abort the sum.
+"""
+
 MAX_SQUARED_ERROR: Final = 4.0
 """Clipping bound for one row's squared error under secure aggregation. It equals the squared width
 of the target range in shared units.
@@ -70,8 +75,9 @@ def compute_evaluation(task: Task, model: Model, rows: Rows) -> dict[str, Floats
     statistics["rows"] = np.array(float(weight.sum()))
     statistics["devices"][score_bin(model.score(rows))] = 1.0
     if not task.is_classification:
-        y = scale_target(task, rows.y)
-        squared_error = ((rows.y - predicted) / target_unit(task)[1]) ** 2
+        y = scale_target(task, rows.y).clip(-MAX_MAGNITUDE, MAX_MAGNITUDE)
+        error = (rows.y - predicted) / target_unit(task)[1]
+        squared_error = error.clip(-MAX_MAGNITUDE, MAX_MAGNITUDE) ** 2
         if task.target.low is not None:
             squared_error = np.minimum(squared_error, MAX_SQUARED_ERROR)
         for name, values in (("left", squared_error), ("values", y), ("squares", y**2)):

@@ -40,7 +40,7 @@ def test_gross_cell_pause_and_lost_forwarder_are_shown(windows, devices):
     page.goto(laptop.chinwag("open", "--json").json["url"])
     page.get_by_text("In line 62 of meter.csv, flow is 5012").wait_for()
     assert audit_page(page, "gross-cell", schemes=("light",)) == []
-    page.get_by_role("button", name="5012 is right for flow").click()
+    page.get_by_role("button", name="Such values of flow are right").click()
     page.get_by_text("In line 62 of meter.csv").wait_for(state="detached")
 
     laptop.chinwag("pause")

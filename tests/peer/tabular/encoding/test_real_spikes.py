@@ -3,8 +3,11 @@
 import numpy as np
 import pytest
 
+from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
+from peer.learning.evaluation import compute_evaluation
 from peer.learning.learned_ranges import describe_unlearned_values
+from peer.learning.secagg.wide_range_sums import decode_wide, encode_wide
 from peer.tabular.encoding.winsorizing import find_largest_real
 from peer.tabular.loader import read_rows
 from peer.tabular.mapping.column_names import LEGACY_KEY
@@ -117,6 +120,16 @@ def test_test_rows_are_not_clipped(make_file, tmp_path, column, split_by):
     np.testing.assert_array_equal(np.column_stack([split.test.X, split.test.y]), expected)
     assert expected.max() > 4000
     assert max(split.train.X.max(), split.train.y.max()) < 100
+
+
+@pytest.mark.parametrize("column", [0, 2])
+def test_overflow_code_in_a_test_row_fits_a_secure_sum(column):
+    table = draw_heater([])
+    model = fit_local_model(TASK, Rows(table[:, :2], table[:, 2]))
+    table[7, column] = 9.9e37
+    scores = compute_evaluation(TASK, model, Rows(table[:, :2], table[:, 2]))
+    assert min(decode_wide(encode_wide([float(scores["left"])]))) > 1e50
+    encode_wide([float(scores["squares"])])
 
 
 def test_prediction_names_a_value_that_training_would_have_clipped(make_file):
