@@ -16,15 +16,17 @@ from protocol.tensors import Arrays
 
 from ..text.formatting import plural
 from .fitted_models import Model
-from .stats.sufficient_statistics import Floats
+from .stats.sufficient_statistics import Floats, estimate_peer_count
 from .stats.unit_mismatch import list_measurements, read_moments
 
 LEARNED_RANGES: Final = "learned_ranges"
 """The entry of `Model.about` that holds the lowest and highest plausible value of each column."""
 
-MAX_DEVIATIONS: Final = 20.0
-"""Distance from the mean, in standard deviations, beyond which at most one training row in 400 can
-lie (Chebyshev's inequality). Among fewer than 400 rows, none can.
+MIN_DEVIATIONS: Final = 20.0
+MAX_DEVIATIONS: Final = 50.0
+"""Bounds on a range's distance from the mean, in standard deviations. Between them it is the root
+of the row count, beyond which no training row can lie (Samuelson's inequality). Beyond the upper
+bound, at most one in 2,500 can.
 """
 
 
@@ -35,16 +37,16 @@ def compute_learned_ranges(task: Task, statistics: Arrays) -> dict[str, list[flo
     """
     if task.epsilon is not None or KINDS[task.model].is_boosted or task.forecast is not None:
         return {}
-    moments = read_moments(task, statistics, 1.0)
+    moments = read_moments(task, statistics, estimate_peer_count(statistics) or 1.0)
     if moments is None:
         return {}
     ranges = {}
     for index, name in list_measurements(task).items():
-        _, mean, deviation = moments[:, index].tolist()
+        count, mean, deviation = moments[:, index].tolist()
         if index < len(task.columns) and deviation > 0.0:
+            reach = deviation * min(max(count, MIN_DEVIATIONS**2) ** 0.5, MAX_DEVIATIONS)
             # A model file must not depend on a platform's rounding.
-            ends = (mean - MAX_DEVIATIONS * deviation, mean + MAX_DEVIATIONS * deviation)
-            ranges[name] = [float(f"{end:.6g}") for end in ends]
+            ranges[name] = [float(f"{end:.6g}") for end in (mean - reach, mean + reach)]
     return ranges
 
 
