@@ -6,11 +6,12 @@
                 `study_differencing_check.py`).
     files       It is checked on the values that tasks and studies read from files (see
                 `file_differencing_check.py`).
+    approvals   No total isolates fewer rows than the policy or an approved form says (see
+                `approval_histories.py`).
     spending    Every noisy input that a device sends has been charged to its privacy budget on
                 disk, however often it is killed.
 
-Run them with `python -m tests.soak.study_privacy_soak exposure|release|files|spending FIRST_SEED
-COUNT`.
+Run them with `python -m tests.soak.study_privacy_soak PROPERTY FIRST_SEED COUNT`.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from protocol.wire import decode
 from scenarios.upkeep.secagg_test_network import INITIAL_ROWS, Consortium, Device
 from tests.soak.simulated_month import InvariantViolation, check_planning
 
+from .approval_histories import check_approvals
 from .file_differencing_check import check_files
 from .studies import SimulatedStudy
 from .study_differencing_check import check_release_rule
@@ -170,6 +172,7 @@ def main() -> int:
         "exposure": check_exposure,
         "release": check_release_rule,
         "files": check_files,
+        "approvals": check_approvals,
         "spending": check_spending,
     }
     parser = argparse.ArgumentParser(

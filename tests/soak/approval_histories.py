@@ -1,0 +1,263 @@
+"""A randomized check that an approval reveals no more than its form says.
+
+Owners add, edit, delete and restore rows, approve forms, sleep and leave, on tables or taught
+examples, under `batched` or `per-site`. After every total, `total_observer.py` looks for rows that
+it can newly isolate. They must number at least `min_rows`, or as many as the smallest group in a
+form that their owner approved.
+
+A form excuses only the next change in each task or study, so an approval of one row does not blind
+the check for the rest of the history. Run it with
+`python -m tests.soak.study_privacy_soak approvals FIRST_SEED COUNT`.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections import Counter, defaultdict
+from dataclasses import dataclass, field
+from pathlib import Path
+from random import Random
+from tempfile import TemporaryDirectory
+from typing import Final
+from unittest.mock import patch
+
+from peer.worker.dataset_snapshots import get_store
+from peer.worker.release_rule import history_checkpoints
+from protocol.cards.task_drafts import draft_task
+from protocol.cards.tasks import Column, Target, Thresholds
+from protocol.release_rule.planner import ReleasePlanner
+from protocol.release_rule.plans import Absences, Decision, Plan, Terms
+from protocol.release_rule.policies import POLICIES
+from protocol.release_rule.statements import Status, get_owner
+from protocol.release_rule.waivers import WaiverGraph
+from protocol.studies.queries import StudyColumn
+from protocol.studies.study_definition import StudyCard
+from tests.soak.simulated_month import InvariantViolation
+
+from .edited_datasets import LABELS, EditedExamples, EditedTable
+from .editing_owner import MIN_ROWS, Owner, Scope
+from .total_observer import Total, find_isolated_rows
+
+STEPS: Final = 14
+QUORUM: Final = 3
+
+GROUP_SIZES: Final = (1, 1, 2, 3, 4, MIN_ROWS, MIN_ROWS + 2)
+
+EVENTS: Final = {
+    "add": 6,
+    "delete": 5,
+    "relabel": 3,
+    "undo": 2,
+    "batches": 2,
+    "sleep": 1,
+    "leave": 1,
+    "nothing": 1,
+}
+"""The relative frequency of each event."""
+
+
+@dataclass(slots=True)
+class Consent:
+    """The smallest groups that one owner has accepted for one task or study."""
+
+    rows: Total = frozenset()
+    """The owner's last contribution."""
+    approved: list[int] = field(default_factory=list)
+    """The groups in the forms that were approved since that contribution changed."""
+
+    def take_limit(self, rows: Total) -> int:
+        """Return the number of rows below which the contribution `rows` must isolate none."""
+        limit = min([MIN_ROWS, *self.approved])
+        if rows != self.rows:
+            self.rows = rows
+            self.approved = []
+        return limit
+
+
+class ApprovalHistory:
+    """A random sequence of events on a few devices, each followed by some aggregates."""
+
+    def __init__(self, seed: int, folder: Path) -> None:
+        self._random = Random(f"approvals/{seed}")
+        self._policy = self._random.choice(("batched", "per-site"))
+        self._is_per_site = self._policy == "per-site"
+        self._kind = self._random.choice((EditedTable, EditedTable, EditedExamples))
+        n_owners = 1 if self._is_per_site else self._random.choice((3, 4))
+        self._owners = [
+            Owner(
+                number,
+                folder / str(number),
+                self._kind,
+                self._random,
+                is_per_site=self._is_per_site,
+            )
+            for number in range(n_owners)
+        ]
+        self._scopes = [self._draw_scope(number) for number in range(self._random.choice((1, 2)))]
+        for owner in self._owners:
+            for scope in self._scopes:
+                owner.join(scope)
+        self._totals: list[Total] = []
+        self._consents: dict[tuple[int, bytes], Consent] = defaultdict(Consent)
+        self.counts = Counter([self._policy, self._kind.__name__])
+        self._aggregate(self._scopes[0])
+
+    def _draw_scope(self, number: int) -> Scope:
+        random = self._random
+        key = bytes([number + 1]) * 32
+        # A site's own rule must hold whoever else takes part, so it is observed alone.
+        floor = 1 if self._is_per_site else QUORUM
+        terms = Terms(key, f"t{number}", QUORUM, floor, MIN_ROWS, policy=POLICIES[self._policy])
+        if number and self._kind is EditedTable and random.random() < 0.5:
+            terms.noun = "study"
+            columns = (StudyColumn("number", True), StudyColumn("label", True))
+            study = StudyCard(
+                bytes(32), bytes(32), bytes(16), terms.name, "", columns, 3, 10, 1, False
+            )
+            return Scope(terms, study, 0.0)
+        task = draft_task(
+            tuple(Column(name, True) for name in self._kind.columns),
+            Target("label", LABELS),
+            "lda",
+            privacy="sums",
+            updates=self._policy,
+            thresholds=Thresholds(MIN_ROWS, QUORUM),
+            name=terms.name,
+        )
+        return Scope(terms, task, random.choice((0.0, 0.2, 0.2)))
+
+    def step(self) -> None:
+        random = self._random
+        for owner in self._owners:
+            self._return_at_random(owner)
+        [event] = random.choices(list(EVENTS), list(EVENTS.values()))
+        # Most events concern one owner, so that they build on each other.
+        self._play(event, random.choice([self._owners[0]] * 6 + self._owners))
+        self.counts[event] += 1
+        for scope in random.sample(self._scopes, len(self._scopes)):
+            if random.random() < 0.75:
+                self._approve_at_random(scope)
+        for scope in random.sample(self._scopes, len(self._scopes)):
+            if random.random() < 0.8:
+                self._aggregate(scope)
+
+    def _return_at_random(self, owner: Owner) -> None:
+        if self._random.random() < 0.5:
+            owner.is_asleep = False
+        for scope in self._scopes:
+            if self._random.random() < 0.3:
+                owner.join(scope)
+
+    def _play(self, event: str, owner: Owner) -> None:
+        count = self._random.choice(GROUP_SIZES)
+        match event:
+            case "add":
+                owner.add_rows(count)
+            case "delete":
+                owner.delete_rows(count)
+            case "relabel":
+                owner.relabel_rows(count)
+            case "undo":
+                owner.undo_edits()
+            case "batches":
+                for each in self._owners:
+                    each.add_rows(MIN_ROWS + 3)
+            case "sleep":
+                self._random.choice(self._owners).sleep()
+            case "leave":
+                leaver = self._random.choice(self._owners)
+                self._random.choice(list(leaver.states.values())).status = Status.LEFT
+
+    def _plan(self, scope: Scope) -> tuple[Decision, int, WaiverGraph]:
+        """Return the planner's decision, the number of the latest aggregate and the waivers."""
+        accounts = [
+            (owner.peer, owner.dataset.make_account(owner.peer, (), is_approved=False))
+            for owner in self._owners
+        ]
+        graph = WaiverGraph(accounts, {owner.peer for owner in self._list_present(scope)})
+        for owner in self._list_present(scope):
+            owner.compare(scope)
+        offers = {
+            owner.peer: owner.states[scope.terms.scope].get_offer(graph) for owner in self._owners
+        }
+        planner = ReleasePlanner(scope.terms, offers, graph, Absences())
+        return planner.decide(0.0), planner.latest, graph
+
+    def _list_present(self, scope: Scope) -> list[Owner]:
+        return [
+            owner
+            for owner in self._owners
+            if not owner.is_asleep and owner.states[scope.terms.scope].status == Status.READY
+        ]
+
+    def _approve_at_random(self, scope: Scope) -> None:
+        """Approve the corrections that are requested, and release waiting rows early."""
+        decision, _, _ = self._plan(scope)
+        corrections = decision.request.corrections if decision.request is not None else ()
+        asked = set(map(get_owner, corrections))
+        for owner in self._list_present(scope):
+            state = owner.states[scope.terms.scope]
+            may_release_early = state.choice.waiting_rows and state.choice.change is not None
+            if owner.peer in asked or state.asks_owner or may_release_early:
+                group = owner.approve(scope)
+                # One approval may serve every task and study on the dataset.
+                for key in owner.states:
+                    self._consents[owner.number, key].approved.append(group)
+                self.counts["approvals"] += 1
+
+    def _aggregate(self, scope: Scope) -> None:
+        decision, latest, graph = self._plan(scope)
+        if decision.plan is not None:
+            self._run_plan(scope, decision.plan, latest, graph)
+
+    def _run_plan(self, scope: Scope, plan: Plan, latest: int, graph: WaiverGraph) -> None:
+        total: Total = frozenset()
+        limits = {}
+        for owner in self._owners:
+            state = owner.states[scope.terms.scope]
+            permit = state.make_permit(plan, latest)
+            if permit is None:
+                continue
+            rows = owner.contribute(scope, permit, graph)
+            total |= rows
+            limits[owner.number] = self._consents[owner.number, scope.terms.scope].take_limit(rows)
+            state.record.number = latest + 1
+            state.record.members = permit.members
+            state.record.view = permit.view
+        self._totals.append(total)
+        self.counts["totals"] += 1
+        for number, limit in limits.items():
+            self._observe(number, limit)
+
+    def _observe(self, owner: int, limit: int) -> None:
+        """Let every other member, who can subtract their own rows, attack an owner's rows."""
+        members = [each.number for each in self._owners if each.number != owner]
+        for member in members or [None]:
+            totals = [
+                frozenset(row for row in total if row.owner != member) for total in self._totals
+            ]
+            if rows := find_isolated_rows(totals, owner, limit):
+                raise InvariantViolation(
+                    f"safety: total {len(totals)} isolates {[row.values for row in rows]} of "
+                    f"device {owner} under {self._policy}, although {limit} rows were promised"
+                )
+
+
+def check_approvals(seed: int) -> Counter[str]:
+    """Play one random history and return event counts. Raises InvariantViolation if its totals
+    reveal too much.
+    """
+    # The key of the train/test split comes from `secrets`. Frequent checkpoints let a sleeping
+    # device restore its history from one.
+    with (
+        TemporaryDirectory() as folder,
+        patch.object(secrets, "randbits", Random(seed).getrandbits),
+        patch.object(history_checkpoints, "MAX_REPLAYED_RELEASES", 3),
+    ):
+        try:
+            history = ApprovalHistory(seed, Path(folder))
+            for _ in range(STEPS):
+                history.step()
+        finally:
+            get_store.cache_clear()
+    return history.counts

@@ -1,0 +1,207 @@
+"""An owner in `approval_histories.py`. The production code reads and compares the dataset, words
+the forms, and checks and records each release.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from random import Random
+from typing import Any, Final, NamedTuple
+from unittest.mock import patch
+
+import numpy as np
+
+from peer.consent.approval_forms import ApprovalRequest, build_approval_form
+from peer.core.release_rule.checked_release import check_and_record
+from peer.core.release_rule.exposure_text import (
+    count_exposed_rows,
+    count_smallest_group,
+    describe_correction,
+)
+from peer.core.release_rule.ledger import DatasetTable
+from peer.core.release_rule.scope_state import ComparisonKey, ScopeState
+from peer.core.studies.jobs import StudyFile
+from peer.worker.dataset_snapshots import get_store
+from peer.worker.release_rule import history_checkpoints
+from peer.worker.release_rule.jobs import compare_rows
+from peer.worker.studies import _open_view
+from peer.worker.task_snapshots import open_split
+from protocol.cards.tasks import Task
+from protocol.membership.identity import PeerId
+from protocol.release_rule.plans import Permit, Terms
+from protocol.release_rule.statements import Stage, Status
+from protocol.release_rule.waivers import WaiverGraph
+from protocol.studies.study_definition import StudyCard
+
+from ..peer.worker.job_builders import build_comparison
+from .edited_datasets import LABELS, EditedExamples, EditedTable
+from .total_observer import SummedRow, Total
+
+MIN_ROWS: Final = 5
+
+FIRST_ROWS: Final = 4 * MIN_ROWS
+
+
+class Scope(NamedTuple):
+    """A task or study, and the fraction of the rows that it holds out."""
+
+    terms: Terms
+    card: Task | StudyCard
+    holdout: float
+
+
+class Owner:
+    """A device with one dataset and the production ledger."""
+
+    def __init__(
+        self,
+        number: int,
+        home: Path,
+        kind: type[EditedTable | EditedExamples],
+        random: Random,
+        *,
+        is_per_site: bool,
+    ) -> None:
+        self.number = number
+        self.peer = PeerId(bytes([number + 1]) * 32)
+        self.is_asleep = False
+        self.states: dict[bytes, ScopeState] = {}
+        self._home = home
+        self._random = random
+        self._store = get_store(str(home / "snapshots"))
+        self._datasets = DatasetTable({})
+        self.dataset = self._datasets.get(bytes(32))
+        if is_per_site:
+            self.dataset.record.stage = Stage.WAIVED
+            self.dataset.record.is_per_site = True
+        home.mkdir()
+        self._source = kind(home)
+        self._revisions: list[dict[int, str]] = [{}]
+        self._opened: dict[bytes, int] = {}
+        self._loaded: dict[bytes, Any] = {}
+        self._n_drawn = 0
+        self.add_rows(FIRST_ROWS)
+
+    # Edits
+
+    def add_rows(self, count: int) -> None:
+        labels = dict(self._revisions[-1])
+        for _ in range(count):
+            self._n_drawn += 1
+            labels[self._n_drawn] = self._random.choice(LABELS)
+        self._write(labels)
+
+    def delete_rows(self, count: int) -> None:
+        labels = dict(self._revisions[-1])
+        if len(labels) - count >= 3 * MIN_ROWS:
+            for number in self._choose_rows(count):
+                del labels[number]
+            self._write(labels)
+
+    def relabel_rows(self, count: int) -> None:
+        labels = dict(self._revisions[-1])
+        for number in self._choose_rows(count):
+            labels[number] = self._random.choice(
+                [each for each in LABELS if each != labels[number]]
+            )
+        self._write(labels)
+
+    def undo_edits(self) -> None:
+        """Restore one of the last few revisions of the dataset."""
+        self._write(self._random.choice(self._revisions[1:][-4:]))
+
+    def _choose_rows(self, count: int) -> list[int]:
+        """Return any rows, some of the newest ones, or a run of consecutive ones."""
+        numbers = list(self._revisions[-1])
+        match self._random.choice(("any", "newest", "newest", "run")):
+            case "any":
+                return self._random.sample(numbers, count)
+            case "newest":
+                return self._random.sample(numbers[-count - 2 :], count)
+        start = self._random.randint(0, len(numbers) - count)
+        return numbers[start : start + count]
+
+    def _write(self, labels: dict[int, str]) -> None:
+        self._revisions.append(labels)
+        self._source.write(labels)
+
+    def sleep(self) -> None:
+        """Go offline, and lose the history that the trainer holds in memory."""
+        self.is_asleep = True
+        with patch.object(history_checkpoints, "LARGE_HISTORY_ROWS", 0):
+            history_checkpoints.unload_large_histories(self._store)
+
+    # Releases
+
+    def join(self, scope: Scope) -> None:
+        key = scope.terms.scope
+        if key not in self.states:
+            self._datasets.merge([self.dataset.id, key])
+            self.states[key] = ScopeState(self.peer, scope.terms, self._datasets)
+        self.states[key].status = Status.READY
+
+    def compare(self, scope: Scope) -> ScopeState:
+        """Read the dataset if it has changed, and compare its rows with the earlier releases."""
+        key = scope.terms.scope
+        state = self.states[key]
+        if self._opened.get(key) != len(self._revisions):
+            self._opened[key] = len(self._revisions)
+            self._loaded[key], state.view = self._open(scope)
+        if state.is_compared:
+            return state
+        job = build_comparison(
+            state.view,
+            list(self.dataset.record.scopes),
+            [release.describe(self.peer) for release in self.dataset.releases],
+            min_rows=MIN_ROWS,
+            is_per_site=self.dataset.wants_local_rule,
+        )
+        result = compare_rows(self._store, job)
+        self._datasets.forget_releases(self.dataset, result.forgettable)
+        state.comparison = result.comparison
+        state.progress = result.progress
+        state.compared = ComparisonKey(state.view, self.dataset.revision)
+        if result.must_reload:
+            del self._opened[key]
+            return self.compare(scope)
+        return state
+
+    def approve(self, scope: Scope) -> int:
+        """Approve the current rows, and return the smallest group that the form names."""
+        state = self.states[scope.terms.scope]
+        change = state.choice.change
+        request = ApprovalRequest("correction", describe_correction(change), [])
+        if change is not None:
+            request = request._replace(
+                rows=count_exposed_rows(change), smallest_group=count_smallest_group(change)
+            )
+        form = build_approval_form(scope.terms.name, request)
+        state.record.correctable_view = state.view
+        # A form that names no group warns of the values of single rows.
+        named = re.search(r"(\d+) rows?\b", form.risk)
+        return int(named[1]) if named else 1
+
+    def contribute(self, scope: Scope, permit: Permit, graph: WaiverGraph) -> Total:
+        """Check and record a release, and return the rows that enter the sum."""
+        state = self.states[scope.terms.scope]
+        data = self._loaded[scope.terms.scope]
+        if permit.view != state.view:
+            data = self._store.load(permit.view)
+        check_and_record(state, permit, permit.members, graph, {})
+        if isinstance(scope.card, Task):
+            values = np.column_stack([data.train.X[:, 0], data.train.y])
+        else:
+            values = np.column_stack([data.values[column.name] for column in scope.card.columns])
+        return frozenset(SummedRow(self.number, tuple(row)) for row in values.tolist())
+
+    def _open(self, scope: Scope) -> tuple[Any, str]:
+        """Return the task's split or the study's frame, and the id of its view."""
+        key = scope.terms.scope
+        path = str(self._source.path)
+        if isinstance(scope.card, Task):
+            plans = str(self._home / "splits.json")
+            settings = {"source": path, "holdout": scope.holdout, "plans": plans, "map": {}}
+            return open_split(self._store, key, scope.card, settings)
+        mapping = {f"label:{label}": str(index) for index, label in enumerate(LABELS)}
+        return _open_view(key, scope.card, StudyFile(path, mapping), None, str(self._home))
