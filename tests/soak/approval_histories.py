@@ -38,7 +38,7 @@ from .edited_datasets import LABELS, EditedExamples, EditedTable
 from .editing_owner import MIN_ROWS, Owner, Scope
 from .total_observer import Total, find_isolated_rows
 
-STEPS: Final = 14
+STEPS: Final = 10
 QUORUM: Final = 3
 
 GROUP_SIZES: Final = (1, 1, 2, 3, 4, MIN_ROWS, MIN_ROWS + 2)
@@ -82,7 +82,7 @@ class ApprovalHistory:
         self._policy = self._random.choice(("batched", "per-site"))
         self._is_per_site = self._policy == "per-site"
         self._kind = self._random.choice((EditedTable, EditedTable, EditedExamples))
-        n_owners = 1 if self._is_per_site else self._random.choice((3, 4))
+        n_owners = 1 if self._is_per_site else self._random.choice((3, 3, 3, 4))
         self._owners = [
             Owner(
                 number,

@@ -62,6 +62,10 @@ def describe_correction(change: Mapping[str, int] | None) -> str:
         sentences.append(
             f"The same holds for the {change['left_alone']} that were shared together with them."
         )
-    else:
+    if isolable := change.get("isolable"):
+        sentences.append(
+            f"With older totals, they could also single out as few as {isolable} of the rows shared so far."
+        )
+    elif not change["left_alone"]:
         sentences.append("The other rows stay protected.")
     return " ".join(sentences)

@@ -74,7 +74,7 @@ class ScopeRecord(msgspec.Struct):
     view: str = ""
     correctable_view: str = ""
     """The rows that the owner has approved as a correction. The approval does not extend to their
-    next edit.
+    next edit, and lapses if the dataset releases other rows first.
     """
     waiver_since: int | None = None
     """The number of the latest aggregate at the time when the owner approved in advance, or None
@@ -193,6 +193,14 @@ class DatasetLedger:
             for release in self.releases
             if release.version is not None and release.is_correction
         }
+
+    def withdraw_approvals(self, released_view: str) -> None:
+        """Withdraw the approvals of other rows, because their forms did not reckon with the release
+        of these.
+        """
+        for record in self.record.scopes.values():
+            if record.correctable_view != released_view:
+                record.correctable_view = ""
 
     def set_local_rule(self, *, is_per_site: bool, has_immediate_scope: bool) -> None:
         """Turn the per-site policy on or off. A change outdates all comparisons of rows and all
@@ -394,6 +402,8 @@ class DatasetTable:
         if version is not None and (is_correction or version.id not in dataset.versions):
             dataset.record.highest = max(dataset.record.highest, version.number)
             dataset.generation += 1
+        if all(release.view != view for release in dataset.releases):
+            dataset.withdraw_approvals(view)
         release = Release(self._next_index, scope, view, encoded, is_correction, is_repeatable)
         self._next_index += 1
         dataset.set_releases([*dataset.releases, release])

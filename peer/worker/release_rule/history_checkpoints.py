@@ -59,6 +59,7 @@ class _Checkpoint(msgspec.Struct):
     covers_of: list[tuple[int, ...]]
     covers: list[tuple[int, int]]
     first_divisible: int
+    approved: dict[int, int] = {}
 
 
 class HistoryTracker:
@@ -217,6 +218,7 @@ def _encode(history: ReleaseHistory, included: set[Release]) -> _Checkpoint:
         covers_of=blocks.covers_of,
         covers=[(cover.size, cover.hidden) for cover in blocks.covers],
         first_divisible=blocks.first_divisible,
+        approved=blocks.approved,
     )
 
 
@@ -233,7 +235,12 @@ def _decode(store: SnapshotStore, checkpoint: _Checkpoint) -> ReleaseHistory:
     block_of = np.frombuffer(checkpoint.block_of, "<i4").astype(np.int32)
     covers = [Cover(size, hidden) for size, hidden in checkpoint.covers]
     blocks = RowBlocks(
-        block_of, checkpoint.sizes, checkpoint.covers_of, covers, checkpoint.first_divisible
+        block_of,
+        checkpoint.sizes,
+        checkpoint.covers_of,
+        covers,
+        checkpoint.first_divisible,
+        checkpoint.approved,
     )
     return ReleaseHistory(tables, blocks, remembered)
 

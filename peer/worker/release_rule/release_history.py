@@ -11,14 +11,14 @@ from __future__ import annotations
 import hashlib
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import astuple, dataclass, field, replace
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from ...learning.secagg.table_cell_hashes import Indices
 from ..dataset_snapshots import View
-from .row_blocks import EXPOSED, RowBlocks
+from .row_blocks import RowBlocks
 from .row_changes import (
     FileEdits,
     Mask,
@@ -26,6 +26,7 @@ from .row_changes import (
     differ_only_by_task,
     find_altered_rows,
     find_file_edits,
+    follows_from,
 )
 from .row_matching import UNKNOWN, RowMatcher, RowTable, add_table, align_tables
 from .series_cells import has_several_series
@@ -150,10 +151,24 @@ class ReleaseHistory:
         matcher.match_exactly(self.tables)
         return rows.ids
 
-    def count_divided(self, candidate: Candidate) -> int:
+    def count_divided(self, candidate: Candidate, *, includes_approved: bool = False) -> int:
         return self.blocks.count_divided(
-            candidate.ids, candidate.is_ambiguous, candidate.view.is_minority
+            candidate.ids,
+            candidate.is_ambiguous,
+            candidate.view.is_minority,
+            includes_approved=includes_approved,
         )
+
+    def count_isolable(self, candidate: Candidate) -> int:
+        """Return a lower bound on the rows that the candidate's total can isolate together with all
+        earlier ones.
+
+        Its new rows and the smaller parts of the blocks that it divides cannot be cancelled. If it
+        has neither, it may complete the isolation of any block. For example, removing a batch again
+        exposes the edit that this batch has hidden.
+        """
+        divided = self.count_divided(candidate, includes_approved=True)
+        return max(candidate.new_rows, divided) or self.blocks.count_smallest_block()
 
     def repeats(
         self,
@@ -166,11 +181,15 @@ class ReleaseHistory:
         """Return True if the candidate selects the same rows as one of `releases`, and alters none
         or at least `min_rows` of them.
 
-        Rows that an approved correction has exposed may differ. With `hides_totals`, only another
-        task's ranges and weights may alter rows, because an edit or a mapping would single out this
-        device.
+        The rows may also differ by a correction that the owner has approved for another task or
+        study. With `hides_totals`, only another task's ranges and weights may alter rows, because an
+        edit or a mapping would single out this device.
         """
+        if (candidate.ids == UNKNOWN).any():
+            return False
         same = [release for release in releases if self._selects_same_rows(candidate, release)]
+        if not same:
+            same = self._list_corrected_releases(candidate, releases)
         if not same:
             return False
         alterations = [(release, find_altered_rows(candidate, release)) for release in same]
@@ -191,9 +210,43 @@ class ReleaseHistory:
         return True
 
     def _selects_same_rows(self, candidate: Candidate, release: Remembered) -> bool:
-        if (candidate.ids == UNKNOWN).any():
-            return False
-        return self.blocks.are_exposed(np.setxor1d(candidate.ids, release.ids, assume_unique=True))
+        return len(candidate.ids) == len(release.ids) and bool(
+            np.isin(candidate.ids, release.ids).all()
+        )
+
+    def _list_corrected_releases(
+        self, candidate: Candidate, releases: Sequence[Remembered]
+    ) -> list[Remembered]:
+        """Return the releases from which the candidate differs only by another scope's correction,
+        provided that it exposes no smaller group than the owner has approved.
+        """
+        if not self._shares_approved_file(candidate.view):
+            return []
+        is_known = follows_from(candidate, releases)
+        isolable = self.count_isolable(candidate)
+        corrected = []
+        for release in releases:
+            difference = np.setxor1d(candidate.ids, release.ids, assume_unique=True)
+            group = self.blocks.find_approved_group(difference)
+            if group is not None and (is_known or isolable >= group):
+                corrected.append(release)
+        return corrected
+
+    def _shares_approved_file(self, view: View) -> bool:
+        """Return True if another scope has released the same file as a correction, since this
+        scope's last release.
+        """
+        for earlier in reversed(self.remembered):
+            if earlier.view.scope == view.scope:
+                return False
+            if not earlier.release.is_correction:
+                continue
+            if earlier.view.snapshot == view.snapshot:
+                return True
+            edits = find_file_edits(earlier.view, view, self._list_read_columns(view))
+            if edits is not None and not len(edits.old) and not len(edits.new):
+                return True
+        return False
 
     def find_closest(
         self, candidate: Candidate, releases: Sequence[Remembered]
@@ -202,16 +255,18 @@ class ReleaseHistory:
         newest.
 
         Among equals, one that shows a new reading of a column comes first, because the owner must
-        be told of that. A reading that any of them has already released is not new.
+        be told of that. A reading that any of them has already released is not new. Rows that a
+        correction has replaced are passed over, so that a later edit is described as it was made.
         """
         distances = {
             release: len(release.ids) - 2 * np.count_nonzero(np.isin(candidate.ids, release.ids))
             for release in releases
+            if self._selects_same_rows(candidate, release) or not _is_replaced(release, releases)
         }
         shortest = min(distances.values(), default=0)
         alterations = {
             release: find_altered_rows(candidate, release)
-            for release in releases
+            for release in distances
             if distances[release] == shortest
         }
         repeated = {
@@ -240,8 +295,8 @@ class ReleaseHistory:
                 RowCounts(added=len(candidate.ids)),
                 False,
             )
-        is_removed = ~np.isin(base.ids, candidate.ids) & ~self._mark_exposed(base.ids)
-        is_added = ~np.isin(candidate.ids, base.ids) & ~self._mark_exposed(candidate.ids)
+        is_removed = ~np.isin(base.ids, candidate.ids)
+        is_added = ~np.isin(candidate.ids, base.ids)
         is_altered = np.zeros(len(candidate.ids), dtype=bool)
         alterations = [rows for rows in find_altered_rows(candidate, base).values() if len(rows)]
         for rows in alterations:
@@ -271,14 +326,13 @@ class ReleaseHistory:
         ids = np.setdiff1d(np.concatenate(exposed), [UNKNOWN])
         counts = replace(counts, left_alone=self.blocks.count_left_alone(ids, min_rows))
         counts = replace(counts, altered_in_column=min(map(len, alterations), default=0))
-        return Change(
-            ids, edits, counts, bool(2 * (is_removed.sum() + is_altered.sum()) < len(base.ids))
-        )
-
-    def _mark_exposed(self, ids: Indices) -> Mask:
-        is_exposed: Mask = ids != UNKNOWN
-        is_exposed[is_exposed] = self.blocks.block_of[ids[is_exposed]] == EXPOSED
-        return is_exposed
+        if is_removed.any() or is_added.any():
+            isolable = self.count_isolable(candidate)
+            if isolable < min(min_rows, counts.smallest_group):
+                counts = replace(counts, isolable=isolable)
+        # Rows without a block and approved rows hide nobody, so any number of them may go.
+        n_lost = self.blocks.count_hiding(base.ids[is_removed]) + is_altered.sum()
+        return Change(ids, edits, counts, bool(2 * n_lost < len(base.ids)))
 
     def _list_read_columns(self, view: View) -> set[str]:
         return {
@@ -293,13 +347,10 @@ class ReleaseHistory:
         """Add a release of the rows in `view`."""
         self.learn_layouts()
         candidate = self.resolve(view)
+        ids = candidate.ids.copy()
         if release.is_correction:
-            ids = self._record_correction(candidate, release, min_rows)
-        else:
-            ids = candidate.ids.copy()
+            self._record_correction(candidate, ids, release, min_rows)
         new = self._add_rows(RowTable.from_cells(view.cells), ids)
-        if release.is_correction:
-            self.blocks.expose(new)
         minority = ids[view.is_minority]
         self.blocks.set_aside(minority)
         if candidate.is_duplicate is not None and has_several_series(view.names):
@@ -376,9 +427,11 @@ class ReleaseHistory:
             if cover:
                 self.blocks.add_cover(cover)
 
-    def _record_correction(self, candidate: Candidate, release: Release, min_rows: int) -> Indices:
-        """Mark the rows that an approved correction exposes. Return the candidate's ids, in which
-        each edited row is unknown.
+    def _record_correction(
+        self, candidate: Candidate, ids: Indices, release: Release, min_rows: int
+    ) -> None:
+        """Move the rows that a correction exposes into approved blocks. Its new and edited rows get
+        their ids, in place.
         """
         releases = [
             each
@@ -387,18 +440,19 @@ class ReleaseHistory:
         ]
         base = self.find_closest(candidate, releases)
         change = self.find_change(candidate, base, min_rows)
-        self.blocks.expose(change.exposed)
-        ids = candidate.ids.copy()
-        if change.edits is None or base is None:
-            return ids
         view = candidate.view
-        # An edited row gets an id of its own, so that the approval does not extend to its next
-        # edit.
-        ids[np.isin(view.positions, change.edits.new) & np.isin(ids, base.ids)] = UNKNOWN
-        unused = np.setdiff1d(change.edits.new, view.positions)
-        unused_ids = self.identify_file_rows(view, unused, ids)
-        self.blocks.expose(self._add_rows(_build_file_table(view, unused), unused_ids))
-        return ids
+        exposed = [change.exposed]
+        if change.edits is not None and base is not None:
+            # An edited row gets an id of its own, so that the approval does not extend to its next
+            # edit.
+            ids[np.isin(view.positions, change.edits.new) & np.isin(ids, base.ids)] = UNKNOWN
+            unused = np.setdiff1d(change.edits.new, view.positions)
+            unused_ids = self.identify_file_rows(view, unused, ids)
+            exposed.append(self._add_rows(_build_file_table(view, unused), unused_ids))
+        exposed.append(self._add_rows(RowTable.from_cells(view.cells), ids))
+        # The forms of releases up to 0.8.0 lacked `isolable`, and their approvals are replayed too.
+        named = replace(change.counts, isolable=0)
+        self.blocks.approve(np.concatenate(exposed), named.smallest_group)
 
     def _forget_old_releases(self) -> None:
         newest_first = self.remembered[::-1]
@@ -419,6 +473,14 @@ class ReleaseHistory:
         self.remembered = kept[::-1]
 
 
+def _is_replaced(release: Remembered, releases: Sequence[Remembered]) -> bool:
+    """Return True if the same scope has made a correction since `release`."""
+    return any(
+        later.release.is_correction and later.view.scope == release.view.scope
+        for later in releases[releases.index(release) + 1 :]
+    )
+
+
 def _build_table(selection: Selection) -> RowTable:
     rows = RowTable.from_cells(selection.view.cells)
     return RowTable(rows.cells, rows.read, selection.ids)
@@ -434,7 +496,7 @@ def _build_file_table(view: View, positions: Indices) -> RowTable:
 
 @dataclass(frozen=True, slots=True)
 class RowCounts:
-    """How many rows a correction would expose, by cause. No decision depends on these counts.
+    """How many rows a correction would expose, by cause.
 
     `changed`, `removed` and `added` count edits of the file. `reselected` rows are used by only one
     of two analyses, and `altered` rows are read differently. `left_alone` is the size of the
@@ -442,6 +504,7 @@ class RowCounts:
     the smallest number of rows that differ in any one column, whose totals can be compared
     separately. `edited_in_use` is the smallest nonzero number of changed, removed or added rows
     among those that this task or study sums. Unlike the first three counts, it omits held-out rows.
+    `isolable` is set if older totals may narrow the exposure to fewer rows than all other counts.
     """
 
     changed: int = 0
@@ -452,6 +515,11 @@ class RowCounts:
     left_alone: int = 0
     altered_in_column: int = 0
     edited_in_use: int = 0
+    isolable: int = 0
+
+    @property
+    def smallest_group(self) -> int:
+        return min(filter(None, astuple(self)), default=0)
 
 
 def count_edits(removed: int, added: int) -> RowCounts:

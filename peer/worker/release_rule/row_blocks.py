@@ -6,8 +6,8 @@ linear combination of the earlier releases. Add a new release to such a combinat
 cannot be cancelled, and of each block that it divides, only one part can. So the new rows and the
 smaller parts are *hidden*: no combination that ends with this release isolates fewer rows.
 
-Rows whose exposure the owner has approved belong to no block and hide nothing. Every operation is
-linear in the rows that it is given.
+Rows whose exposure the owner has approved form *approved* blocks. They make no snapshot fresh, but
+they stay protected as a group. Every operation is linear in the rows that it is given.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from numpy.typing import NDArray
 
 from ...learning.secagg.table_cell_hashes import Indices
 
-EXPOSED: Final = -1
-"""The block number of a row that an approved correction has exposed."""
-
 SET_ASIDE: Final = -2
 """The block number of a row that a task with several targets has summed apart. It stays protected,
 but it hides no other row.
+
+Every negative number is treated alike. Releases up to 0.8.0 stored -1 for the rows of approved
+corrections, without their groups.
 """
 
 
@@ -46,7 +46,8 @@ class RowBlocks:
 
     `sizes` holds the number of rows in each block, and `covers_of` the indices of the `covers` that
     contain it. Rows with an id below `first_divisible` come from an incomplete record, so their
-    blocks may be coarser than the truth and dividing them proves nothing.
+    blocks may be coarser than the truth and dividing them proves nothing. `approved` maps each
+    approved block to the smallest group of rows that its owner has agreed to expose.
     """
 
     block_of: NDArray[np.int32] = field(default_factory=lambda: np.empty(0, np.int32))
@@ -54,15 +55,37 @@ class RowBlocks:
     covers_of: list[tuple[int, ...]] = field(default_factory=list)
     covers: list[Cover] = field(default_factory=list)
     first_divisible: int = 0
+    approved: dict[int, int] = field(default_factory=dict)
 
     def __len__(self) -> int:
         return len(self.block_of)
 
-    def are_exposed(self, ids: Indices) -> bool:
-        return bool((self.block_of[ids] == EXPOSED).all())
+    def count_hiding(self, ids: Indices) -> int:
+        """Return how many of the rows `ids` can hide others, which approved rows cannot."""
+        counts = self._count_by_block(ids)
+        return sum(count for block, count in counts.items() if block not in self.approved)
+
+    def find_approved_group(self, ids: Indices) -> int | None:
+        """Return the smallest group that the approvals of all the rows `ids` allow to be exposed,
+        or None if some of the rows have no approval.
+        """
+        if not np.isin(self.block_of[ids], list(self.approved)).all():
+            return None
+        return max((self.approved[block] for block in self.list_blocks(ids)), default=0)
+
+    def count_smallest_block(self) -> int:
+        """Return the size of the smallest block, or 1 if the block of any row is uncertain."""
+        if self.first_divisible or (self.block_of < 0).any():
+            return 1
+        return min(filter(None, self.sizes), default=0)
 
     def count_divided(
-        self, ids: Indices, is_ambiguous: NDArray[np.bool_], is_minority: NDArray[np.bool_]
+        self,
+        ids: Indices,
+        is_ambiguous: NDArray[np.bool_],
+        is_minority: NDArray[np.bool_],
+        *,
+        includes_approved: bool,
     ) -> int:
         """Return the number of known rows that releasing the rows `ids` would hide: the smaller
         part of every block.
@@ -74,7 +97,9 @@ class RowBlocks:
         selected = self._count_by_block(ids[is_divisible])
         inside = self._count_by_block(ids[is_divisible & ~is_minority])
         divided = sum(
-            min(count, self.sizes[block] - selected[block]) for block, count in inside.items()
+            min(count, self.sizes[block] - selected[block])
+            for block, count in inside.items()
+            if includes_approved or block not in self.approved
         )
         return max(divided - int(np.count_nonzero(is_ambiguous)), 0)
 
@@ -91,7 +116,7 @@ class RowBlocks:
 
     def divide(self, ids: Indices) -> tuple[list[int], list[int]]:
         """Move the rows `ids` into blocks of their own. Return the smaller and the larger part of
-        each block that this divides.
+        each block that this divides, unless it is approved.
         """
         smaller = []
         larger = []
@@ -106,6 +131,9 @@ class RowBlocks:
             self.covers_of.append(self.covers_of[block])
             old.append(block)
             new.append(part)
+            if block in self.approved:
+                self.approved[part] = self.approved[block]
+                continue
             first, second = sorted((block, part), key=self.sizes.__getitem__)
             smaller.append(first)
             larger.append(second)
@@ -143,13 +171,14 @@ class RowBlocks:
         ]
         return min((size for size in remainders if 0 < size < min_rows), default=0)
 
-    def expose(self, ids: Indices) -> None:
-        """Remove the rows `ids` from their blocks and covers."""
+    def approve(self, ids: Indices, smallest_group: int) -> None:
+        """Move the rows `ids` out of their covers and into approved blocks."""
         for index, count in self._count_by_cover(ids).items():
             self.covers[index].hidden -= count
-        for block, count in self._count_by_block(ids).items():
-            self.sizes[block] -= count
-        self.block_of[ids] = EXPOSED
+        self.divide(ids)
+        for block in self.list_blocks(ids):
+            self.covers_of[block] = ()
+            self.approved[block] = smallest_group
 
     def may_set_aside(self, ids: Indices, min_rows: int) -> bool:
         """Return True if every cover would keep a quarter of `min_rows` without the rows `ids`."""
@@ -161,13 +190,13 @@ class RowBlocks:
         )
 
     def set_aside(self, ids: Indices) -> None:
-        """Remove the rows `ids` from their blocks and covers, without allowing later releases to
-        differ in them.
-        """
+        """Remove the rows `ids` from their blocks and covers."""
         ids = ids[self.block_of[ids] >= 0]
         for index, count in self._count_by_cover(ids).items():
             self.covers[index].size -= count
-        self.expose(ids)
+            self.covers[index].hidden -= count
+        for block, count in self._count_by_block(ids).items():
+            self.sizes[block] -= count
         self.block_of[ids] = SET_ASIDE
 
     def _count_by_block(self, ids: Indices) -> dict[int, int]:

@@ -4,7 +4,7 @@ would expose.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -98,3 +98,17 @@ def find_file_edits(old: View, new: View, read: Collection[str]) -> FileEdits | 
     partners = pair_equal_keys(new_source.cells.hash_rows(names), old_source.cells.hash_rows(names))
     removed = np.delete(np.arange(len(old_source.cells)), partners[partners >= 0])
     return FileEdits(removed, np.flatnonzero(partners < 0))
+
+
+def follows_from(selection: Selection, earlier: Sequence[Selection]) -> bool:
+    """Return True if the total of a selection can be computed from the totals of `earlier` ones.
+
+    The coefficients must sum to 1, because the totals may also hold the rows of other devices.
+    """
+    selections = [*earlier, selection]
+    ids = np.unique(np.concatenate([each.ids for each in selections]))
+    membership = np.array([np.isin(ids, each.ids) for each in selections])
+    # Only the rows in which the selections differ matter, and a column of ones stands for the rest.
+    varying = membership[:, ~membership.all(axis=0)]
+    matrix = np.column_stack([varying, np.ones(len(selections))])
+    return bool(np.linalg.matrix_rank(matrix) == np.linalg.matrix_rank(matrix[:-1]))
