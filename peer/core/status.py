@@ -124,6 +124,8 @@ class StatusReporter:
         if task.has_private_sums and state == "listening" and participation.has_rows:
             waits.append(find_legacy_shortage(secagg.ledger.context, participation))
         waits.append(find_removal_wait(participation, self._view, now))
+        if state == "ended" and own_wait is not None:
+            own_wait = own_wait._replace(is_kept=self._holds_deleted_rows(participation))
         wait = choose_wait([own_wait, *waits])
         wait = diagnosis.explain(wait, set(self._view.list_participants(participation.task_id)))
 
@@ -142,6 +144,12 @@ class StatusReporter:
             "next": explanation["next"],
             "blocked": explanation["blocked"],
         }
+
+    def _holds_deleted_rows(self, participation: Participation) -> bool:
+        """Return True if a task's model holds rows that this device has deleted or edited."""
+        if participation.removal_wait is not None:
+            return participation.removal_wait.holds_deleted_rows
+        return self._exchanges.secagg.ledger.state.holds_deleted_rows(participation.task_id)
 
     def _describe_lost_forwarders(self, diagnosis: LinkDiagnosis) -> list[WaitExplanation]:
         subject = Subject("", b"", self._name)
@@ -246,7 +254,7 @@ def describe_stored_coverage(
     if missing:
         clauses.append(f"the model lacks the rows of {join_names(missing)}")
     if participation.gossip_weights is not None and participation.gossip_weights.is_retraining:
-        clauses = ["the model may hold a departed device's rows until it has been trained afresh"]
+        clauses = ["the model may hold deleted or withdrawn rows until it has been trained afresh"]
     return {
         "coverage": {
             "devices": devices,

@@ -34,6 +34,7 @@ class WaitFields(TypedDict):
     progress: ProgressFields | None
     action: ActionFields | None
     text: str
+    precedes_approval: NotRequired[bool]
 
 
 class BlockFields(TypedDict):

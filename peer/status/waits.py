@@ -254,7 +254,9 @@ class Wait(NamedTuple):
     cluster: str | None = None
     """The declared cluster that the wait concerns, or "" for the devices outside all clusters."""
     is_kept: bool = False
-    """True if earlier rows or an earlier model stay in use meanwhile."""
+    """True if earlier rows or an earlier model stay in use."""
+    precedes_approval: bool = False
+    """True if this device's owner will be asked to approve an edit once the wait has ended."""
     can_skip: Literal["always", "if-safe"] | None = None
     """The condition under which a question could go on without the devices, if it can."""
     detail: str | None = None

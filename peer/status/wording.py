@@ -33,6 +33,14 @@ NEEDS_UPDATE: Final = "made with a newer Chinwag; update to take part"
 
 _BOUNDED: Final = "[, so it waits for up to {remaining} more]"
 
+_DELETED_ROWS: Final = "[{if_kept}, but rows that were deleted or edited here stay in it for good]"
+
+_FURTHER_CLAUSES: Final = (
+    "[ (the same rows were used in {tasks})]"
+    "[{if_approval_follows}; the rows that were deleted or edited here will then need your approval, unless new rows hide the change]"
+)
+"""The clauses that can follow any cause."""
+
 _PARTIAL_ADVICE: Final = {
     "always": " With --partial, it goes on without waiting.",
     "if-safe": " With --partial, it goes on without waiting, if that exposes nobody.",
@@ -96,8 +104,9 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.UNHEARD: "this device has left the task, but no other participant has heard; keep it on until one has",
     WaitCause.LEFT: "this device has left the task",
     WaitCause.FORGOTTEN: "this device has left the task, and the others' model is free of its rows",
-    WaitCause.CLOSED: "its author has closed the task; a model that this device has stays usable",
-    WaitCause.EXPIRED: "the task's end date has passed; the model stays usable",
+    WaitCause.CLOSED: "its author has closed the task; a model that this device has stays usable"
+    + _DELETED_ROWS,
+    WaitCause.EXPIRED: "the task's end date has passed; the model stays usable" + _DELETED_ROWS,
     WaitCause.UNSUPPORTED: NEEDS_UPDATE,
     WaitCause.DECLINED: "you declined this task; this device does not take part",
     WaitCause.CONSENT: "waiting for your consent; this device shares nothing",
@@ -298,6 +307,8 @@ def describe_wait(
         "action": action,
         "text": _complete_sentence(_format_cause(wait, subject, now)),
     }
+    if wait.precedes_approval:
+        fields["precedes_approval"] = True
     if wait.can_skip is not None:
         why += _PARTIAL_ADVICE[wait.can_skip]
     return {"wait": fields, "why": why, "next": next_step}
@@ -366,7 +377,7 @@ def _describe_remedy(remedy: Remedy, subject: Subject) -> ActionFields:
 def _format_cause(wait: Wait, subject: Subject, now: float | None) -> str:
     values = _format_fields(wait, subject, now)
     text = ""
-    clauses = re.split(r"[\[\]]", CAUSES[wait.cause] + "[ (the same rows were used in {tasks})]")
+    clauses = re.split(r"[\[\]]", CAUSES[wait.cause] + _FURTHER_CLAUSES)
     for index, clause in enumerate(clauses):
         is_optional = index % 2 == 1
         if not is_optional:
@@ -415,6 +426,8 @@ def _format_fields(wait: Wait, subject: Subject, now: float | None) -> dict[str,
     if "total" not in values:
         values["unless_total"] = ""
     values["if_kept" if wait.is_kept else "unless_kept"] = ""
+    if wait.precedes_approval:
+        values["if_approval_follows"] = ""
     return values
 
 

@@ -5,7 +5,7 @@ snapshot of its rows.
 from __future__ import annotations
 
 import shlex
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -23,13 +23,19 @@ from .options import updates_option
 from .parameter_types import EndDateParam, ModelParam
 from .resolve import resolve_activity
 
+if TYPE_CHECKING:
+    from ...web.responses import Task
+
 
 @click.command(cls=Command)
 @click.argument("name", metavar="TASK")
 @yes_option
 def start(name: str, is_sure: bool) -> None:
     """Start or update TASK, or remove deleted rows from it, without the devices that it still
-    waits for. Only its author can start it.
+    waits for.
+
+    Only its author can start it for the first time. Any member can end a later wait for absent
+    devices, and an owner who has deleted rows can end the wait for their removal.
     """
     out = get_output()
     control = Control.of(out.home)
@@ -69,6 +75,7 @@ def close(name: str, is_sure: bool) -> None:
     out = get_output()
     control = Control.of(out.home)
     card = fetch_task(control, name)
+    out.note(_warn_of_deleted_rows(control, card))
     require_consent(
         out, is_sure, f"Close {card.name} on all devices? Its model will no longer change."
     )
@@ -80,6 +87,23 @@ def close(name: str, is_sure: bool) -> None:
     out.print_info(
         *warn_of_older_members(unwrap_response(routes.STATUS.call(control)), unwrap_response(card))
     )
+
+
+def _warn_of_deleted_rows(control: Control, card: Task) -> str:
+    """Return the warning that closing a task keeps the deleted rows that are still in its model."""
+    from ...status.waits import WaitCause
+
+    removal_causes = (WaitCause.REMOVAL, WaitCause.ROLLING_LOG)
+    for task in routes.STATUS.call(control).tasks:
+        if task.id != card.id or task.wait is None:
+            continue
+        is_correction = task.approval is not None and task.approval.kind == "correction"
+        if is_correction or task.wait.precedes_approval or task.wait.cause in removal_causes:
+            return (
+                "Warning: rows that were deleted or edited here are still in the model, and closing "
+                f"keeps them there for good. To remove them first, run: {task.next}"
+            )
+    return "Rows that an owner has deleted, but that are still in the model, stay in it for good."
 
 
 @click.command("take-over", cls=Command, short_help="Take over the task of a revoked author.")

@@ -185,7 +185,9 @@ class WeightsPart(Part):
 
     @property
     def is_retraining(self) -> bool:
-        """True if the model in use still holds a departed device, and is about to be replaced."""
+        """True if the model in use still holds a departed device or deleted rows, and is about to
+        be replaced.
+        """
         return self.has_departures or (bool(self._handover.scaling) and self._handover.age > 0)
 
     @property

@@ -637,13 +637,17 @@ class LedgerCoordinator(Extension):
                 # A failed job gives a comparison that permits nothing.
                 has_copy = state.dataset.record.has_copy
                 result = RowsCompared(
-                    comparison=Comparison(), has_copy=has_copy, has_current_copy=False
+                    comparison=Comparison(),
+                    has_copy=has_copy,
+                    has_current_copy=False,
+                    has_lost_rows=state.record.has_lost_rows,
                 )
             state.comparison = result.comparison
             state.progress = result.progress
             state.compared = state.comparing
             state.has_current_copy = result.has_current_copy
             state.dataset.record.has_copy = result.has_copy
+            state.record.has_lost_rows = result.has_lost_rows
             self.state.datasets.forget_releases(state.dataset, result.forgettable)
         state.comparing = None
         state.retry_at = now + RETRY_S if event.error else math.inf

@@ -31,6 +31,8 @@ class RowsCompared(JobResult, frozen=True, kw_only=True):
     progress: LogProgress | None = None
     must_reload: bool = False
     """True if the task must read its rows again, because it now trains on its test rows too."""
+    has_lost_rows: bool = False
+    """True if the scope's last release holds rows that have since been deleted or edited."""
 
 
 class CompareRows(Job[RowsCompared | RelatedScopes], frozen=True, kw_only=True):

@@ -86,6 +86,10 @@ class ScopeRecord(msgspec.Struct):
     """
     recovered_number: int = 0
     """The number of the last aggregate that was found missing after a restore from a backup."""
+    has_lost_rows: bool = False
+    """True if the last release holds deleted or edited rows. This is stored because the rows of a
+    task that has ended are not compared again.
+    """
 
     def approves_correction(self, view: str) -> bool:
         """Return True if the owner accepts that the edits in `view` are exposed, in a version or

@@ -63,6 +63,13 @@ class LedgerState:
         peers = [peer for peer in offers if peer not in revoked and is_in_group(group, peer)]
         return find_latest(offers[peer] for peer in peers)
 
+    def holds_deleted_rows(self, scope: bytes) -> bool:
+        """Return True if a scope's latest aggregate holds rows that this device has deleted or
+        edited.
+        """
+        state = self.scopes.get(scope)
+        return state is not None and state.record.has_lost_rows and self.is_included(scope)
+
     def is_included(self, scope: bytes) -> bool:
         """Return True if a scope's latest aggregate holds this device's rows."""
         _, members = self.get_latest(scope)

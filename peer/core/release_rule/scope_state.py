@@ -190,6 +190,17 @@ class ScopeState:
         )
         return (self.status == Status.READY or is_between_refreshes) and self.choice.asks_owner
 
+    @property
+    def will_ask_owner(self) -> bool:
+        """True if deleted or edited rows need the owner's approval, unless a new version hides
+        them first.
+        """
+        if not self.record.has_lost_rows or self.status != Status.READY or self._logged_rows:
+            return False
+        is_protected = self.dataset.policy.hides_device_totals
+        is_approved = self.terms.policy.reveals_edits or self.record.approves_correction(self.view)
+        return is_protected and not is_approved
+
     # Offers
 
     def get_offer(self, graph: WaiverGraph) -> Offer:

@@ -13,7 +13,7 @@ from protocol.release_rule.statements import Status
 from protocol.secagg.attendance import AbsenceTerms
 from protocol.secagg.cohort import ParticipantState
 
-from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
+from ...status.waits import BLOCKED_CAUSES, Progress, Remedy, RemedyKind, Wait, WaitCause
 from ..events import Action, Seconds, TaskId
 from ..secagg.absence.absence_tracker import AbsenceTracker
 from ..secagg.absence.absence_waits import refine_absence_wait
@@ -219,9 +219,13 @@ class LedgerTasks:
     def find_block(self, participation: Participation, now: Seconds) -> Wait | None:
         """Return why a task's next aggregate cannot run, or None if nothing holds it up."""
         wait = self._ledger.find_wait(participation.task_id, now)
-        return refine_absence_wait(
+        wait = refine_absence_wait(
             wait, self._ledger.state, participation, self.get_tracker(participation), now
         )
+        if wait is None or BLOCKED_CAUSES.get(wait.cause) not in ("offline", "absent"):
+            return wait
+        state = self._ledger.state.scopes[participation.task_id]
+        return wait._replace(precedes_approval=state.will_ask_owner)
 
     def list_routine_waits(self, participation: Participation) -> list[Wait]:
         """Return the reasons why rows are missing from the model of a running task."""

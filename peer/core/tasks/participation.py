@@ -494,7 +494,8 @@ class Participation:
         if not self.may_share or self.opened is None or self.problem:
             return []
         records: list[Any] = []
-        if self.removal_wait is not None:
+        # A task that has ended trains no more, so a fresh fit would remove nothing.
+        if self.removal_wait is not None and not self.has_ended(now):
             records += self.removal_wait.advance(now)
         if self.epochs.restart_at is None and self._needs_epoch(now):
             # Another peer's epoch cancels the request even if it does not start from step 0.

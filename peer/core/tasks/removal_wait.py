@@ -97,6 +97,11 @@ class RemovalWait:
             return now
         return max(now, refitted_at + ROLLING_INTERVAL_S)
 
+    @property
+    def holds_deleted_rows(self) -> bool:
+        """True from a deletion until the fresh fit has begun."""
+        return self.progress.deadline is not None
+
     def is_waiting(self, now: float) -> bool:
         """Return True while deleted rows are in the model, and no fresh fit has been requested."""
         return self.progress.deadline is not None and now < self.progress.deadline

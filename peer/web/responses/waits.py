@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from .base import ResponseModel, WaitAction
 
 
@@ -16,7 +18,8 @@ class WaitProgress(ResponseModel, frozen=True):
 
 class WaitStatus(ResponseModel, frozen=True):
     """The reason why a task or study does not advance. `deadline` is the Unix time at which the
-    wait ends by itself.
+    wait ends by itself. `precedes_approval` is present if the owner will then be asked to approve
+    deleted or edited rows.
     """
 
     cause: str
@@ -25,3 +28,4 @@ class WaitStatus(ResponseModel, frozen=True):
     progress: WaitProgress | None
     action: WaitAction | None
     text: str
+    precedes_approval: bool | msgspec.UnsetType = msgspec.UNSET

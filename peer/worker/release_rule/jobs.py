@@ -76,8 +76,10 @@ def compare_rows(store: SnapshotStore, job: CompareRows) -> RowsCompared | Relat
         store.mark_unsplit(current.scope)
     last = tracker.history.find_last(current.scope)
     progress = None
+    has_lost_rows = False
     if last is not None and not comparison.equal:
         progress = find_log_progress(last.view, current)
+        has_lost_rows = rows.lacks_rows_of(last)
     forgettable = tracker.included.difference(each.release for each in tracker.history.remembered)
     return RowsCompared(
         comparison=comparison,
@@ -86,6 +88,7 @@ def compare_rows(store: SnapshotStore, job: CompareRows) -> RowsCompared | Relat
         forgettable=[release.number for release in releases if release in forgettable],
         progress=progress,
         must_reload=must_reload,
+        has_lost_rows=has_lost_rows,
     )
 
 

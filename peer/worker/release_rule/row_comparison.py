@@ -54,6 +54,10 @@ class RowComparison:
             report.site = self._apply_local_rule(is_fresh)
         return report
 
+    def lacks_rows_of(self, release: Remembered) -> bool:
+        """Return True if some rows of a release have since been deleted or edited."""
+        return not np.isin(release.ids, self._current.ids).all()
+
     def _uncovers_others(self) -> bool:
         """Return True if the minority rows, which members could subtract, are nearly all that hides
         other devices in a version.

@@ -89,6 +89,24 @@ def test_wait_outlasts_a_restart_and_ends(model, end, monkeypatch):
 
 
 @each_model
+def test_closed_task_goes_on_saying_that_it_holds_the_deleted_rows(model):
+    network = start(model)
+    first, second, sleeper = network.devices
+    sleep(network, sleeper)
+    delete_a_row(network)
+    network.run(3.0)
+    first.feed(ev.ExtensionCommand(NOTICES, "close", {"task": network.id}))
+    sleep(network, first)
+    network.wake(first)
+    network.wake(sleeper)
+    network.run(25.0)
+    assert count_fits(network) == 0
+    assert get_wait(network)["cause"] == "closed"
+    assert "deleted" in get_wait(network)["text"]
+    assert "deleted" not in second.get_status(network.id)["why"]
+
+
+@each_model
 def test_rolling_logs_restart_the_model_once_per_interval(model, monkeypatch):
     monkeypatch.setattr(removal_wait, "ROLLING_INTERVAL_S", 70.0)
     network = start(model)
