@@ -12,10 +12,11 @@ from typing import Any
 
 import pytest
 from zeroconf import DNSIncoming, DNSOutgoing, DNSPointer, DNSQuestion
+from zeroconf.asyncio import AsyncServiceInfo
 
 import peer.discovery.mdns as discovery
 from peer.discovery import multicast
-from peer.discovery.discovered_peers import SERVICE, generate_instance_name
+from peer.discovery.discovered_peers import SERVICE, generate_instance_name, write_txt
 from peer.discovery.interfaces import MULTICAST_GROUP, Interface
 from peer.discovery.mdns import NO_INTERFACE, Discovery
 from peer.discovery.multicast import GOODBYE_S, Multicast
@@ -63,6 +64,28 @@ def test_daemons_discover_each_other_until_goodbye(tag: str) -> None:
         await a.stop()
 
     run(work)
+
+
+def test_all_addresses_of_a_neighbour_are_delivered(tag: str) -> None:
+    """No socket is opened, because the announcement is handed over directly."""
+    found = []
+    instance = generate_instance_name()
+    info = AsyncServiceInfo(
+        SERVICE,
+        f"{instance}.{SERVICE}",
+        port=1002,
+        properties=write_txt(tag, instance),
+        parsed_addresses=["127.0.0.2", "127.0.0.3"],
+    )
+
+    async def work() -> None:
+        browser = Discovery(tag, None, lambda *addresses: found.append(addresses), LOOPBACK)
+        browser._choices = browser._poll_interfaces()
+        browser._offer(instance, info)
+
+    run(work)
+    [addresses] = found
+    assert sorted(addresses) == [("127.0.0.2", 1002), ("127.0.0.3", 1002)]
 
 
 def test_stop_is_prompt_and_leaves_no_tasks(tag: str) -> None:
