@@ -38,7 +38,7 @@ from .edited_datasets import LABELS, EditedExamples, EditedTable
 from .editing_owner import MIN_ROWS, Owner, Scope
 from .total_observer import Total, find_isolated_rows
 
-STEPS: Final = 10
+STEPS: Final = 8
 QUORUM: Final = 3
 
 GROUP_SIZES: Final = (1, 1, 2, 3, 4, MIN_ROWS, MIN_ROWS + 2)
@@ -63,15 +63,19 @@ class Consent:
     rows: Total = frozenset()
     """The owner's last contribution."""
     approved: list[int] = field(default_factory=list)
-    """The groups in the forms that were approved since that contribution changed."""
+    """The groups in all forms that the owner has approved."""
+    n_used: int = 0
+    """The number of those forms that preceded the last change of the contribution."""
 
     def take_limit(self, rows: Total) -> int:
         """Return the number of rows below which the contribution `rows` must isolate none."""
-        limit = min([MIN_ROWS, *self.approved])
-        if rows != self.rows:
-            self.rows = rows
-            self.approved = []
-        return limit
+        if rows == self.rows:
+            # Another owner's correction can uncover a group that this owner approved earlier.
+            return min([MIN_ROWS, *self.approved])
+        unused = self.approved[self.n_used :]
+        self.rows = rows
+        self.n_used = len(self.approved)
+        return min([MIN_ROWS, *unused])
 
 
 class ApprovalHistory:

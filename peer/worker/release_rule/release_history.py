@@ -182,8 +182,8 @@ class ReleaseHistory:
         or at least `min_rows` of them.
 
         The rows may also differ by a correction that the owner has approved for another task or
-        study. With `hides_totals`, only another task's ranges and weights may alter rows, because an
-        edit or a mapping would single out this device.
+        study. With `hides_totals`, only another task's ranges and weights may alter rows, because
+        an edit or a mapping would single out this device.
         """
         if (candidate.ids == UNKNOWN).any():
             return False
@@ -224,8 +224,10 @@ class ReleaseHistory:
             return []
         is_known = follows_from(candidate, releases)
         isolable = self.count_isolable(candidate)
+        # Compared with another scope's rows, new rows could pass for those of an older approval.
+        own = [each for each in releases if each.view.scope == candidate.view.scope]
         corrected = []
-        for release in releases:
+        for release in own[-1:] or releases:
             difference = np.setxor1d(candidate.ids, release.ids, assume_unique=True)
             group = self.blocks.find_approved_group(difference)
             if group is not None and (is_known or isolable >= group):

@@ -1,0 +1,51 @@
+"""An approval reveals no more than its form says, and the observer finds a rule that forgets it."""
+
+from collections import Counter
+
+import pytest
+
+from peer.worker.release_rule.release_history import ReleaseHistory
+from tests.soak.approval_histories import check_approvals
+from tests.soak.simulated_month import InvariantViolation
+from tests.soak.total_observer import SummedRow, find_isolated_rows
+
+
+def build_total(*numbers_by_owner):
+    return frozenset(
+        SummedRow(owner, (number,))
+        for owner, numbers in enumerate(numbers_by_owner)
+        for number in numbers
+    )
+
+
+def test_observer_combines_several_totals():
+    totals = [build_total(range(10)), build_total(range(10, 20)), build_total(range(22))]
+    assert find_isolated_rows(totals, 0, 3) == [SummedRow(0, (20,)), SummedRow(0, (21,))]
+    assert find_isolated_rows(totals, 0, 2) == []
+
+
+def test_observer_reports_only_what_the_last_total_adds():
+    totals = [build_total(range(10)), build_total(range(11)), build_total(range(20))]
+    assert find_isolated_rows(totals[:2], 0, 5) == [SummedRow(0, (10,))]
+    assert find_isolated_rows(totals, 0, 5) == []
+
+
+def test_new_rows_of_another_owner_hide_an_edit():
+    totals = [build_total(range(10), range(10)), build_total(range(9), range(20))]
+    assert find_isolated_rows(totals, 0, 5) == []
+
+
+@pytest.mark.slow
+def test_sample_of_histories_reveals_nothing():
+    counts = sum(map(check_approvals, range(12)), Counter())
+    kinds = ("batched", "per-site", "EditedTable", "EditedExamples")
+    events = ("add", "delete", "relabel", "undo", "sleep", "leave", "approvals")
+    assert all(counts[key] for key in (*kinds, *events))
+
+
+@pytest.mark.slow
+def test_approved_rows_that_may_differ_singly_are_found(monkeypatch):
+    monkeypatch.setattr(ReleaseHistory, "_shares_approved_file", lambda self, view: True)
+    monkeypatch.setattr(ReleaseHistory, "count_isolable", lambda self, candidate: 1000)
+    with pytest.raises(InvariantViolation, match=r"^safety"):
+        check_approvals(25)
