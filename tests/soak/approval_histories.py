@@ -21,22 +21,17 @@ from tempfile import TemporaryDirectory
 from typing import Final
 from unittest.mock import patch
 
-from peer.worker.dataset_snapshots import get_store
 from peer.worker.release_rule import history_checkpoints
-from protocol.cards.task_drafts import draft_task
-from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.release_rule.planner import ReleasePlanner
 from protocol.release_rule.plans import Absences, Decision, Plan, Terms
 from protocol.release_rule.policies import POLICIES
 from protocol.release_rule.statements import Status, get_owner
 from protocol.release_rule.waivers import WaiverGraph
-from protocol.studies.queries import StudyColumn
-from protocol.studies.study_definition import StudyCard
 from tests.soak.simulated_month import InvariantViolation
 
-from .edited_datasets import LABELS, EditedExamples, EditedTable
-from .editing_owner import MIN_ROWS, Owner, Scope
-from .total_observer import Total, find_isolated_rows
+from .edited_datasets import MIN_ROWS, CsvTable, MemoryTable, TaughtTable
+from .editing_owner import Owner, Scope
+from .total_observer import Total, adds_information, find_isolated_rows
 
 STEPS: Final = 8
 QUORUM: Final = 3
@@ -67,15 +62,17 @@ class Consent:
     n_used: int = 0
     """The number of those forms that preceded the last change of the contribution."""
 
-    def take_limit(self, rows: Total) -> int:
-        """Return the number of rows below which the contribution `rows` must isolate none."""
-        if rows == self.rows:
-            # Another owner's correction can uncover a group that this owner approved earlier.
-            return min([MIN_ROWS, *self.approved])
-        unused = self.approved[self.n_used :]
-        self.rows = rows
-        self.n_used = len(self.approved)
-        return min([MIN_ROWS, *unused])
+    def take_limit(self, rows: Total, *, is_new: bool) -> int:
+        """Return the number of rows below which the contribution `rows` must isolate none. It
+        `is_new` unless it follows from the owner's earlier ones.
+        """
+        # Without anything new from this owner, another one's correction can still uncover a group
+        # that this owner approved earlier.
+        groups = self.approved[self.n_used :] if is_new else self.approved
+        if rows != self.rows:
+            self.rows = rows
+            self.n_used = len(self.approved)
+        return min([MIN_ROWS, *groups])
 
 
 class ApprovalHistory:
@@ -85,25 +82,22 @@ class ApprovalHistory:
         self._random = Random(f"approvals/{seed}")
         self._policy = self._random.choice(("batched", "per-site"))
         self._is_per_site = self._policy == "per-site"
-        self._kind = self._random.choice((EditedTable, EditedTable, EditedExamples))
-        n_owners = 1 if self._is_per_site else self._random.choice((3, 3, 3, 4))
+        [kind] = self._random.choices((MemoryTable, CsvTable, TaughtTable), (14, 3, 3))
+        sources = [kind(folder / "home")]
+        if not self._is_per_site:
+            sources += [MemoryTable(folder) for _ in range(self._random.choice((2, 2, 2, 3)))]
         self._owners = [
-            Owner(
-                number,
-                folder / str(number),
-                self._kind,
-                self._random,
-                is_per_site=self._is_per_site,
-            )
-            for number in range(n_owners)
+            Owner(number, source, self._random, is_per_site=self._is_per_site)
+            for number, source in enumerate(sources)
         ]
         self._scopes = [self._draw_scope(number) for number in range(self._random.choice((1, 2)))]
         for owner in self._owners:
             for scope in self._scopes:
                 owner.join(scope)
         self._totals: list[Total] = []
+        self._contributions: dict[int, list[Total]] = defaultdict(list)
         self._consents: dict[tuple[int, bytes], Consent] = defaultdict(Consent)
-        self.counts = Counter([self._policy, self._kind.__name__])
+        self.counts = Counter([self._policy, kind.__name__])
         self._aggregate(self._scopes[0])
 
     def _draw_scope(self, number: int) -> Scope:
@@ -112,23 +106,10 @@ class ApprovalHistory:
         # A site's own rule must hold whoever else takes part, so it is observed alone.
         floor = 1 if self._is_per_site else QUORUM
         terms = Terms(key, f"t{number}", QUORUM, floor, MIN_ROWS, policy=POLICIES[self._policy])
-        if number and self._kind is EditedTable and random.random() < 0.5:
+        if number and random.random() < 0.4:
             terms.noun = "study"
-            columns = (StudyColumn("number", True), StudyColumn("label", True))
-            study = StudyCard(
-                bytes(32), bytes(32), bytes(16), terms.name, "", columns, 3, 10, 1, False
-            )
-            return Scope(terms, study, 0.0)
-        task = draft_task(
-            tuple(Column(name, True) for name in self._kind.columns),
-            Target("label", LABELS),
-            "lda",
-            privacy="sums",
-            updates=self._policy,
-            thresholds=Thresholds(MIN_ROWS, QUORUM),
-            name=terms.name,
-        )
-        return Scope(terms, task, random.choice((0.0, 0.2, 0.2)))
+            return Scope(terms, 0.0)
+        return Scope(terms, random.choice((0.0, 0.2, 0.2, 0.3)))
 
     def step(self) -> None:
         random = self._random
@@ -224,7 +205,10 @@ class ApprovalHistory:
                 continue
             rows = owner.contribute(scope, permit, graph)
             total |= rows
-            limits[owner.number] = self._consents[owner.number, scope.terms.scope].take_limit(rows)
+            self._contributions[owner.number].append(rows)
+            is_new = adds_information(self._contributions[owner.number])
+            consent = self._consents[owner.number, scope.terms.scope]
+            limits[owner.number] = consent.take_limit(rows, is_new=is_new)
             state.record.number = latest + 1
             state.record.members = permit.members
             state.record.view = permit.view
@@ -258,10 +242,7 @@ def check_approvals(seed: int) -> Counter[str]:
         patch.object(secrets, "randbits", Random(seed).getrandbits),
         patch.object(history_checkpoints, "MAX_REPLAYED_RELEASES", 3),
     ):
-        try:
-            history = ApprovalHistory(seed, Path(folder))
-            for _ in range(STEPS):
-                history.step()
-        finally:
-            get_store.cache_clear()
+        history = ApprovalHistory(seed, Path(folder))
+        for _ in range(STEPS):
+            history.step()
     return history.counts

@@ -1,22 +1,32 @@
-"""The two kinds of dataset that owners edit in `approval_histories.py`: a table, and examples that
-are taught as in the web page.
+"""The datasets that owners edit in `approval_histories.py`. All hold numbered rows with a label.
 
-Both hold numbered rows with a label. Only the encoder of the examples is replaced.
+A CSV file and taught examples pass through the production code, and only the encoder is replaced.
+A table in memory skips the file reader, which would take half of the time.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, cast
 
 import numpy as np
+from numpy.typing import NDArray
 
 from peer.feeds.media_table import MediaTable
 from peer.feeds.storage import Feed, MediaSettings
 from peer.feeds.taught_examples import TaughtExamples
 from peer.learning.embeddings import Embedding
+from peer.learning.secagg.table_cell_hashes import SOURCE_PREFIX, Cells, SourceRows, hash_numbers
 from peer.media.encoders import Encoded
+from peer.worker.dataset_snapshots import SnapshotFolder, SnapshotStore
+from peer.worker.task_snapshots import open_split
+from protocol.cards.task_drafts import draft_task
+from protocol.cards.tasks import Column, Target, Thresholds
+
+MIN_ROWS: Final = 5
 
 LABELS: Final = ("a", "b", "c")
 
@@ -25,18 +35,74 @@ EMBEDDING: Final = Embedding("image", "numbers", "0" * 16)
 Labels = Mapping[int, str]
 """The label of each row, by the row's number."""
 
+Values = NDArray[np.float64]
+"""The first feature and the label of each row that is summed."""
 
-class EditedTable:
-    """A CSV file that is rewritten after every edit."""
 
-    columns: Final = ("number", "x")
+class MemoryTable:
+    """A table whose revisions stay in memory, each under the name of its content."""
 
     def __init__(self, home: Path) -> None:
-        self.path = home / "rows.csv"
+        self.store = SnapshotStore()
+        self._revisions: dict[str, Values] = {}
+        self._name = ""
+
+    def write(self, labels: Labels) -> None:
+        self._name = repr(labels)
+        rows = [(number, LABELS.index(label)) for number, label in labels.items()]
+        self._revisions[self._name] = np.array(rows, dtype=np.float64)
+
+    def open(self, scope: bytes, holdout: float) -> tuple[Values, str]:
+        """Return the training rows of the current revision, and the id of their view."""
+        return self.store.open(scope, {"source": self._name, "holdout": holdout}, self._read)
+
+    def load(self, view: str) -> Values:
+        return self.store.load(view)
+
+    def _read(self, settings: Mapping[str, Any]) -> tuple[Values, Cells]:
+        table = self._revisions[settings["source"]]
+        draws = np.array([zlib.crc32(number.tobytes()) / 2**32 for number in table[:, 0]])
+        positions = np.flatnonzero(draws >= settings["holdout"])
+        held_out = np.flatnonzero(draws < settings["holdout"])
+        names = (f"{SOURCE_PREFIX}number", f"{SOURCE_PREFIX}label")
+        hashes = {name: hash_numbers(column) for name, column in zip(names, table.T, strict=True)}
+        source = SourceRows(Cells.from_hashes(hashes), names, positions, held_out)
+        rows = table[positions]
+        cells = Cells.from_columns({"number": rows[:, 0], "label": rows[:, 1]})
+        return rows, replace(cells, source=source)
+
+
+class CsvTable:
+    """A CSV file that is rewritten after every edit."""
+
+    columns: tuple[str, ...] = ("number", "x")
+
+    def __init__(self, home: Path) -> None:
+        home.mkdir()
+        self.store = SnapshotFolder(home / "snapshots")
+        self._path = home / "rows.csv"
+        self._plans = home / "splits.json"
+        self._task = draft_task(
+            tuple(Column(name, True) for name in self.columns),
+            Target("label", LABELS),
+            "lda",
+            privacy="sums",
+            updates="batched",
+            thresholds=Thresholds(MIN_ROWS, 3),
+        )
 
     def write(self, labels: Labels) -> None:
         lines = [f"{number},{number * 37 % 101},{label}\n" for number, label in labels.items()]
-        self.path.write_text("number,x,label\n" + "".join(lines))
+        self._path.write_text("number,x,label\n" + "".join(lines))
+
+    def open(self, scope: bytes, holdout: float) -> tuple[Values, str]:
+        """Return the training rows of the current file, and the id of their view."""
+        settings = {"source": str(self._path), "holdout": holdout, "plans": str(self._plans)}
+        split, view = open_split(self.store, scope, self._task, settings)
+        return _list_values(split), view
+
+    def load(self, view: str) -> Values:
+        return _list_values(self.store.load(view))
 
 
 class NumberEncoder:
@@ -52,12 +118,13 @@ class NumberEncoder:
             yield Encoded(index, vector.astype(np.int16))
 
 
-class EditedExamples:
-    """Uploaded examples, and the table of vectors that the production code derives from them."""
+class TaughtTable(CsvTable):
+    """Examples that are taught as in the web page, and the table of their vectors."""
 
-    columns: Final = tuple(EMBEDDING.name_columns(NumberEncoder.width))
+    columns = tuple(EMBEDDING.name_columns(NumberEncoder.width))
 
     def __init__(self, home: Path) -> None:
+        super().__init__(home)
         self._upload = home / "upload"
         self._examples = TaughtExamples.of_upload(home, "uploads-00000000")
         self._stored: dict[int, str] = {}
@@ -72,7 +139,7 @@ class EditedExamples:
             layout=2,
         )
         self._table = MediaTable(feed, settings)
-        self.path = feed.table
+        self._path = feed.table
 
     def write(self, labels: Labels) -> None:
         """Delete, teach and relabel examples until they match `labels`."""
@@ -86,3 +153,7 @@ class EditedExamples:
                 self._keys[number] = self._examples.add(self._upload, label, ".png")
         self._stored = dict(labels)
         self._table.update(cast(Any, NumberEncoder))
+
+
+def _list_values(split: Any) -> Values:
+    return np.column_stack([split.train.X[:, 0], split.train.y])

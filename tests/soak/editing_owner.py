@@ -5,12 +5,9 @@ the forms, and checks and records each release.
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from random import Random
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 from unittest.mock import patch
-
-import numpy as np
 
 from peer.consent.approval_forms import ApprovalRequest, build_approval_form
 from peer.core.release_rule.checked_release import check_and_record
@@ -21,24 +18,16 @@ from peer.core.release_rule.exposure_text import (
 )
 from peer.core.release_rule.ledger import DatasetTable
 from peer.core.release_rule.scope_state import ComparisonKey, ScopeState
-from peer.core.studies.jobs import StudyFile
-from peer.worker.dataset_snapshots import get_store
 from peer.worker.release_rule import history_checkpoints
 from peer.worker.release_rule.jobs import compare_rows
-from peer.worker.studies import _open_view
-from peer.worker.task_snapshots import open_split
-from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId
 from protocol.release_rule.plans import Permit, Terms
 from protocol.release_rule.statements import Stage, Status
 from protocol.release_rule.waivers import WaiverGraph
-from protocol.studies.study_definition import StudyCard
 
 from ..peer.worker.job_builders import build_comparison
-from .edited_datasets import LABELS, EditedExamples, EditedTable
+from .edited_datasets import LABELS, MIN_ROWS, CsvTable, MemoryTable, Values
 from .total_observer import SummedRow, Total
-
-MIN_ROWS: Final = 5
 
 FIRST_ROWS: Final = 4 * MIN_ROWS
 
@@ -47,7 +36,6 @@ class Scope(NamedTuple):
     """A task or study, and the fraction of the rows that it holds out."""
 
     terms: Terms
-    card: Task | StudyCard
     holdout: float
 
 
@@ -57,8 +45,7 @@ class Owner:
     def __init__(
         self,
         number: int,
-        home: Path,
-        kind: type[EditedTable | EditedExamples],
+        source: MemoryTable | CsvTable,
         random: Random,
         *,
         is_per_site: bool,
@@ -67,19 +54,16 @@ class Owner:
         self.peer = PeerId(bytes([number + 1]) * 32)
         self.is_asleep = False
         self.states: dict[bytes, ScopeState] = {}
-        self._home = home
         self._random = random
-        self._store = get_store(str(home / "snapshots"))
         self._datasets = DatasetTable({})
         self.dataset = self._datasets.get(bytes(32))
         if is_per_site:
             self.dataset.record.stage = Stage.WAIVED
             self.dataset.record.is_per_site = True
-        home.mkdir()
-        self._source = kind(home)
+        self._source = source
         self._revisions: list[dict[int, str]] = [{}]
         self._opened: dict[bytes, int] = {}
-        self._loaded: dict[bytes, Any] = {}
+        self._loaded: dict[bytes, Values] = {}
         self._n_drawn = 0
         self.add_rows(FIRST_ROWS)
 
@@ -130,7 +114,7 @@ class Owner:
         """Go offline, and lose the history that the trainer holds in memory."""
         self.is_asleep = True
         with patch.object(history_checkpoints, "LARGE_HISTORY_ROWS", 0):
-            history_checkpoints.unload_large_histories(self._store)
+            history_checkpoints.unload_large_histories(self._source.store)
 
     # Releases
 
@@ -147,7 +131,7 @@ class Owner:
         state = self.states[key]
         if self._opened.get(key) != len(self._revisions):
             self._opened[key] = len(self._revisions)
-            self._loaded[key], state.view = self._open(scope)
+            self._loaded[key], state.view = self._source.open(key, scope.holdout)
         if state.is_compared:
             return state
         job = build_comparison(
@@ -157,7 +141,7 @@ class Owner:
             min_rows=MIN_ROWS,
             is_per_site=self.dataset.wants_local_rule,
         )
-        result = compare_rows(self._store, job)
+        result = compare_rows(self._source.store, job)
         self._datasets.forget_releases(self.dataset, result.forgettable)
         state.comparison = result.comparison
         state.progress = result.progress
@@ -185,23 +169,8 @@ class Owner:
     def contribute(self, scope: Scope, permit: Permit, graph: WaiverGraph) -> Total:
         """Check and record a release, and return the rows that enter the sum."""
         state = self.states[scope.terms.scope]
-        data = self._loaded[scope.terms.scope]
+        values = self._loaded[scope.terms.scope]
         if permit.view != state.view:
-            data = self._store.load(permit.view)
+            values = self._source.load(permit.view)
         check_and_record(state, permit, permit.members, graph, {})
-        if isinstance(scope.card, Task):
-            values = np.column_stack([data.train.X[:, 0], data.train.y])
-        else:
-            values = np.column_stack([data.values[column.name] for column in scope.card.columns])
         return frozenset(SummedRow(self.number, tuple(row)) for row in values.tolist())
-
-    def _open(self, scope: Scope) -> tuple[Any, str]:
-        """Return the task's split or the study's frame, and the id of its view."""
-        key = scope.terms.scope
-        path = str(self._source.path)
-        if isinstance(scope.card, Task):
-            plans = str(self._home / "splits.json")
-            settings = {"source": path, "holdout": scope.holdout, "plans": plans, "map": {}}
-            return open_split(self._store, key, scope.card, settings)
-        mapping = {f"label:{label}": str(index) for index, label in enumerate(LABELS)}
-        return _open_view(key, scope.card, StudyFile(path, mapping), None, str(self._home))

@@ -38,7 +38,7 @@ def test_new_rows_of_another_owner_hide_an_edit():
 @pytest.mark.slow
 def test_sample_of_histories_reveals_nothing():
     counts = sum(map(check_approvals, range(12)), Counter())
-    kinds = ("batched", "per-site", "EditedTable", "EditedExamples")
+    kinds = ("batched", "per-site", "MemoryTable", "CsvTable", "TaughtTable")
     events = ("add", "delete", "relabel", "undo", "sleep", "leave", "approvals")
     assert all(counts[key] for key in (*kinds, *events))
 

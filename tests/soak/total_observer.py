@@ -30,10 +30,7 @@ def find_isolated_rows(totals: Sequence[Total], owner: int, limit: int) -> list[
     Some combination of the totals, which needs the last one, is zero on all other rows. The result
     is empty if there are no such rows. The old and new values of an edited row count as one row.
     """
-    # Rows that are in the same totals have the same coefficient, so they share one column.
-    columns: dict[tuple[bool, ...], list[SummedRow]] = defaultdict(list)
-    for row in sorted(frozenset().union(*totals)):
-        columns[tuple(row in total for total in totals)].append(row)
+    columns = _group_rows(totals)
     matrix = np.array(list(columns), dtype=np.float64).T
     if not columns or _follows_from_earlier_totals(matrix):
         return []
@@ -49,6 +46,20 @@ def find_isolated_rows(totals: Sequence[Total], owner: int, limit: int) -> list[
         if _follows_from_earlier_totals(np.delete(matrix, indices, axis=1)):
             return [row for index in indices for row in small[index]]
     return []
+
+
+def adds_information(totals: Sequence[Total]) -> bool:
+    """Return True unless the last total can be computed from the earlier ones."""
+    matrix = np.array(list(_group_rows(totals)), dtype=np.float64).T
+    return not _follows_from_earlier_totals(matrix)
+
+
+def _group_rows(totals: Sequence[Total]) -> dict[tuple[bool, ...], list[SummedRow]]:
+    """Group the rows that are in the same totals, because they share a column of the matrix."""
+    columns = defaultdict(list)
+    for row in sorted(frozenset().union(*totals)):
+        columns[tuple(row in total for total in totals)].append(row)
+    return columns
 
 
 def _follows_from_earlier_totals(matrix: NDArray[np.float64]) -> bool:

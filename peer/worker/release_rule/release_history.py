@@ -152,12 +152,22 @@ class ReleaseHistory:
         return rows.ids
 
     def count_divided(self, candidate: Candidate, *, includes_approved: bool = False) -> int:
-        return self.blocks.count_divided(
-            candidate.ids,
-            candidate.is_ambiguous,
-            candidate.view.is_minority,
-            includes_approved=includes_approved,
-        )
+        """Return the number of known rows that releasing the candidate would hide, which are the
+        smaller parts of the blocks that it divides.
+
+        The old and the new values of an edited row are in different blocks, so only the blocks of
+        one release may be added up. An ambiguous row may really belong to any block, so each one
+        lowers the count.
+        """
+        parts = self.blocks.count_smaller_parts(candidate.ids, candidate.view.is_minority)
+        blocks = [each for each in parts if includes_approved or each not in self.blocks.approved]
+        sizes = np.array([parts[block] for block in blocks], dtype=np.intp)
+        divided = int(sizes.max(initial=0))
+        if len(blocks) > 1:
+            for release in self.remembered:
+                is_released = np.isin(blocks, self.blocks.block_of[release.ids])
+                divided = max(divided, int(sizes[is_released].sum()))
+        return max(divided - int(np.count_nonzero(candidate.is_ambiguous)), 0)
 
     def count_isolable(self, candidate: Candidate) -> int:
         """Return a lower bound on the rows that the candidate's total can isolate together with all

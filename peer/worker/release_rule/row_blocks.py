@@ -79,29 +79,18 @@ class RowBlocks:
             return 1
         return min(filter(None, self.sizes), default=0)
 
-    def count_divided(
-        self,
-        ids: Indices,
-        is_ambiguous: NDArray[np.bool_],
-        is_minority: NDArray[np.bool_],
-        *,
-        includes_approved: bool,
-    ) -> int:
-        """Return the number of known rows that releasing the rows `ids` would hide: the smaller
-        part of every block.
-
-        An ambiguous row may really belong to any block, so each one lowers the count. A minority
-        row counts for neither part.
+    def count_smaller_parts(self, ids: Indices, is_minority: NDArray[np.bool_]) -> dict[int, int]:
+        """Return the size of the smaller part of each block that releasing the rows `ids` would
+        divide. A minority row counts for neither part.
         """
         is_divisible = ids >= self.first_divisible
         selected = self._count_by_block(ids[is_divisible])
         inside = self._count_by_block(ids[is_divisible & ~is_minority])
-        divided = sum(
-            min(count, self.sizes[block] - selected[block])
+        return {
+            block: min(count, self.sizes[block] - selected[block])
             for block, count in inside.items()
-            if includes_approved or block not in self.approved
-        )
-        return max(divided - int(np.count_nonzero(is_ambiguous)), 0)
+            if selected[block] < self.sizes[block]
+        }
 
     def add_rows(self, count: int) -> Indices:
         """Start a block of new rows, and return their ids."""

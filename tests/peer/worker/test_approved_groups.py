@@ -96,6 +96,14 @@ def test_removing_a_batch_names_the_edit_that_it_has_hidden(site):
     assert "stay protected" not in describe_correction(change)
 
 
+@pytest.mark.parametrize(("n_undone", "is_asked"), [(10, True), (20, False)])
+def test_undone_edits_count_once(site, n_undone, is_asked):
+    edited = [number + 0.5 for number in FIRST[:60]] + FIRST[60:]
+    assert site.release(edited) is None
+    change = site.find_change(FIRST[:n_undone] + edited[n_undone:], STUDY)
+    assert (change is not None) == is_asked
+
+
 @pytest.mark.parametrize(
     ("removed", "is_served"),
     [((1, 2, 3), True), ((1, 5), True), ((1, 2, 5, 10), True), ((1, 2, 5), False)],
