@@ -12,15 +12,16 @@ the check for the rest of the history. Run it with
 
 from __future__ import annotations
 
-import secrets
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
+from types import SimpleNamespace
 from typing import Final
 from unittest.mock import patch
 
+from peer.worker import dataset_split
 from peer.worker.release_rule import history_checkpoints
 from protocol.release_rule.planner import ReleasePlanner
 from protocol.release_rule.plans import Absences, Decision, Plan, Terms
@@ -239,7 +240,7 @@ def check_approvals(seed: int) -> Counter[str]:
     # device restore its history from one.
     with (
         TemporaryDirectory() as folder,
-        patch.object(secrets, "randbits", Random(seed).getrandbits),
+        patch.object(dataset_split, "secrets", SimpleNamespace(randbits=Random(seed).getrandbits)),
         patch.object(history_checkpoints, "MAX_REPLAYED_RELEASES", 3),
     ):
         history = ApprovalHistory(seed, Path(folder))
