@@ -5,8 +5,8 @@ examples, under `batched` or `per-site`. After every total, `total_observer.py` 
 it can newly isolate. They must number at least `min_rows`, or as many as the smallest group in a
 form that their owner approved.
 
-A form excuses only the next change in each task or study, so an approval of one row does not blind
-the check for the rest of the history. Run it with
+A form excuses only the next new contribution to each task or study, so an approval of one row does
+not blind the check for the rest of the history. Run it with
 `python -m tests.soak.study_privacy_soak approvals FIRST_SEED COUNT`.
 """
 
@@ -56,24 +56,21 @@ EVENTS: Final = {
 class Consent:
     """The smallest groups that one owner has accepted for one task or study."""
 
-    rows: Total = frozenset()
-    """The owner's last contribution."""
     approved: list[int] = field(default_factory=list)
     """The groups in all forms that the owner has approved."""
     n_used: int = 0
-    """The number of those forms that preceded the last change of the contribution."""
+    """The number of those forms that preceded the last new contribution."""
 
-    def take_limit(self, rows: Total, *, is_new: bool) -> int:
-        """Return the number of rows below which the contribution `rows` must isolate none. It
-        `is_new` unless it follows from the owner's earlier ones.
+    def take_limit(self, *, is_new: bool) -> int:
+        """Return the number of rows below which a contribution must isolate none. It `is_new`
+        unless it follows from the owner's earlier ones.
         """
-        # Without anything new from this owner, another one's correction can still uncover a group
-        # that this owner approved earlier.
-        groups = self.approved[self.n_used :] if is_new else self.approved
-        if rows != self.rows:
-            self.rows = rows
-            self.n_used = len(self.approved)
-        return min([MIN_ROWS, *groups])
+        if not is_new:
+            # Another owner's correction can still uncover a group that this one approved earlier.
+            return min([MIN_ROWS, *self.approved])
+        unused = self.approved[self.n_used :]
+        self.n_used = len(self.approved)
+        return min([MIN_ROWS, *unused])
 
 
 class ApprovalHistory:
@@ -209,7 +206,7 @@ class ApprovalHistory:
             self._contributions[owner.number].append(rows)
             is_new = adds_information(self._contributions[owner.number])
             consent = self._consents[owner.number, scope.terms.scope]
-            limits[owner.number] = consent.take_limit(rows, is_new=is_new)
+            limits[owner.number] = consent.take_limit(is_new=is_new)
             state.record.number = latest + 1
             state.record.members = permit.members
             state.record.view = permit.view
