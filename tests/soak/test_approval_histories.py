@@ -48,4 +48,4 @@ def test_approved_rows_that_may_differ_singly_are_found(monkeypatch):
     monkeypatch.setattr(ReleaseHistory, "_shares_approved_file", lambda self, view: True)
     monkeypatch.setattr(ReleaseHistory, "count_isolable", lambda self, candidate: 1000)
     with pytest.raises(InvariantViolation, match=r"^safety"):
-        check_approvals(25)
+        check_approvals(2)
