@@ -117,7 +117,7 @@ class Winsorizer:
     def _inspect(self, column: _Column, columns: Sequence[_Column]) -> GrossErrors | None:
         """Record the suspect cell of a column, and return its gross errors if it has any."""
         name = column.name
-        values = column.values
+        values = np.ascontiguousarray(column.values)  # The passes below are then much faster.
         key = name + OUTLIERS_KEY_SUFFIX
         choice = self._mapped.mapping.get(key)
         if choice == KEEP:
@@ -239,9 +239,12 @@ def find_largest_ordinary(values: Floats) -> float:
 
 def _compute_excess(values: Floats) -> Floats:
     """Return the distance of each value beyond the range of those before it, in widths of that
-    range. It is 0 in the first rows, and while the column is constant.
+    range. It is 0 in the first rows, while the column is constant, and if no value is extreme.
     """
     excess = np.zeros(len(values))
+    first = values[:MIN_RANGE_VALUES]
+    if len(values) and np.ptp(values) <= (1.0 + MIN_EXCESS) * np.ptp(first):
+        return excess  # No value can be extreme, so most columns need no running range.
     later = values[MIN_RANGE_VALUES:]
     low = np.fmin.accumulate(values)[MIN_RANGE_VALUES - 1 : -1]
     high = np.fmax.accumulate(values)[MIN_RANGE_VALUES - 1 : -1]
