@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from ..web.routes.forecasts import Forecast
     from ..web.routes.invites import Invited, OpenLinks, Recovered
     from ..web.routes.models import ModelReport
+    from ..web.routes.phones import PhoneLink, Phones
     from ..web.routes.predict import Answers
     from ..web.routes.privacy_budgets import Budgets
     from ..web.routes.sharing import AllDeclined, AskedAgain, Declined
@@ -56,6 +57,8 @@ if TYPE_CHECKING:
         StudySummary,
     )
     from ..web.routes.task_lifecycle import Revised
+    from ..web.routes.taught_classes import ClassList
+    from ..web.teaching import Taught
 
 Response = TypeVar("Response")
 
@@ -113,6 +116,10 @@ STATUS: Route[Status] = Route("GET", "/status")
 ACTIVITIES: Route[Activities] = Route("GET", "/activities")
 RENAME_DEVICE: Route[DeviceName] = Route("POST", "/name")
 NEW_PAGE_LINK: Route[Link] = Route("POST", "/links")
+NEW_PHONE_LINK: Route[PhoneLink] = Route("POST", "/phones/link")
+PHONES: Route[Phones] = Route("GET", "/phones")
+END_PHONE_SESSION: Route[Phones] = Route("POST", "/phones/{}/end")
+END_PHONE_ACCESS: Route[Phones] = Route("POST", "/phones/off")
 RELOAD: Route[Reloaded] = Route("POST", "/reload")
 STOP: Route[Stopping] = Route("POST", "/stop")
 
@@ -159,6 +166,9 @@ LEAVE_TASK: Route[TaskNamed] = Route("POST", "/tasks/{}/leave")
 CLOSE_TASK: Route[TaskNamed] = Route("POST", "/tasks/{}/close")
 LEAVE_VERTICAL_TASK: Route[VerticalTaskStatus] = Route("POST", "/vertical/tasks/{}/leave")
 DELETE_COPY: Route[TaskNamed] = Route("POST", "/tasks/{}/delete-copy")
+CLASSES: Route[ClassList] = Route("GET", "/media/{}/classes")
+RENAME_CLASS: Route[Taught] = Route("POST", "/media/{}/classes/rename", READ_TIMEOUT_S)
+DELETE_CLASS: Route[ClassList] = Route("POST", "/media/{}/classes/delete", READ_TIMEOUT_S)
 MODEL_REPORT: Route[ModelReport] = Route("GET", "/models/{}/report")
 PREDICT: Route[Answers] = Route("POST", "/predict/{}")
 FORECAST: Route[Forecast] = Route("GET", "/forecast/{}")

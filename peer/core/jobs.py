@@ -63,6 +63,7 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     test_rows: int
     missing: int | None = None
     classes: Mapping[str, int] = {}
+    train_classes: Mapping[str, int] = {}
     metric: str | None = None
     alone: float | None = None
     """The score of the local baseline, to which `detail` belongs too."""

@@ -114,10 +114,12 @@ class TrainerJobs:
         for status in self.forecasts.add_summaries(statuses, now):
             task = TaskId(bytes.fromhex(status["id"]))
             size = self._watch.describe_size(task)
+            ledger = self._node.ledger
+            can_share = ledger.find_approval(task) is not None
             entries = {
                 "unread": self._node.pacer.describe(task, now),
                 "source_size": size,
-                "classes": describe_classes(self._node.ledger.context.table, task),
+                "classes": describe_classes(ledger.context.table, task, can_share=can_share),
             }
             if size is not None and size["size_bytes"] > size["limit_bytes"]:
                 del entries["unread"]  # These rows will not be read when they are due.

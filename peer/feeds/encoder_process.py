@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import os
 import sys
 from contextlib import suppress
@@ -14,7 +15,7 @@ import msgspec
 
 from ..learning.embeddings import VECTOR_UNITS
 from ..local_api.api_client import ControlError, Exit
-from .encoder_requests import Answer, Encode, Request, Update
+from .encoder_requests import Answer, Encode, EncodedContent, Request, Update
 from .storage import Feed, FeedState, MediaSettings
 
 IDLE_S: Final = 60.0
@@ -27,6 +28,11 @@ device.
 
 MAX_ANSWER_BYTES: Final = 2**22
 
+MAX_REMEMBERED: Final = 64
+"""The number of answered examples whose vectors stay in memory, so that teaching them encodes
+nothing again. The page answers 50 at once, and a vector takes up to 40 kB as a list.
+"""
+
 
 class EncoderProcess:
     """Passes requests to one child process, in the order of their arrival."""
@@ -37,6 +43,8 @@ class EncoderProcess:
         self._process: asyncio.subprocess.Process | None = None
         self._keeper: asyncio.Task[None] | None = None
         self._used_at = 0.0
+        self._remembered: dict[tuple[str, bytes], EncodedContent] = {}
+        """The latest vectors, by the digest of their encoder and the hash of their content."""
 
     async def ask(self, request: Request) -> Answer:
         """Return the answer to a request. Raises ControlError."""
@@ -61,16 +69,30 @@ class EncoderProcess:
 
     async def encode(self, request: Encode) -> dict[str, float]:
         """Return the vector of one example, by column name. Raises ControlError."""
-        vector = (await self.ask(request)).vector
+        vector = (await self._encode_once(request)).vector
         names = request.embedding.name_columns(len(vector))
         return {name: units / VECTOR_UNITS for name, units in zip(names, vector, strict=True)}
 
     async def update(self, feed: Feed, settings: MediaSettings) -> FeedState:
         """Bring a feed's table up to date, and return its state. Raises ControlError."""
+        encoded = {
+            key: content
+            for (digest, key), content in self._remembered.items()
+            if digest == settings.embedding.digest
+        }
         state = None
         while state is None:
-            state = (await self.ask(Update(str(feed.folder), settings))).state
+            state = (await self.ask(Update(str(feed.folder), settings, encoded))).state
         return state
+
+    async def _encode_once(self, request: Encode) -> EncodedContent:
+        key = (request.embedding.digest, await asyncio.to_thread(_hash_content, request))
+        encoded = self._remembered.pop(key, None) or (await self.ask(request)).encoded
+        assert encoded is not None
+        self._remembered[key] = encoded
+        if len(self._remembered) > MAX_REMEMBERED:
+            del self._remembered[next(iter(self._remembered))]
+        return encoded
 
     async def _exchange(self, request: Request) -> Answer:
         if self._process is None or self._process.returncode is not None:
@@ -114,6 +136,14 @@ class EncoderProcess:
             with suppress(ProcessLookupError):
                 self._process.kill()
         self._process = None
+
+
+def _hash_content(request: Encode) -> bytes:
+    """Return the hash under which `MediaTable` would store the vector."""
+    if request.text is not None:
+        return hashlib.sha256(request.text.encode(errors="replace")).digest()
+    with Path(request.path).open("rb") as file:
+        return hashlib.file_digest(file, "sha256").digest()
 
 
 @cache

@@ -9,11 +9,23 @@ from ..learning.embeddings import Embedding, Medium
 from .storage import FeedState, MediaSettings
 
 
+class EncodedContent(msgspec.Struct, frozen=True):
+    """The vector of an example, what it lacks of the example, and the fields of its fingerprint."""
+
+    vector: list[int]
+    loss: str
+    fingerprint: tuple[float | None, str, bytes] | None
+
+
 class Update(msgspec.Struct, frozen=True, tag=True):
-    """Bring the table of the feed in `folder` up to date, or work on that for a few seconds."""
+    """Bring the table of the feed in `folder` up to date, or work on that for a few seconds.
+
+    `encoded` holds the contents that need not be encoded again, by their hash.
+    """
 
     folder: str
     settings: MediaSettings
+    encoded: dict[bytes, EncodedContent] = {}
 
 
 class Encode(msgspec.Struct, frozen=True, tag=True):
@@ -92,7 +104,7 @@ class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
     error: str | None = None
     next: str | None = None
     state: FeedState | None = None
-    vector: list[int] = []
+    encoded: EncodedContent | None = None
     examples: list[FoundExample | None] = []
     content: bytes = b""
     located: Located | None = None

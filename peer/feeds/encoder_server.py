@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+from dataclasses import astuple
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, assert_never
 
@@ -22,6 +23,7 @@ from ..media.limits import UnreadableError
 from .encoder_requests import (
     Answer,
     Encode,
+    EncodedContent,
     FoundExample,
     Identify,
     Locate,
@@ -88,7 +90,9 @@ class EncoderServer:
         table = MediaTable(Feed(Path(request.folder)), request.settings)
         try:
             update = table.update(
-                lambda: self._load(request.settings.embedding), time_limit_s=UPDATE_SLICE_S
+                lambda: self._load(request.settings.embedding),
+                time_limit_s=UPDATE_SLICE_S,
+                encoded=request.encoded,
             )
         except OutOfTimeError:
             return Answer()
@@ -136,7 +140,8 @@ class EncoderServer:
         [result] = self._load(request.embedding).encode([content])
         if result.vector is None:
             raise DataError(f"{request.name} {result.problem}.")
-        return Answer(vector=result.vector.tolist())
+        fingerprint = None if result.fingerprint is None else astuple(result.fingerprint)
+        return Answer(encoded=EncodedContent(result.vector.tolist(), result.problem, fingerprint))
 
     def _identify(self, request: Identify) -> Answer:
         settings = find_media_settings(self._home, request.table)

@@ -77,9 +77,9 @@ class MediaFeed:
         deadline = time.monotonic() + MAX_SETTLING_S
         while time.monotonic() < deadline:
             await asyncio.sleep(max(1.0, 10 * self._scan_s))
-            previous = stamp
+            previous = (stamp, self._seen_taught)
             stamp = await self._scan()
-            if stamp == previous:
+            if (stamp, self._seen_taught) == previous:
                 break
         return stamp
 

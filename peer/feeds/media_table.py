@@ -16,7 +16,7 @@ import secrets
 import sqlite3
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import astuple, dataclass, replace
 from pathlib import Path
@@ -34,6 +34,7 @@ from ..media.limits import UnreadableError, open_example, stamp_file
 from ..media.losses import describe_indistinct, describe_losses
 from ..tabular.io.label_text import fold_separators
 from ..worker.media_split import BURST_PREFIX, FOLDER_COLUMN
+from .encoder_requests import EncodedContent
 from .media_sources import compute_stamp, list_source
 from .storage import Feed, FeedState, MediaSettings
 from .table_update import TableUpdate, format_lines
@@ -109,12 +110,13 @@ class MediaTable:
         on_progress: Callable[[int, int], None] = lambda done, total: None,
         *,
         time_limit_s: float = math.inf,
+        encoded: Mapping[bytes, EncodedContent] | None = None,
     ) -> MediaUpdate:
         """Encode the new examples and write the table.
 
-        `load_encoder` is called only if there are any. `on_progress` receives the numbers of
-        encoded and of new examples. Raises OutOfTimeError once hashing or encoding has taken
-        `time_limit_s`.
+        `load_encoder` is called only if `encoded` lacks the hash of any. `on_progress` receives the
+        numbers of encoded and of new examples. Raises OutOfTimeError once hashing or encoding has
+        taken `time_limit_s`.
         """
         stamp = compute_stamp(self._settings)
         listing = self._list_examples()
@@ -123,6 +125,7 @@ class MediaTable:
             self._drop_training_copies(copies, listing.skipped)
             known = {key for (key,) in database.execute("SELECT hash FROM vectors")}
             new = [key for key in copies if key not in known]
+            new = _store_encoded(database, new, encoded or {})
             changed: list[Skipped] = []
             if new:
                 encoder = load_encoder()
@@ -179,6 +182,7 @@ class MediaTable:
 
     def _list_examples(self) -> Listing:
         listing = Listing([], []) if self._taught.is_source else list_source(self._settings)
+        listing = self._taught.apply_renamed_labels(listing)
         listing.examples.extend(self._taught.list_examples())
         return listing
 
@@ -396,6 +400,20 @@ class _StoredRows:
                 self._database.execute(f"INSERT OR REPLACE INTO {table} VALUES ({marks})", row)
         self._pending.clear()
         self._committed_at = time.monotonic()
+
+
+def _store_encoded(
+    database: sqlite3.Connection, new: list[bytes], encoded: Mapping[bytes, EncodedContent]
+) -> list[bytes]:
+    """Store the vectors that are known already, and return the other `new` hashes."""
+    with _StoredRows(database) as new_rows:
+        for key in filter(encoded.__contains__, new):
+            content = encoded[key]
+            vector = np.array(content.vector, STORED_TYPE).tobytes()
+            new_rows.add("vectors", key, vector, content.loss)
+            if content.fingerprint is not None:
+                new_rows.add("prints", key, *content.fingerprint)
+    return [key for key in new if key not in encoded]
 
 
 def _still_has_hash(database: sqlite3.Connection, example: Example, key: bytes) -> bool:

@@ -5,6 +5,8 @@
 They stay in the home folder, so the owner's own folders are never changed. A dataset consists of
 its source and these examples. One that was uploaded has no other source. The key is a hash of the
 content, so an example that is taught twice exists once, with its latest label.
+
+If the owner renames or deletes a class of the source, `examples/DATASET/labels.json` records that.
 """
 
 from __future__ import annotations
@@ -13,20 +15,25 @@ import hashlib
 import re
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote
 
-from ..home.atomic_files import make_private_folder, replace_file, sync_folder
+import msgspec
+
+from ..home.atomic_files import make_private_folder, replace_file, sync_folder, write_atomic
+from ..home.datasets import FEEDS_FOLDER
 from ..learning.errors import DataError, describe_os_error
 from ..local_api.api_client import ControlError
-from ..media.examples import Example
+from ..media.examples import Example, Listing, Skipped
+from ..tabular.io.label_text import fold_separators
 from .storage import Feed, MediaSettings, list_feeds
 
 FOLDER: Final = "examples"
+LABELS_FILE: Final = "labels.json"
 
 MAX_EXAMPLE_BYTES: Final = 32 * 2**20
 """The largest example. A phone's photo of 48 megapixels takes about 20 MiB."""
@@ -60,9 +67,9 @@ class TaughtExamples:
     @classmethod
     def of_feed(cls, feed: Feed, settings: MediaSettings) -> TaughtExamples:
         """Return the examples that belong to a feed's source, whichever encoder reads it."""
-        root = feed.folder.parent.parent / FOLDER
+        root = feed.folder.parent.parent.resolve() / FOLDER
         if Path(settings.source).parent.resolve() == root.resolve():
-            return cls(Path(settings.source), is_source=True)
+            return cls(root / Path(settings.source).name, is_source=True)
         identity = [settings.source, settings.embedding.medium]
         if settings.text_column is not None:
             identity += [settings.text_column, settings.target]
@@ -74,6 +81,12 @@ class TaughtExamples:
         """Return the examples of a dataset that has no other source."""
         assert re.fullmatch(UPLOAD_ID, upload)
         return cls(home.resolve() / FOLDER / upload, is_source=True)
+
+    @classmethod
+    def list_all(cls, home: Path) -> list[TaughtExamples]:
+        """Return the examples of all datasets, and those of interrupted uploads."""
+        folders = sorted((home.resolve() / FOLDER).glob("*/"))
+        return [cls(folder, is_source=folder.name.startswith("uploads-")) for folder in folders]
 
     def list_examples(self) -> list[Example]:
         """Return the examples, ordered by their label."""
@@ -89,7 +102,7 @@ class TaughtExamples:
         if not self.folder.exists():
             return ""
         names = [example.name for example in self.list_examples()]
-        return hashlib.sha256(repr(names).encode()).hexdigest()
+        return hashlib.sha256(repr([names, self.load_renamed_labels()]).encode()).hexdigest()
 
     def holds(self, example: Example) -> bool:
         """Return True if an example of the dataset is one of these."""
@@ -134,8 +147,64 @@ class TaughtExamples:
         _remove_if_empty(path.parent)
 
     def delete_all(self) -> None:
-        """Delete all examples of the dataset."""
+        """Delete all examples of the dataset. An upload also loses its tables of vectors."""
         shutil.rmtree(self.folder, ignore_errors=True)
+        feeds = self.folder.parent.parent / FEEDS_FOLDER
+        for folder in feeds.glob(f"media-{self.folder.name}-*"):
+            Feed(folder).delete_folder()
+
+    def relabel_class(self, formers: Iterable[str], label: str | None) -> list[str]:
+        """Give a new label to the examples that have one of the `formers`, or delete them if it is
+        None. Return their keys.
+        """
+        folded = set(map(fold_separators, formers))
+        examples = [each for each in self.list_examples() if fold_separators(each.label) in folded]
+        paths = [Path(example.content) for example in examples]
+        for path in paths:
+            if label is None:
+                self.delete(path)
+            else:
+                self.relabel(path, label)
+        return [path.stem for path in paths]
+
+    def load_renamed_labels(self) -> dict[str, str | None]:
+        """Return the new label for each folded label of the source. None marks a deleted class."""
+        path = self.folder / LABELS_FILE
+        if not path.exists():
+            return {}
+        try:
+            return msgspec.json.decode(path.read_bytes(), type=dict[str, str | None])
+        except (OSError, msgspec.DecodeError):
+            raise DataError(f"{path} cannot be read.", "repair or delete it") from None
+
+    def rename_source_labels(
+        self, source: Sequence[Example], formers: Iterable[str], label: str | None
+    ) -> None:
+        """Like `relabel_class`, for the examples of the `source`, which itself stays as it is."""
+        folded = set(map(fold_separators, formers))
+        renamed = self.load_renamed_labels()
+        for original in {example.label for example in source}:
+            current = renamed.get(fold_separators(original), original)
+            if current is not None and fold_separators(current) in folded:
+                renamed[fold_separators(original)] = label
+        with self._report_write_errors():
+            for folder in (self.folder.parent, self.folder):
+                make_private_folder(folder)
+            write_atomic(self.folder / LABELS_FILE, msgspec.json.encode(renamed))
+
+    def apply_renamed_labels(self, source: Listing) -> Listing:
+        """Return the listing of the source with the classes as the owner has changed them."""
+        renamed = self.load_renamed_labels()
+        if not renamed:
+            return source
+        listing = Listing([], source.skipped)
+        for example in source.examples:
+            label = renamed.get(fold_separators(example.label), example.label)
+            if label is None:
+                listing.skipped.append(Skipped(example.name, "has the label of a deleted class"))
+            else:
+                listing.examples.append(replace(example, label=label))
+        return listing
 
     def _move(self, path: Path, label: str, name: str) -> None:
         subfolder = self.folder / _ESCAPED.sub(lambda match: f"%{ord(match[0]):02X}", label)
@@ -160,12 +229,15 @@ def find_taught_examples(feed: Feed) -> TaughtExamples | None:
 
 
 def delete_with_feed(home: Path, removed: Feed) -> None:
-    """Delete the examples of a feed whose dataset was removed, unless another one reads them."""
+    """Delete the vectors of a feed whose dataset was removed, and its examples unless another feed
+    reads them.
+    """
     with suppress(ControlError):
         examples = find_taught_examples(removed)
         others = [find_taught_examples(feed) for feed in list_feeds(home) if feed != removed]
         if examples is not None and examples not in others:
             examples.delete_all()
+    removed.delete_folder()
 
 
 def delete_abandoned_uploads(home: Path) -> None:

@@ -1,7 +1,8 @@
 """The files of an encoder: finding them on this device, identifying them and downloading them.
 
-Only `plan_download` and `download_encoder` use the network, and only commands call them, so the
-daemon never downloads anything. Weights are safetensors, and no code is ever fetched.
+Only `plan_download` and `download_encoder` use the network. Commands call them, and the daemon
+does so only when its owner prepares a dataset in the web page. Weights are safetensors, and no code
+is ever fetched.
 """
 
 from __future__ import annotations

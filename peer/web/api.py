@@ -45,6 +45,7 @@ from ..local_api.api_client import ControlError, Exit, check_task_supported
 from . import static
 from .auth import AuthMiddleware, JsonResponse, RequestRefused, build_error_response
 from .browser_sessions import LOGIN_TOKEN_TTL_S, Sessions
+from .file_access import require_owner
 from .lazy_routes import EmptyListing, LazyRoutes, defer_module, expand_routes
 from .remote_access import TooManyGuesses
 from .requests import Acceptance, Departure, Entry, Newest, NewTask
@@ -126,6 +127,7 @@ class Api:
             defer_module("predict", self._daemon),
             defer_module("device_name", self._daemon),
             defer_module("own_devices", self._daemon),
+            defer_module("phones", self._daemon, sessions.phones),
             defer_module("relays", self._daemon),
             defer_module("privacy_budgets", self._daemon),
             defer_module("boosting_privacy_limits", self._daemon),
@@ -165,13 +167,14 @@ class Api:
 
     async def create_login_link(self, request: Request) -> Link:
         """Create a single-use login link for the web page."""
+        require_owner(request)
         url = f"http://{request.headers['host']}/#t={self._sessions.create_login_token()}"
         return Link(url=url, valid_s=int(LOGIN_TOKEN_TTL_S))
 
     async def log_in(self, request: Request, params: Entry) -> Response:
-        """Exchange a login link's token, or the remote-access password, for a session cookie."""
-        if params.password and request.url.scheme == "https":
-            return self._build_login_response(self._log_in_with_password(params.password))
+        """Exchange a login link's token, a phone's code or the password for a session cookie."""
+        if request.url.scheme == "https":
+            return self._build_login_response(self._log_in_remotely(request, params))
         cookie = self._sessions.redeem_token(params.word)
         if cookie is None:
             raise RequestRefused(
@@ -179,21 +182,23 @@ class Api:
             )
         return self._build_login_response(cookie)
 
-    def _log_in_with_password(self, password: str) -> str:
+    def _log_in_remotely(self, request: Request, params: Entry) -> str:
         try:
-            cookie = self._sessions.log_in(password)
+            if params.password:
+                cookie = self._sessions.log_in(params.password)
+                problem = "Incorrect password."
+                remedy = "see password_file under [control] in config.toml"
+            else:
+                address = request.client.host if request.client else ""
+                cookie = self._sessions.phones.log_in(params.word, request.headers, address)
+                problem = "This code has expired or was already used."
+                remedy = "chinwag open --phone"
         except TooManyGuesses as error:
-            message = (
-                f"There were too many wrong passwords. Try again in {math.ceil(error.wait_s)} s."
-            )
+            noun = "passwords" if params.password else "codes"
+            message = f"There were too many wrong {noun}. Try again in {math.ceil(error.wait_s)} s."
             raise RequestRefused(429, message, None, Exit.REFUSED) from None
         if cookie is None:
-            raise RequestRefused(
-                401,
-                "Incorrect password.",
-                "see password_file under [control] in config.toml",
-                Exit.REFUSED,
-            )
+            raise RequestRefused(401, problem, remedy, Exit.REFUSED)
         return cookie
 
     def _build_login_response(self, cookie: str) -> Response:
@@ -231,10 +236,15 @@ class Api:
             int(last) if last.isascii() and last.isdigit() and len(last) < 20 else None
         )
 
+        phones = self._sessions.phones
+        phone = phones.find(request.headers) if request.url.scheme == "https" else None
+
         async def track_stream() -> Any:
             self._streams += 1
             try:
                 async for chunk in stream:
+                    if phone is not None and phone not in phones.sessions:
+                        return  # The owner has ended the session.
                     yield chunk
             finally:
                 self._streams -= 1

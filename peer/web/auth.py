@@ -36,7 +36,7 @@ LOGIN_PATH = f"{API}/session"
 METRICS_PATH = f"{API}/metrics"
 
 PASSWORD_SESSION = "chinwag.password_session"
-"""The key in the ASGI scope that is true if a request has only the password for other devices."""
+"""The key in the ASGI scope that is true if a request has only a password or a phone's session."""
 
 LOOPBACK_NAMES = frozenset({"127.0.0.1", "localhost", "[::1]"})
 

@@ -8,7 +8,8 @@ in `localStorage`, which is separate for each port. Both secrets and the port ar
 owner-only file `page.json`, so an open page survives a daemon restart.
 
 Remote browsers log in with a password instead (see `remote_access.py`). Their cookie is derived
-from it and becomes invalid when it changes.
+from it and becomes invalid when it changes. A phone has a session of its own (see
+`phone_sessions.py`), with the same rights.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from starlette.datastructures import Headers
 from starlette.requests import cookie_parser
 
 from ..home.atomic_files import write_atomic
+from .phone_sessions import PhoneSessions
 from .remote_access import Password
 
 LOGIN_TOKEN_TTL_S: Final = 600.0
@@ -70,6 +72,7 @@ class Sessions:
         self._clock = clock
         self._login_tokens: dict[str, float] = {}
         self._secret, self._page_key, self.port = _read(path)
+        self.phones = PhoneSessions(path.with_name("phones.json"), clock)
 
     def create_login_token(self) -> str:
         """Create a single-use token for a login link."""
@@ -126,9 +129,15 @@ class Sessions:
         """Return True if a request has a valid session cookie and passes the same-origin and CSRF
         checks.
 
-        `is_remote` selects the password-derived cookie used by browsers on other devices. A local
+        `is_remote` selects the cookies of phones and of browsers that know the password. A local
         request also needs the page key, in the CSRF header or as `query_key`.
         """
+        if not is_same_origin(headers):
+            return False
+        if method not in ("GET", "HEAD") and CSRF_HEADER not in headers:
+            return False
+        if is_remote and self.phones.find(headers) is not None:
+            return True
         secret: str | None = self._secret
         if is_remote:
             secret = (
@@ -144,9 +153,7 @@ class Sessions:
         ):
             return False
         page_key = query_key or headers.get(CSRF_HEADER, "")
-        if not is_remote and not hmac.compare_digest(page_key.encode(), self._page_key.encode()):
-            return False
-        return is_same_origin(headers) and (method in ("GET", "HEAD") or CSRF_HEADER in headers)
+        return is_remote or hmac.compare_digest(page_key.encode(), self._page_key.encode())
 
     def _derive_remote_secret(self, password: Password) -> str:
         return hmac.new(self._secret.encode(), password.text.encode(), "sha256").hexdigest()

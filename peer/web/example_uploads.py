@@ -1,4 +1,4 @@
-"""The reception of one picture, clip or text with its label, which several endpoints share."""
+"""The reception of pictures, clips and texts with their labels, and the disposal of unused ones."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from unicodedata import normalize
 
 from starlette.requests import Request
 
-from ..feeds.taught_examples import MAX_EXAMPLE_BYTES
+from ..feeds.storage import find_feed
+from ..feeds.taught_examples import MAX_EXAMPLE_BYTES, TaughtExamples, find_taught_examples
 from ..learning.embeddings import Medium
 from ..learning.errors import DataError
 from ..local_api.api_client import ControlError, Exit
@@ -43,6 +44,25 @@ async def receive_example(daemon: Daemon, request: Request, name: str) -> AsyncI
         if Path(source).stat().st_size > MAX_EXAMPLE_BYTES:
             raise too_large
         yield Path(source)
+
+
+def list_readers(daemon: Daemon, examples: TaughtExamples) -> list[str]:
+    """Return the names of the tasks and studies whose dataset includes these examples."""
+    uses = daemon.datasets.list_uses()
+    return [use.name for use in uses if _includes(daemon, use.source, examples)]
+
+
+async def discard_upload(daemon: Daemon, examples: TaughtExamples) -> None:
+    """Delete an upload with its dataset and its vectors. Raises ControlError if it is in use."""
+    for dataset in daemon.datasets.registry.list_current():
+        if _includes(daemon, dataset.source, examples):
+            await daemon.data_file.remove(dataset.id)
+    examples.delete_all()
+
+
+def _includes(daemon: Daemon, source: str, examples: TaughtExamples) -> bool:
+    feed = find_feed(daemon.home.path, source)
+    return feed is not None and find_taught_examples(feed) == examples
 
 
 def choose_suffix(name: str, medium: Medium) -> str:

@@ -1,20 +1,22 @@
-"""The rule on who may name a file by its path.
+"""The rule on who may name a file by its path, or create a login link.
 
 The daemon reads files with its owner's rights. The bearer token and the link of `chinwag open` come
 from a file that only the owner can read, so their holders could read those files anyway. The
-password for other devices proves no such thing. Its holder can upload files, and use the datasets
-that the owner has added.
+password for other devices and a phone's session prove no such thing. Their holders can upload
+files, and use the datasets that the owner has added.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+from starlette.requests import Request
+
 from ..home.config import Home, load_config
 from ..home.datasets import DatasetRegistry
 from ..local_api.api_client import Exit
 from ..tabular.io.source_spec import Source
-from .auth import RequestRefused
+from .auth import PASSWORD_SESSION, RequestRefused
 
 PATH_FIELDS: Final = ("source", "test")
 """The fields of request bodies that can hold the path of a table."""
@@ -23,6 +25,16 @@ CERTIFICATE_FIELDS: Final = ("authority", "certificate", "key")
 """The fields that hold the path of a broker's certificate or key. The daemon would otherwise log in
 to any server with any key of its owner.
 """
+
+
+def require_owner(request: Request) -> None:
+    """Raise RequestRefused unless a request comes from the device itself or has the bearer token.
+
+    A session that could create logins would outlive its own end.
+    """
+    if request.scope.get(PASSWORD_SESSION):
+        message = "A login link can be created only on the device itself."
+        raise RequestRefused(403, message, None, Exit.REFUSED)
 
 
 def require_known_files(home: Home, body: object) -> None:

@@ -30,6 +30,7 @@ PATH_PREFIXES: Final = {
     "media_datasets": ("/media-datasets",),
     "models": ("/models", "/predict/"),
     "own_devices": ("/own-devices",),
+    "phones": ("/phones",),
     "predict": ("/predict/",),
     "privacy_budgets": ("/budgets",),
     "prometheus_metrics": ("/metrics",),

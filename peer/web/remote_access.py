@@ -11,7 +11,7 @@ import os
 import socket
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any, Final
 from weakref import WeakSet
@@ -43,13 +43,34 @@ the peer's other sockets.
 
 
 class TooManyGuesses(Exception):
-    """The rate limit on wrong passwords was reached, and no password is checked for `wait_s`
-    seconds.
-    """
+    """The rate limit on wrong guesses was reached, and none is checked for `wait_s` seconds."""
 
     def __init__(self, wait_s: float) -> None:
         super().__init__(wait_s)
         self.wait_s = wait_s
+
+
+class GuessLimit:
+    """The rate limit on failed attempts to log in with one kind of secret."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._failure_times: deque[float] = deque(maxlen=MAX_FAILED_LOGINS)
+
+    def verify(self, candidate: str, secrets: Iterable[str]) -> bool:
+        """Compare a guess with the valid secrets in constant time. Raises TooManyGuesses while the
+        rate limit applies.
+        """
+        now = self._clock()
+        if (
+            len(self._failure_times) == MAX_FAILED_LOGINS
+            and (wait := self._failure_times[0] + FAILED_LOGIN_WINDOW_S - now) > 0
+        ):
+            raise TooManyGuesses(wait)
+        is_right = any(hmac.compare_digest(candidate.encode(), each.encode()) for each in secrets)
+        if not is_right:
+            self._failure_times.append(now)
+        return is_right
 
 
 class Password:
@@ -57,21 +78,11 @@ class Password:
 
     def __init__(self, text: str, clock: Callable[[], float] = time.monotonic) -> None:
         self.text = text
-        self._clock = clock
-        self._failure_times: deque[float] = deque(maxlen=MAX_FAILED_LOGINS)
+        self._limit = GuessLimit(clock)
 
     def verify(self, candidate: str) -> bool:
         """Check a password in constant time. Raises TooManyGuesses while the rate limit applies."""
-        now = self._clock()
-        if (
-            len(self._failure_times) == MAX_FAILED_LOGINS
-            and (wait := self._failure_times[0] + FAILED_LOGIN_WINDOW_S - now) > 0
-        ):
-            raise TooManyGuesses(wait)
-        is_right = hmac.compare_digest(candidate.encode(), self.text.encode())
-        if not is_right:
-            self._failure_times.append(now)
-        return is_right
+        return self._limit.verify(candidate, [self.text])
 
 
 @dataclass(frozen=True, slots=True)

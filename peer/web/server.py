@@ -1,5 +1,5 @@
 """The HTTP server, which runs in the daemon's event loop on loopback, and optionally over HTTPS
-(see `remote_access.py`).
+(see `remote_access.py` and `phone_sessions.py`).
 
 The CLI finds the server through `control.json`. That file holds the bearer token, so only the owner
 can read it, and it is written after the port is bound, so its address is always live. The file
@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import logging
 import os
 import secrets
 import socket
@@ -21,9 +22,12 @@ from typing import Any
 import uvicorn
 
 from ..home.atomic_files import write_atomic
+from ..home.config import DEFAULT_PAGE_PORT
 from ..local_api.api_client import LAUNCH_ID_VARIABLE, ControlError, Exit
 from .browser_sessions import Sessions
-from .remote_access import RemoteAccessConfig, make_config_error
+from .remote_access import LimitedListener, RemoteAccessConfig, make_config_error
+
+log = logging.getLogger(__name__)
 
 SHUTDOWN_GRACE_S = 0.5
 """Seconds that open responses and streams get to finish at shutdown, out of a total budget of two
@@ -71,15 +75,22 @@ class _EmbeddedServer(uvicorn.Server):
         self.should_exit = True
         self._exit_requested.set()
 
+    def abort_connections(self) -> None:
+        """Close the connections that a graceful shutdown would wait for, such as event streams."""
+        for connection in list(self.server_state.connections):
+            connection.transport.abort()
 
-def _build_config(app: Any, remote: RemoteAccessConfig | None = None) -> uvicorn.Config:
+
+def _build_config(
+    app: Any, certificate: Path | None = None, key: Path | None = None
+) -> uvicorn.Config:
     """Build the Uvicorn configuration. Proxy headers are ignored so that a client cannot claim to
     have used HTTPS.
     """
     config = uvicorn.Config(
         app,
-        ssl_certfile=None if remote is None else remote.certificate,
-        ssl_keyfile=None if remote is None else remote.key,
+        ssl_certfile=certificate,
+        ssl_keyfile=key,
         ssl_ciphers=CIPHERS,
         http="h11",
         ws="none",
@@ -93,8 +104,7 @@ def _build_config(app: Any, remote: RemoteAccessConfig | None = None) -> uvicorn
     try:
         config.load()
     except OSError as error:  # This includes ssl.SSLError.
-        assert remote is not None
-        message = f"The certificate {remote.certificate} cannot be used with the key {remote.key}: {error.strerror or error}."
+        message = f"The certificate {certificate} cannot be used with the key {key}: {error.strerror or error}."
         raise make_config_error(message) from None
     return config
 
@@ -117,6 +127,9 @@ class WebServer:
         self._port = port
         self._remote = remote
         self._running: dict[asyncio.Task[None], _EmbeddedServer] = {}
+        self._app: Any = None
+        self._phone_server: _EmbeddedServer | None = None
+        self.sessions.phones.server = self
 
     async def start(self, app: Any) -> None:
         """Start serving and write control.json. Raises ControlError if the port is taken or the
@@ -124,7 +137,8 @@ class WebServer:
         """
         try:
             if self._remote is not None:
-                await self._serve(_build_config(app, self._remote), self._remote.listen())
+                config = _build_config(app, self._remote.certificate, self._remote.key)
+                await self._serve(config, self._remote.listen())
             listener = self._bind()
             self.sessions.save_port(listener.getsockname()[1])
             self.url = f"http://{LOOPBACK}:{listener.getsockname()[1]}"
@@ -132,6 +146,11 @@ class WebServer:
         except ControlError:
             await self.stop()
             raise
+        self._app = app
+        try:
+            await self.sessions.phones.resume()
+        except ControlError as error:
+            log.warning("phones cannot open the page: %s", error.sentence)
         write_atomic(self._path.with_name("token"), self.token.encode())
         mark = {"mark": os.environ[LAUNCH_ID_VARIABLE]} if LAUNCH_ID_VARIABLE in os.environ else {}
         write_atomic(
@@ -156,7 +175,27 @@ class WebServer:
         await asyncio.wait(self._running)
         self._running.clear()
 
-    async def _serve(self, config: uvicorn.Config, listener: socket.socket) -> None:
+    async def serve_phones(self, host: str, port: int, certificate: Path) -> int:
+        """Serve the page over HTTPS, and return the port. The given one is preferred, because a
+        phone may have the page open there. Raises ControlError.
+        """
+        config = _build_config(self._app, certificate, certificate)
+        for candidate in (port, DEFAULT_PAGE_PORT, 0):
+            with contextlib.suppress(OSError):
+                listener = LimitedListener(socket.AF_INET, (host, candidate))
+                self._phone_server = await self._serve(config, listener)
+                return int(listener.getsockname()[1])
+        raise ControlError("No port is free for phones.", "chinwag doctor", Exit.FAILED)
+
+    def stop_serving_phones(self) -> None:
+        """Close the port for phones. A phone that has asked for this still gets its response."""
+        server = self._phone_server
+        self._phone_server = None
+        if server is not None:
+            server.request_exit()
+            asyncio.get_running_loop().call_later(SHUTDOWN_GRACE_S, server.abort_connections)
+
+    async def _serve(self, config: uvicorn.Config, listener: socket.socket) -> _EmbeddedServer:
         server = _EmbeddedServer(config)
         task = asyncio.create_task(server.serve(sockets=[listener]), name="web")
         self._running[task] = server
@@ -165,6 +204,7 @@ class WebServer:
         await server.is_listening.wait()
         if task.done():
             task.result()
+        return server
 
     def _bind(self) -> socket.socket:
         # asyncio sets TCP_NODELAY only if the protocol is explicit. Without it, the body of a

@@ -71,7 +71,7 @@ from .multi_target_prediction import MultiTargetPredictor
 from .prediction import RowPredictor
 from .remembered_headers import restore_header
 from .requests import JobOutput, OpenRows, PreviewRows, ProfileFile, ReadSettings
-from .serving import ModelServer
+from .serving import ModelServer, select_scored_rows
 from .task_snapshots import TaskSnapshots
 
 
@@ -186,7 +186,7 @@ class TaskDataset:
                 return {}, scores
             return evaluate_submodels(self.task, statistics, self.train, self.test), scores
         model = fit(self.task, statistics, weights)
-        now = model.score(self.test)
+        now = model.score(self.test.take(select_scored_rows(model, self.test)))
         detail = compute_error_metrics(model, self.test)
         importance = None
         # The columns of an embedding have no meaning of their own.
@@ -336,13 +336,13 @@ class JobRunner:
         baselines = dataset.fit_baselines(arrays)
         scored = select_target(task, dataset.test)
         baseline = baselines.get(0) if scored else None
-        labels = select_target(task, split.rows).y
         result = RowsOpened(
             rows=len(split.rows),
             train_rows=len(split.train),
             test_rows=len(split.test),
             missing=_count_missing(task, split.rows),
-            classes={name: int((labels == k).sum()) for k, name in enumerate(task.target.classes)},
+            classes=_count_classes(task, split.rows),
+            train_classes=_count_classes(task, split.train),
             metric=task.metric,
             alone=None if baseline is None else baseline.score(scored),
             detail=None if baseline is None else compute_error_metrics(baseline, scored),
@@ -429,6 +429,11 @@ def _create_predictor(
         split.train if split else None,
         [create(each, k) for k, each in enumerate(list_target_tasks(task))],
     )
+
+
+def _count_classes(task: Task, rows: Rows) -> dict[str, int]:
+    labels = select_target(task, rows).y
+    return {name: int((labels == k).sum()) for k, name in enumerate(task.target.classes)}
 
 
 def _count_missing(task: Task, rows: Rows) -> int:

@@ -10,10 +10,12 @@ from functools import partial
 from typing import Any, Final
 
 import numpy as np
+from numpy.typing import NDArray
 
+from ..learning.embeddings import find_embedding
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
-from ..learning.fitted_models import Model
+from ..learning.fitted_models import Classifier, Model
 from ..learning.metrics import compute_diagnostics
 from ..learning.model_comparison import Comparison
 from ..learning.model_diagnostics import list_coefficients
@@ -73,6 +75,10 @@ class ModelServer:
         comparison = Comparison(models, train, self.split.test, self.split.test_groups)
         if is_settled:
             self._better = self._find_better(shared, comparison)
+        scored = select_scored_rows(shared, self.split.test)
+        if not isinstance(scored, slice):
+            groups = None if self.split.test_groups is None else self.split.test_groups[scored]
+            comparison = Comparison(models, train, self.split.test.take(scored), groups)
         return self._summarize(comparison, "shared", ("baseline", "local", "shared"), self._better)
 
     def _find_better(self, shared: Model, comparison: Comparison) -> str | None:
@@ -164,6 +170,20 @@ class ModelServer:
             "baseline_error": baseline_error,
             "better": better,
         }
+
+
+def select_scored_rows(shared: Model, test: Rows) -> NDArray[np.intp] | slice:
+    """Return the test rows on which the status scores a shared model.
+
+    A class of pictures, sounds or text that the owner has taught but not shared is left out.
+    Teaching it would otherwise look like a loss of accuracy.
+    """
+    if not isinstance(shared, Classifier) or find_embedding(shared.task) is None:
+        return slice(None)
+    is_known = shared.is_known[test.y]
+    if is_known.all() or not is_known.any():
+        return slice(None)
+    return np.flatnonzero(is_known)
 
 
 def get_target_serving(serving: Mapping[str, Any], index: int) -> Mapping[str, Any]:

@@ -59,6 +59,7 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
         if is_per_site:
             raise click.UsageError("--per-site needs the name of a task or study.")
         lines = [line for request in requests for line in _summarize_request(out, request)]
+        optional = response.optional or []
         others = list_other_requests(out.home)
         lines += [describe_other_request(*other) for other in others]
         out.print_result(
@@ -66,6 +67,8 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
         )
         for request in requests:
             out.next(request.next)
+        for request in optional:
+            out.next(request.next, "to share its waiting rows now")
         for _, other in others:
             out.next(other.command)
         return
@@ -130,9 +133,12 @@ def _format_approval(
     # for is not listed there.
     details = out.settings.add_home_option("chinwag approve") if is_requested else None
     mapping = fetch_mappings(Control.of(out.home)).get(request.id, {})
-    return format_request(
+    lines = format_request(
         out, name_own_columns(form, mapping), dataset=request.dataset, details=details
     )
+    if not is_requested:
+        lines[0] = out.strong(f"You are about to share the waiting rows of {request.name}.")
+    return lines
 
 
 def _describe_context(request: OpenApproval) -> list[str]:

@@ -100,7 +100,8 @@ def invite(
     response = routes.NEW_INVITE.call(control, body=request)
     command = f"chinwag {'join' if devices == 1 else 'setup'} {response.link}"
     if has_code or (has_code is None and out.is_terminal):
-        code = _render_qr_code(out, response.link)
+        # Invites are case-insensitive, and upper case makes the code a fifth smaller.
+        code = render_qr_code(out, response.link.upper())
     else:
         code = []
     lines = [
@@ -162,7 +163,7 @@ def _withdraw_invites(out: CommandOutput, control: Control, reference: str) -> N
     )
 
 
-def _render_qr_code(out: CommandOutput, link: str) -> list[str]:
+def render_qr_code(out: CommandOutput, link: str) -> list[str]:
     """Render `link` as a QR code made of block characters, and return its lines.
 
     With colour, the code is black on white in every theme. Without colour, it is inverted, because
@@ -170,11 +171,9 @@ def _render_qr_code(out: CommandOutput, link: str) -> list[str]:
     """
     import segno
 
-    # Links are case-insensitive, and upper case makes the code a fifth smaller.
-
     rows = [
         [bool(m) for m in row]
-        for row in segno.make(link.upper(), error="l", micro=False).matrix_iter(border=2)
+        for row in segno.make(link, error="l", micro=False).matrix_iter(border=2)
     ]
     rows += [[False] * len(rows[0])] * (len(rows) % 2)
     glyphs = {(True, True): "█", (True, False): "▀", (False, True): "▄", (False, False): " "}

@@ -13,17 +13,45 @@ from ...client import routes
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command
+from . import phone_access
 
 
 @click.command("open", cls=Command, short_help="Open this peer's page in the browser.")
 @click.option("--no-browser", is_flag=True, help="Print the link only.")
-def open_page(no_browser: bool) -> None:
+@click.option(
+    "--phone",
+    "is_for_phone",
+    is_flag=True,
+    help="Print a QR code that logs in a phone on the same network.",
+)
+@click.option("--list-phones", "lists_phones", is_flag=True, help="List the phones' sessions.")
+@click.option("--end-phone", "ended", metavar="ID", help="End the session of one phone.")
+@click.option(
+    "--phone-off",
+    "ends_access",
+    is_flag=True,
+    help="End the sessions of all phones, and close their port.",
+)
+def open_page(
+    no_browser: bool, is_for_phone: bool, lists_phones: bool, ended: str | None, ends_access: bool
+) -> None:
     """Open this peer's web page, where you can follow training, answer requests and add devices.
 
     This sets up and starts the peer if necessary, which shares nothing. The link works once, within
     ten minutes, on this computer. Over SSH, the command also prints how to reach it by a tunnel.
+
+    With --phone, the page is also served to the local network over HTTPS, until --phone-off.
     """
     out = get_output()
+    n_phone_options = is_for_phone + lists_phones + (ended is not None) + ends_access
+    if n_phone_options > 1:
+        raise click.UsageError("Give only one of the options for phones.")
+    if is_for_phone:
+        phone_access.connect_phone(out, _ensure_daemon(out))
+        return
+    if n_phone_options:
+        phone_access.manage_phones(out, ended, ends_access=ends_access)
+        return
     control = _ensure_daemon(out)
     link = routes.NEW_PAGE_LINK.call(control).url
     is_shown = not no_browser and not out.is_json and has_display() and open_browser(link)
@@ -38,6 +66,7 @@ def open_page(no_browser: bool) -> None:
         out.note("Then open the link in a browser there. It works once.")
     elif not is_shown:
         out.next("open this link in a browser on this computer", "it works once")
+    out.next("chinwag open --phone", "to open the page on a phone")
 
 
 def format_tunnel_command(link: str) -> str | None:

@@ -27,6 +27,7 @@ from ..root_command import Command, Group, UnknownCommand
 from ..sectioned_help import SectionedCommand, add_section
 from ..vertical.commands import answer, extend
 from ..vertical.options import VERTICAL_ACCEPT_OPTIONS
+from .classes import classes
 from .decline import decline
 from .leave import leave
 from .lifecycle import close, delete_copy, revise, start, take_over
@@ -69,7 +70,19 @@ def task() -> None:
     """Create, accept and manage learning tasks."""
 
 
-for _command in (new, decline, leave, start, revise, close, take_over, delete_copy, extend, answer):
+for _command in (
+    new,
+    decline,
+    leave,
+    start,
+    revise,
+    classes,
+    close,
+    take_over,
+    delete_copy,
+    extend,
+    answer,
+):
     task.add_command(_command)
 
 

@@ -53,6 +53,9 @@ def build_task_block(
         waiting, command = describe_waiting_classes(task, task.classes)
         details.append(waiting)
         commands.append(command)
+        if task.classes.waiting and task.classes.can_share:
+            details.append(_describe_sharing(task.classes))
+            commands.insert(0, shlex.join(["chinwag", "approve", task.name]))
     if task.forecast_problem:
         details.append(f"{out.bad('warning')}: There is no forecast. {task.forecast_problem}")
     details += [*score_details, *_list_notices(out, task), _describe_rows(task)]
@@ -81,6 +84,14 @@ def describe_waiting_classes(
         return f"{line}; this device knows them already", None
     command = shlex.join(["chinwag", "model", "use", task.name, "personalized"])
     return f"{line}; the personalized model knows them already, and sends nothing", command
+
+
+def _describe_sharing(classes: ClassCoverage) -> str:
+    rows = plural(classes.fewest_waiting or 0, "example")
+    return (
+        f"you can share them now; the others would see as few as {rows} as one sum, and more "
+        "examples hide each one better"
+    )
 
 
 def _describe_forecast(

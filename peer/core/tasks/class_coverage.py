@@ -2,13 +2,39 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import Literal, TypedDict
+
+import msgspec
 
 from ...learning.stats.sufficient_statistics import estimate_peer_count
-from ...learning.unsent_statistics import COUNT_TOLERANCE, is_summed_classifier
+from ...learning.unsent_statistics import COUNT_TOLERANCE, Total, is_summed_classifier
 from ..events import TaskId
 from .latest_total import find_latest_total
 from .table import TaskTable
+
+ClassState = Literal["shared", "waiting", "learned", "withdrawn", "listed"]
+
+
+class ClassSummary(msgspec.Struct, frozen=True):
+    """A class, with this device's numbers of examples and of those that are not held out.
+
+    | State | This device has examples | The shared model has examples |
+    |---|---|---|
+    | shared | yes | yes |
+    | waiting | yes | no |
+    | learned | no | yes, from other devices |
+    | withdrawn | no | only those that this device has deleted or renamed |
+    | listed | no | unknown, but the task names the class |
+    """
+
+    label: str
+    state: ClassState
+    examples: int
+    training_examples: int
+
+    @property
+    def is_offered(self) -> bool:
+        return self.state != "withdrawn"
 
 
 class ClassCoverage(TypedDict):
@@ -18,11 +44,65 @@ class ClassCoverage(TypedDict):
     learned_from_others: list[str]
     waiting: list[str]
     can_personalize: bool
+    can_share: bool
+    fewest_waiting: int | None
 
 
-def describe_classes(table: TaskTable, task_id: TaskId) -> ClassCoverage | None:
+def describe_classes(table: TaskTable, task_id: TaskId, *, can_share: bool) -> ClassCoverage | None:
     """Return the classes that a device has gained and those that wait, or None if it has no joint
-    classifier. Noisy counts do not tell which classes have rows.
+    classifier. `can_share` is True if the owner's approval would release waiting rows.
+    """
+    if _find_joint_total(table, task_id) is None:
+        return None
+    classes = list_classes(table, task_id, has_partners=True)
+    waiting = [each for each in classes if each.state == "waiting"]
+    return {
+        "known": sum(each.state in ("shared", "learned") for each in classes),
+        "learned_from_others": [each.label for each in classes if each.state == "learned"],
+        "waiting": [each.label for each in waiting],
+        "can_personalize": is_summed_classifier(table.supported[task_id].task),
+        "can_share": can_share,
+        "fewest_waiting": min((each.training_examples for each in waiting), default=None),
+    }
+
+
+def list_classes(table: TaskTable, task_id: TaskId, *, has_partners: bool) -> list[ClassSummary]:
+    """Return the classes of a task, without those that no example is known to hold.
+
+    Without a joint total, the device cannot tell which classes its partners have.
+    """
+    participation = table.supported[task_id]
+    opened = participation.opened
+    total = _find_joint_total(table, task_id)
+    summaries = []
+    for index, label in enumerate(participation.task.target.classes):
+        n_examples = 0 if opened is None else opened.classes.get(label, 0)
+        n_training = 0 if opened is None else opened.train_classes.get(label, 0)
+        state: ClassState | None = "waiting" if n_examples else None
+        if total is not None:
+            state = _find_state(total, index, n_examples) or state
+        elif has_partners or opened is None:
+            state = state or "listed"
+        if state is not None:
+            summaries.append(ClassSummary(label, state, n_examples, n_training))
+    return summaries
+
+
+def _find_state(total: Total, index: int, n_examples: int) -> ClassState | None:
+    """Return the state of a class, or None if the total has no row of it."""
+    peers = estimate_peer_count(total.statistics) or 1.0
+    n_rows = total.statistics["counts"][index] * peers
+    if n_rows <= COUNT_TOLERANCE:
+        return None
+    if n_examples:
+        return "shared"
+    n_own = total.counted["counts"][index] if total.counted else 0.0
+    return "withdrawn" if n_own > 0 and n_rows - n_own < 0.5 else "learned"
+
+
+def _find_joint_total(table: TaskTable, task_id: TaskId) -> Total | None:
+    """Return the statistics of a classifier over several devices, or None. Noisy counts do not tell
+    which classes have rows.
     """
     participation = table.supported.get(task_id)
     if participation is None or participation.opened is None:
@@ -32,21 +112,8 @@ def describe_classes(table: TaskTable, task_id: TaskId) -> ClassCoverage | None:
         return None
     total = find_latest_total(table, task_id)
     result = participation.statistics.result
-    if total is not None:
-        statistics = total.statistics
-    elif result is not None and task.package is None:
-        statistics = result.arrays
-    else:
+    if total is None and result is not None and task.package is None:
+        total = Total(result.arrays, None)
+    if total is None or (estimate_peer_count(total.statistics) or 1.0) < 1.5:
         return None
-    peers = estimate_peer_count(statistics) or 1.0
-    if peers < 1.5:
-        return None
-    counts = zip(task.target.classes, statistics["counts"] * peers, strict=True)
-    known = [label for label, count in counts if count > COUNT_TOLERANCE]
-    own = [label for label, n_rows in participation.opened.classes.items() if n_rows]
-    return {
-        "known": len(known),
-        "learned_from_others": [label for label in known if label not in own],
-        "waiting": [label for label in own if label not in known],
-        "can_personalize": is_summed_classifier(task),
-    }
+    return total

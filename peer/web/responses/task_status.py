@@ -168,12 +168,16 @@ class ClassCoverage(ResponseModel, frozen=True):
 
     This device has no row of the classes `learned_from_others`. The shared model has none yet of
     those that are `waiting`, but if `can_personalize` is true, the personalized model knows them.
+    If `can_share` is true, the owner's approval releases them. `fewest_waiting` counts the training
+    rows of the smallest waiting class, which the others would see as one sum.
     """
 
     known: int
     learned_from_others: list[str]
     waiting: list[str]
     can_personalize: bool
+    can_share: bool
+    fewest_waiting: int | None
 
 
 class BlockedCause(ResponseModel, frozen=True):

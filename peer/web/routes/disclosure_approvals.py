@@ -195,7 +195,11 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[OpenAp
     ledger = daemon.node.ledger
     reporter = LedgerReporter(ledger.state)
     approvals = []
+    # A revision has its own request, which includes the rows that waited in its predecessors.
+    replaced = {former for task in daemon.tasks() for former in task.get("former_ids", ())}
     for scope in ledger.state.pending:
+        if scope.hex() in replaced:
+            continue
         report = reporter.describe(scope, daemon.clock.now())
         approval = report["approval"]
         if not is_requested:

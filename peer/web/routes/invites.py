@@ -237,7 +237,8 @@ class InviteEndpoints:
         )
         link = invite_link(invite)
         digest = hash_token(token, get_token_prefix(is_compared=confirm, is_recovery=is_recovery))
-        qr = await asyncio.to_thread(encode_qr, link)
+        # Invites are case-insensitive, and upper case makes the code a fifth smaller.
+        qr = await asyncio.to_thread(encode_qr, link.upper())
         return Invited(get_invite_id(digest), link, expires, list(invite.addresses), qr)
 
     def _describe_open(self) -> dict[bytes, OpenLink]:
@@ -254,10 +255,8 @@ class InviteEndpoints:
 
 
 def encode_qr(link: str) -> list[str]:
-    """Encode a link as QR code rows in hexadecimal. Links are case-insensitive, and upper case
-    makes the code a fifth smaller.
-    """
+    """Encode a link as QR code rows in hexadecimal."""
     import segno
 
-    rows = segno.make(link.upper(), error="l", micro=False).matrix
+    rows = segno.make(link, error="l", micro=False).matrix
     return [format(int("".join("1" if module else "0" for module in row), 2), "x") for row in rows]

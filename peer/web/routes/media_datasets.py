@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
@@ -31,6 +32,7 @@ from ...text.cell_text import MISSING
 from ...text.formatting import format_bytes
 from ..example_uploads import (
     choose_suffix,
+    discard_upload,
     parse_label,
     receive_example,
     report_data_errors,
@@ -66,6 +68,24 @@ class ExampleStored(ResponseModel, frozen=True):
     """The key of a stored example."""
 
     key: str
+
+
+class UploadNamed(RequestModel, frozen=True):
+    """The id of an upload."""
+
+    upload: UploadId
+
+
+class UploadDiscarded(ResponseModel, frozen=True):
+    """The id of an upload that no longer exists."""
+
+    upload: str
+
+
+class MediaFormats(ResponseModel, frozen=True):
+    """The optional file formats that this device can read."""
+
+    reads_heic: bool
 
 
 class NewMediaDataset(RequestModel, frozen=True):
@@ -105,6 +125,8 @@ def routes(daemon: Daemon) -> list[Route]:
             "POST", "/media-datasets/examples", endpoints.upload, takes=BINARY, command=None
         ),
         json_route("POST", "/media-datasets", endpoints.prepare, command="chinwag task new"),
+        json_route("POST", "/media-datasets/discard", endpoints.discard, command=None),
+        json_route("GET", "/media-datasets/formats", endpoints.get_formats, command=None),
     ]
 
 
@@ -126,6 +148,15 @@ class MediaDatasetEndpoints:
         async with receive_example(self._daemon, request, query.name) as path:
             with report_data_errors():
                 return ExampleStored(await asyncio.to_thread(examples.add, path, label, suffix))
+
+    async def discard(self, request: Request, params: UploadNamed) -> UploadDiscarded:
+        """Delete an upload that no task uses, with its dataset and its vectors."""
+        await discard_upload(self._daemon, TaughtExamples.of_upload(self._home, params.upload))
+        return UploadDiscarded(params.upload)
+
+    async def get_formats(self, request: Request) -> MediaFormats:
+        """Tell a browser which files it has to convert before it uploads them."""
+        return MediaFormats(reads_heic=any(map(find_spec, ("pillow_heif", "pi_heif"))))
 
     async def prepare(self, request: Request, params: NewMediaDataset) -> Preparation:
         """Work for a moment on encoding a dataset, and add it to the datasets once that is done."""

@@ -20,7 +20,10 @@ async function call(method, path, body) {
 		method,
 		headers: body && !isFile ? { "Content-Type": "application/json" } : {},
 		body: isFile ? body : body && JSON.stringify(body),
+	}).catch(() => {
+		throw new Error("The connection to the device was lost.");
 	});
+	if (response.status === 401 && path !== "/session") dispatchEvent(new Event("loggedout"));
 	if (response.headers.has("X-Chinwag-Key")) localStorage.setItem(KEY_ITEM, response.headers.get("X-Chinwag-Key"));
 	const payload = await response.json();
 	if (!response.ok) throw Object.assign(new Error(payload.error), { action: payload.action, details: payload.details, status: response.status });
@@ -43,7 +46,7 @@ export const load = async () => {
 };
 
 const loadMain = async () => {
-	const [{ budgets }, treeLimits, { studies }, { approvals }, status, peers, tasks, declined, pending, sent, data] = await Promise.all([
+	const [{ budgets }, treeLimits, { studies }, { approvals, optional }, status, peers, tasks, declined, pending, sent, data] = await Promise.all([
 		get("/budgets"),
 		get("/tree-limits"),
 		get("/studies"),
@@ -64,6 +67,7 @@ const loadMain = async () => {
 		budgets,
 		treeLimits,
 		approvals,
+		optionalApprovals: optional,
 		tasks: tasks.tasks,
 		declined,
 		pending: pending.pending,
@@ -99,6 +103,10 @@ export const predict = (name, values) => post(`/predict/${encode(name)}`, { valu
 export function subscribe(onEvent, onOffline) {
 	const stream = new EventSource(buildUrl("/events"));
 	stream.onopen = () => onOffline(false);
-	stream.onerror = () => onOffline(true);
+	stream.onerror = () => {
+		onOffline(true);
+		// A browser does not reconnect after an error response. This request finds out whether the session has ended.
+		if (stream.readyState === EventSource.CLOSED) get("/status").catch(() => null);
+	};
 	for (const kind of Object.keys(EVENT_EFFECTS)) stream.addEventListener(kind, (event) => onEvent(kind, JSON.parse(event.data)));
 }

@@ -4,6 +4,7 @@ import { actionButton } from "./action-button.js";
 import { h } from "./dom.js";
 import { formatList, formatNumber, pluralize } from "./format.js";
 import { setServing } from "./model-api.js";
+import { renderShareNow } from "./share-now.js";
 
 const MAX_NAMED_CLASSES = 12;
 
@@ -32,18 +33,18 @@ export function renderClassGain(task) {
 	];
 }
 
-/** Say which classes wait for an update, and offer the personalized model. `hasTaught` is true if the owner has just taught examples. */
+/** Say which classes wait, and offer to share them or to use them here. `hasTaught` is true if the owner has just changed examples. */
 export function renderWaitingClasses(task, hasTaught = false) {
 	const { waiting = [], can_personalize: canPersonalize } = task.classes ?? {};
-	const canSwitch = canPersonalize && servesShared(task);
-	if (!waiting.length && !(hasTaught && canSwitch)) return null;
+	const canSwitch = canPersonalize && servesShared(task) && (waiting.length > 0 || hasTaught);
+	const offer = renderShareNow(task, hasTaught);
 	const subject = waiting.length ? nameClasses(waiting) : "your new examples";
-	if (!canSwitch) return h("p", {}, `${canPersonalize ? "This device already knows" : "The model does not know"} ${subject}. The others learn it with a later update.`);
+	const knower = canPersonalize && !servesShared(task) ? `This device knows ${subject}, but the others do not yet.` : `The shared model does not know ${subject} yet.`;
 	const personalize = () => setServing(task.id, { use: "personalized" });
-	return h(
-		"div",
-		{},
-		h("p", {}, `The shared model learns ${subject} only with a later update. The personalized model does so at once, and sends nothing.`),
-		h("div", { class: "acts" }, actionButton("Use the personalized model", "This device now answers with the personalized model.", personalize)),
-	);
+	const button = actionButton("Use the personalized model", "This device now answers with the personalized model.", personalize, { class: "button plain" });
+	return [
+		waiting.length > 0 && h("p", {}, h("strong", {}, knower)),
+		offer,
+		canSwitch && h("div", {}, h("p", {}, `The personalized model knows ${subject} at once, and sends nothing.`), h("div", { class: "acts" }, button)),
+	];
 }

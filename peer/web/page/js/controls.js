@@ -11,6 +11,20 @@ export const renderField = (label, control) => h("div", { class: "control" }, h(
 /** Render a section that is collapsed until the user opens it. */
 export const renderFold = (title, ...parts) => h("details", { class: "fold" }, h("summary", {}, title), h("div", { class: "stack" }, ...parts));
 
+export const isPhoneWidth = () => matchMedia("(max-width: 47.99rem)").matches;
+
+const openFolds = new Set(); // The keys of the folds that stay open when a view is redrawn.
+
+/** Render parts as they are, or in a fold at the width of a phone. */
+export function renderFoldOnPhone(key, title, ...parts) {
+	if (!isPhoneWidth()) return h("div", { class: "unfolded" }, ...parts);
+	const fold = renderFold(title, ...parts);
+	fold.id = `fold-${key}`;
+	fold.open = openFolds.has(key);
+	fold.firstChild.addEventListener("click", () => openFolds.delete(key) || openFolds.add(key));
+	return fold;
+}
+
 export const renderParagraphs = (texts, className) => texts.map((text) => h("p", { class: className }, text));
 
 export const createInput = (id, props) => h("input", { id, autocomplete: "off", spellcheck: "false", ...props });

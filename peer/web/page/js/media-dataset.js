@@ -5,7 +5,9 @@ import { createInput, createSelect, renderField, renderFold } from "./controls.j
 import { h } from "./dom.js";
 import { renderFileButton } from "./drop-zone.js";
 import { formatBytes, formatNumber, pluralize } from "./format.js";
-import { ask, checkSizes, getMedium, hasMedium, MAX_EXAMPLES, NOUNS, renderFileChoice, UPLOAD_LIMITS } from "./media-files.js";
+import { makeReadable, nameUpload } from "./media-conversion.js";
+import { ask, checkSizes, getMedium, hasMedium, MAX_EXAMPLES, NOUNS, renderFileChoice, renderProgress, UPLOAD_LIMITS } from "./media-files.js";
+import { IS_REMOTE } from "./phones.js";
 
 const MEDIA = [
 	["image", "Pictures"],
@@ -25,7 +27,7 @@ export function createExampleChoice(onReady, card) {
 	const question = h("div");
 	const uploads = createUploads(id, card, errorBox);
 	let notes = [];
-	const report = (text, value, max) => progress.replaceChildren(h("p", {}, text), h("progress", { "aria-label": text, ...(max && { max, value }) }));
+	const report = (...step) => progress.replaceChildren(...renderProgress(...step));
 	const start = async (getOrigin) => {
 		errorBox.textContent = "";
 		controls.disabled = true;
@@ -43,8 +45,8 @@ export function createExampleChoice(onReady, card) {
 	};
 	const path = createInput(`${id}-path`, { placeholder: "/home/pi/photos" });
 	const usePath = h("button", { type: "button", class: "button plain", onclick: () => start(() => ({ source: path.value.trim() })) }, "Use this folder");
-	// Only a browser that logged in with a password uses HTTPS, and the daemon refuses paths from it.
-	const pathForm = location.protocol !== "https:" && renderFold("Use a folder on the device instead", renderField("Path of a folder with one subfolder per class", path), usePath);
+	// The daemon refuses paths from a browser on another device.
+	const pathForm = !IS_REMOTE && renderFold("Use a folder on the device instead", renderField("Path of a folder with one subfolder per class", path), usePath);
 	const upload = h("button", { type: "button", class: "button", onclick: () => start(() => uploads.send(report)) }, "Use these examples");
 	const controls = h("fieldset", { class: "stack example-choice", "aria-label": "Examples" }, uploads.element, h("div", {}, upload), pathForm);
 	return { element: h("div", { class: "stack examples" }, controls, question, progress, errorBox), getNotes: () => notes };
@@ -75,19 +77,27 @@ async function prepare(request, report, question, progress) {
 function createUploads(id, card, errorBox) {
 	let medium = getMedium(card?.columns) ?? "image";
 	let examples = [];
-	let upload = null; // An interrupted upload goes on with the same id, until the examples change.
+	let upload = null; // An interrupted or extended upload goes on with the same id.
 	const sent = new Set();
 	const list = h("div");
 	const choice = h("div");
 	const label = createInput(`${id}-label`, { list: `${id}-classes`, maxlength: 60, placeholder: "robin", autocapitalize: "none" });
 	const setExamples = (changed) => {
 		examples = changed;
-		upload = null;
 		list.replaceChildren(renderClasses(examples, medium, (removed) => setExamples(examples.filter((each) => each.label !== removed))));
 	};
-	const add = (added, problem) => {
-		errorBox.textContent = added.length ? "" : problem;
-		setExamples([...examples, ...added]);
+	const add = async (added, problem) => {
+		const problems = added.length ? [] : [problem];
+		const readable = [];
+		for (const { file, label } of added) {
+			try {
+				readable.push({ file: await makeReadable(file, medium), label });
+			} catch (error) {
+				problems.push(error.message);
+			}
+		}
+		errorBox.textContent = problems.join(" ");
+		setExamples([...examples, ...readable]);
 	};
 	const addFiles = (files) => {
 		const name = label.value.trim();
@@ -109,12 +119,19 @@ function createUploads(id, card, errorBox) {
 		if (nClasses < (card ? 1 : 2)) throw new Error(card ? "Choose some examples first." : "Choose examples of at least two classes.");
 		if (examples.length > MAX_EXAMPLES) throw new Error(`These are too many files. ${UPLOAD_LIMITS}`);
 		checkSizes(examples.map(({ file }) => file));
-		if (!upload) sent.clear();
+		if ([...sent].some((example) => !examples.includes(example))) {
+			// Nothing that the owner has removed may stay on the device.
+			await post("/media-datasets/discard", { upload });
+			upload = null;
+			sent.clear();
+		}
 		upload ??= `uploads-${crypto.getRandomValues(new Uint32Array(1))[0].toString(16).padStart(8, "0")}`;
 		for (const example of examples.filter((each) => !sent.has(each))) {
 			report(`Uploading: ${formatNumber(sent.size)} of ${formatNumber(examples.length)}`, sent.size, examples.length);
-			const query = new URLSearchParams({ upload, medium, label: example.label, name: example.file.name });
-			await post(`/media-datasets/examples?${query}`, example.file);
+			const query = new URLSearchParams({ upload, medium, label: example.label, name: nameUpload(example.file, medium) });
+			await post(`/media-datasets/examples?${query}`, example.file).catch((error) => {
+				throw new Error(`${error.message} The first ${formatNumber(sent.size)} of ${formatNumber(examples.length)} files arrived, and are not sent again.`);
+			});
 			sent.add(example);
 		}
 		return { upload };

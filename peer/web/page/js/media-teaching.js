@@ -3,21 +3,30 @@
 import { buildUrl, get, post } from "./api.js";
 import { createInput, createSelect, renderField, renderSection } from "./controls.js";
 import { h } from "./dom.js";
-import { formatNumber, pluralize } from "./format.js";
-import { ask, checkSizes, NOUNS, renderStoredExample } from "./media-files.js";
+import { pluralize } from "./format.js";
+import { choose, NOUNS, renderProgress, renderStoredExample } from "./media-files.js";
+import { teachBatch } from "./teaching-batch.js";
 
 const NEW_CLASS = ""; // No class has an empty name.
 const PAGE_SIZE = 12;
 
-/** Call `send(label, propose)`, and again once the owner has agreed to disclose a new class. Return the task's label, or null. */
-async function settleLabel(label, send, question) {
+/**
+ * Call `send(label, propose)`, and again once the owner has agreed to disclose a new class or has chosen an existing one instead.
+ * `recognized` is the class that the model gives to the examples, if any. Return the task's label, or null.
+ */
+export async function settleLabel(label, send, box, recognized) {
 	const first = await send(label, false);
 	if (!first.question) return first.label;
-	return (await ask(question, first.question, "Add the class")) ? (await send(label, true)).label : null;
+	const suggestions = [...new Set([...first.similar, recognized].filter(Boolean))];
+	const guess = suggestions.length ? `Did you mean ${suggestions.map((each) => `“${each}”`).join(" or ")}? ` : "";
+	const reason = recognized ? `The model already recognizes this as “${recognized}”. ` : "";
+	const answers = [...suggestions.map((each) => [`Use “${each}”`, each]), ["Add the class", label]];
+	const chosen = await choose(box, guess + reason + first.question, answers);
+	return chosen === null ? null : (await send(chosen, chosen === label)).label;
 }
 
 /** Create a list of the classes, with a field for the name of a new one. `read` throws if that is empty. */
-function createClassChoice(id, title, classes, selected) {
+export function createClassChoice(id, title, classes, selected = NEW_CLASS) {
 	const name = createInput(`${id}-name`, { maxlength: 60, autocapitalize: "none" });
 	const nameField = renderField("Name of the new class", name);
 	const showName = () => (nameField.hidden = select.value !== NEW_CLASS);
@@ -31,77 +40,79 @@ function createClassChoice(id, title, classes, selected) {
 }
 
 /** Create a form that is disabled while its action runs. The action receives a place for questions, and a function that reports progress. */
-function createForm(...parts) {
+export function createForm(...parts) {
 	const controls = h("fieldset", { class: "stack" }, parts);
 	const question = h("div");
-	const status = h("p", { role: "status" });
+	const status = h("div", { role: "status" });
 	const errorBox = h("p", { class: "trouble", role: "alert" });
 	const run = async (action) => {
 		errorBox.textContent = "";
 		controls.disabled = true;
 		try {
-			await action(question, (text) => (status.textContent = text));
+			await action(question, (...progress) => status.replaceChildren(...renderProgress(...progress)));
 		} catch (error) {
 			errorBox.textContent = error.message;
+			errorBox.scrollIntoView({ block: "center" });
 		}
-		status.textContent = "";
+		status.replaceChildren();
 		controls.disabled = false;
 	};
 	return { element: h("div", { class: "teach" }, controls, question, status, errorBox), run };
 }
 
-const renderButton = (text, onclick, className = "button") => h("button", { type: "button", class: className, onclick }, text);
+export const renderButton = (text, onclick, className = "button") => h("button", { type: "button", class: className, onclick }, text);
+
+/** Return the class that the model recognizes in more than half of the items, or undefined. */
+function findRecognized(items) {
+	const answers = items.filter(({ result }) => !result.now.unfamiliar).map(({ result }) => result.now.answer);
+	return answers.find((answer) => 2 * answers.filter((each) => each === answer).length > items.length);
+}
 
 /**
- * Render the form under an answer. `items` hold a `file`, its `result` and whether it `isChosen`. `onTaught` receives the labels that
- * were stored. `lastLabel` is preselected for an unfamiliar input, because a new class needs several examples.
+ * Render the form under an answer. `items` hold a `file`, its `result` and whether it `isChosen`. No class is preselected, because the
+ * previous one would often be wrong. `onTaught` is called once any item has got its `label`.
  */
-export function renderTeaching(card, medium, items, lastLabel, onTaught) {
+export function renderTeaching(card, classes, medium, items, onTaught) {
 	const noun = NOUNS[medium];
-	const [{ result }] = items;
-	const isFamiliar = items.every((item) => !item.result.now.unfamiliar);
-	const teach = (getLabel) =>
+	const isSeveral = items.length > 1;
+	const isFamiliar = items.every(({ result }) => !result.now.unfamiliar);
+	const answers = [...new Set(items.map(({ result }) => result.now.answer))];
+	const teach = (readLabel) =>
 		form.run(async (question, report) => {
 			const chosen = items.filter((item) => item.isChosen);
 			if (!chosen.length) throw new Error(`Tick at least one ${noun}.`);
-			checkSizes(chosen.map(({ file }) => file));
-			const labels = [];
-			for (const item of chosen) {
-				const send = async (label, propose) => {
-					report(`Learning ${formatNumber(labels.length + 1)} of ${formatNumber(chosen.length)} …`);
-					const taught = await post(`/media/${card.original_id}/examples?${new URLSearchParams({ label, propose, name: item.file.name })}`, item.file);
-					if (taught.question) report("");
-					return taught;
-				};
-				const label = await settleLabel(getLabel(item), send, question);
-				if (label === null) break;
-				labels.push(label);
-			}
-			if (labels.length) await onTaught(labels);
+			let label = readLabel();
+			const settleNamed = async (item, send) => (label = await settleLabel(label, send, question, findRecognized(chosen)));
+			const settleAnswered = (item, send) => settleLabel(item.result.now.answer, send, question);
+			await teachBatch(card, medium, chosen, label === null ? settleAnswered : settleNamed, report);
+			if (chosen.some((item) => item.label)) await onTaught();
 		});
-	const confirmation = items.length > 1 ? "Yes, these are right" : `Yes, it is ${result.now.answer}`;
-	const choice = createClassChoice("teach-class", isFamiliar ? "Or choose another class" : "Class", card.classes, isFamiliar ? result.now.answer : (lastLabel ?? NEW_CLASS));
+	let confirmation = isSeveral ? "Yes, these are right" : `Yes, it is ${answers[0]}`;
+	if (!isFamiliar) confirmation = answers.length === 1 && `${isSeveral ? "They are all" : "It is"} ${answers[0]}`;
+	const choice = createClassChoice("teach-class", confirmation ? "Or choose another class" : "Class", classes);
 	const form = createForm(
-		h("legend", {}, h("h2", {}, isFamiliar ? "Is that right?" : items.length > 1 ? "What are they?" : "What is it?")),
-		isFamiliar && h("div", {}, renderButton(confirmation, () => teach((item) => item.result.now.answer))),
+		h("legend", {}, h("h2", {}, isFamiliar ? "Is that right?" : isSeveral ? "What are they?" : "What is it?")),
+		confirmation && h("div", {}, renderButton(confirmation, () => teach(() => null), isFamiliar ? "button" : "button plain")),
 		choice.element,
-		h("div", {}, renderButton(items.length > 1 ? `Teach the ticked ${noun}s` : `Teach this ${noun}`, () => teach(choice.read), isFamiliar ? "button plain" : "button")),
-		h("p", { class: "soft" }, `A taught ${noun} stays on this device and joins the task’s dataset.`),
+		h("div", {}, renderButton(isSeveral ? `Teach the ticked ${noun}s` : `Teach this ${noun}`, () => teach(choice.read), isFamiliar ? "button plain" : "button")),
 	);
 	return form.element;
 }
 
-/** Create the list of taught examples. `load` fetches it. */
-export function createTaughtList(getCard, medium, onChanged) {
+/** Create the list of taught examples. `load` fetches and returns them. */
+export function createTaughtList(getCard, getClasses, medium, onChanged) {
 	const element = h("div");
 	const getRoute = () => `/media/${getCard().original_id}/examples`;
 	let nShown = PAGE_SIZE;
 	let examples = [];
 	function renderEditor({ key, label }) {
-		const choice = createClassChoice(`class-${key}`, "Class", getCard().classes, label);
+		const choice = createClassChoice(`class-${key}`, "Class", [...new Set([label, ...getClasses()])], label);
 		const relabel = (changed, propose) => post(`${getRoute()}/${key}/label`, { label: changed, propose });
-		const save = async (question) => (await settleLabel(choice.read(), relabel, question)) !== null && onChanged();
-		const remove = () => post(`${getRoute()}/${key}/delete`).then(onChanged);
+		const save = async (question) => {
+			const changed = await settleLabel(choice.read(), relabel, question);
+			if (changed !== null) await onChanged(`Moved the ${NOUNS[medium]} to ${changed}.`);
+		};
+		const remove = () => post(`${getRoute()}/${key}/delete`).then(({ notes }) => onChanged([`Deleted the ${NOUNS[medium]}.`, ...notes].join(" ")));
 		const buttons = h("div", { class: "acts" }, renderButton("Save", () => form.run(save)), renderButton("Delete", () => form.run(remove), "button plain"));
 		const form = createForm(choice.element, buttons);
 		return form.element;
@@ -128,6 +139,7 @@ export function createTaughtList(getCard, medium, onChanged) {
 	async function load() {
 		({ examples } = await get(getRoute()));
 		show();
+		return examples;
 	}
 	return { element, load };
 }

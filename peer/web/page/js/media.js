@@ -2,18 +2,22 @@
 
 import { buildUrl, get, post } from "./api.js";
 import { renderWaitingClasses } from "./class-coverage.js";
+import { createClassList } from "./class-list.js";
 import { renderSection } from "./controls.js";
 import { h, announce } from "./dom.js";
 import { renderModelDownload } from "./downloads.js";
 import { formatAmount, formatList, formatNumber, formatTitle, pluralize } from "./format.js";
-import { drawPreview, getMedium, NOUNS, renderFileChoice, renderStoredExample } from "./media-files.js";
+import { makeReadable } from "./media-conversion.js";
+import { checkSizes, drawPreview, getMedium, NOUNS, renderFileChoice, renderProgress, renderStoredExample } from "./media-files.js";
 import { createTaughtList, renderTeaching } from "./media-teaching.js";
 import { patchChildren } from "./patch.js";
+import { resetShareNow } from "./share-now.js";
 import { findDatasetOf, getCard, refresh, state } from "./state.js";
+import { reportInterruption } from "./teaching-batch.js";
 
 const NONE_OF_THESE = "None of these";
 const MAX_CLASSES_SHOWN = 5;
-const MAX_FILES = 50; // Each is encoded again after teaching, which takes a second on a small device.
+const MAX_FILES = 50; // The daemon remembers the vectors of a few more, so that teaching encodes none of them again.
 const TYPING_PAUSE_MS = 400;
 
 const views = new Map(); // By task, so that a visit to another page does not discard the owner's examples.
@@ -34,18 +38,31 @@ function createView(firstTask) {
 	let use = task.serving?.use;
 	let hasTaught = false;
 	const medium = getMedium(card.columns);
-	const waiting = h("div", { class: "waiting" });
+	const outcome = h("p", { role: "status" });
+	const waiting = h("div", { class: "stack waiting" });
+	const nextStep = h("div", { class: "stack next-step" }, outcome, waiting);
 	const review = h("div");
 	const download = h("div");
 	const canTeach = () => card.classes.length > 0 && state.status.feeds?.some((feed) => feed.kind === "media" && feed.source === findDatasetOf(card.id)?.source);
-	const onChanged = async () => {
+	const showError = (box) => (error) => box.replaceChildren(h("p", { class: "trouble" }, error.message));
+	const onChanged = async (message) => {
 		hasTaught = true;
-		await refresh();
-		await Promise.all([question.repeat(), taught.load()]);
+		resetShareNow(card);
+		await Promise.all([refresh(), classes.load(), taught.load()]);
+		question.dropTaught();
+		outcome.textContent = message;
+		nextStep.hidden = false;
+		question.element.scrollIntoView();
 	};
-	const question = createQuestion(() => card, medium, canTeach, onChanged, waiting);
-	const taught = createTaughtList(() => card, medium, onChanged);
-	if (canTeach()) taught.load().catch((error) => taught.element.replaceChildren(h("p", { class: "trouble" }, error.message)));
+	const onAsked = (isAsking) => {
+		// The form under an answer comes first.
+		if (isAsking) outcome.textContent = "";
+		nextStep.hidden = isAsking;
+	};
+	const classes = createClassList(() => card, medium, onChanged);
+	const question = createQuestion(() => card, () => canTeach() && classes.getOffered(), medium, nextStep, onAsked, onChanged);
+	const taught = createTaughtList(() => card, classes.getOffered, medium, onChanged);
+	if (canTeach()) taught.load().then((examples) => (outcome.textContent = reportInterruption(card, medium, examples)), showError(taught.element));
 
 	function update() {
 		// A task gets a new id whenever a device adds a class.
@@ -55,64 +72,78 @@ function createView(firstTask) {
 		patchChildren(waiting, renderWaitingClasses(task, hasTaught));
 		if (use !== task.serving?.use) question.repeat();
 		use = task.serving?.use;
-		const current = JSON.stringify([task.id, task.serving, task.rows, task.test_rows, task.rows_total]);
+		const current = JSON.stringify([task.id, task.serving, task.rows, task.test_rows, task.rows_total, task.classes]);
 		if (current === basis || task.rows == null) return;
 		basis = current;
 		download.replaceChildren(renderModelDownload(task));
+		if (canTeach()) classes.load().catch(showError(classes.element));
 		get(`/media/${task.id}`)
 			.then((result) => review.replaceChildren(...renderReview(task.id, result).filter(Boolean)))
-			.catch((error) => review.replaceChildren(h("p", { class: "trouble" }, error.message)));
+			.catch(showError(review));
 	}
-	return { element: h("div", {}, question.element, taught.element, review, download), update };
+	return { element: h("div", {}, question.element, classes.element, taught.element, review, download), update };
 }
 
-/** Create the input for examples, and the place for their answers. `repeat` asks the model again. */
-function createQuestion(getCard, medium, canTeach, onChanged, waiting) {
+/**
+ * Create the input for examples, and the place for their answers. `getClasses` returns false if the device cannot teach. `repeat` asks
+ * the model again, and `dropTaught` does so without the examples that have been stored.
+ */
+function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught) {
 	const noun = NOUNS[medium];
 	const title = h("span", { class: "asked" }, getCard().about || formatTitle(getCard().name));
 	const answer = h("div", { class: "answer" });
 	const previews = h("ul", { class: "mistakes image chosen" });
 	const teaching = h("div");
-	const saved = h("p", { role: "status" });
+	const problems = h("div", { class: "trouble", role: "alert" });
 	const show = (heading, ...parts) => answer.replaceChildren(h("h1", {}, title, heading), ...parts.filter(Boolean));
 	let items = [];
 	let nRequests = 0;
-	let lastLabel = null;
+	async function askModel(item) {
+		item.file = await makeReadable(item.file, medium);
+		checkSizes([item.file]);
+		return post(`/predict/${getCard().original_id}/example?${new URLSearchParams({ name: item.file.name })}`, item.file);
+	}
 	async function predict() {
 		const request = ++nRequests;
 		teaching.replaceChildren();
+		onAsked(items.length > 0);
 		if (!items.length) return show(`Try a ${noun}.`);
-		show("One moment …");
-		for (const item of items) {
-			const query = new URLSearchParams({ name: item.file.name });
-			const result = await post(`/predict/${getCard().original_id}/example?${query}`, item.file).catch((error) => ({ error: error.message }));
+		for (const [index, item] of items.entries()) {
+			show("One moment …", ...(items.length > 1 ? renderProgress(`Answering ${index + 1} of ${items.length}`, index, items.length) : []));
+			const result = await askModel(item).catch((error) => ({ error: error.message }));
 			if (request !== nRequests) return;
 			item.result = result;
-			item.caption.textContent = result.error ?? nameAnswer(result.now);
+			item.caption.textContent = result.error ? "No answer" : nameAnswer(result.now);
 		}
+		const errors = new Set(items.map(({ result }) => result.error).filter(Boolean));
+		problems.append(...[...errors].map((error) => h("p", {}, error)));
 		const answered = items.filter(({ result }) => !result.error);
-		if (!answered.length) return show("No answer.", h("p", { class: "trouble", role: "alert" }, items[0].result.error));
+		if (!answered.length) return show("No answer.");
 		show(...(items.length > 1 ? renderSummary(answered) : renderPrediction(answered[0].result)));
 		announce(answer.querySelector("h1").lastChild.textContent);
-		if (canTeach()) teaching.replaceChildren(renderTeaching(getCard(), medium, answered, lastLabel, onTaught));
-	}
-	async function onTaught(labels) {
-		lastLabel = labels.at(-1);
-		saved.textContent = `Saved ${pluralize(labels.length, noun)} as ${formatList([...new Set(labels)])}. A new class needs about five examples.`;
-		await onChanged();
-		answer.scrollIntoView({ block: "nearest" });
+		if (!getClasses()) return;
+		teaching.replaceChildren(renderTeaching(getCard(), getClasses(), medium, answered, () => onTaught(describeTaught(items, noun))));
+		teaching.scrollIntoView({ block: "nearest" });
 	}
 	function choose(files) {
-		saved.textContent = files.length > MAX_FILES ? `Only the first ${MAX_FILES} of ${formatNumber(files.length)} files are shown.` : "";
+		problems.replaceChildren(files.length > MAX_FILES ? h("p", {}, `Only the first ${MAX_FILES} of ${formatNumber(files.length)} files are shown.`) : "");
 		items = files.slice(0, MAX_FILES).map((file) => ({ file, isChosen: true, caption: h("span") }));
 		previews.replaceChildren(...(medium === "text" ? [] : items.map((item) => renderChosen(item, medium, items.length > 1))));
 		previews.hidden = !previews.hasChildNodes();
 		predict();
 	}
+	const repeat = () => choose(items.map(({ file }) => file));
+	const dropTaught = () => choose(items.filter(({ label }) => !label).map(({ file }) => file));
 	choose([]);
-	const note = `A ${noun} is kept only if you teach it, and is never shared.`;
+	const note = `A ${noun} is kept only if you teach it, and never leaves this device.`;
 	const input = medium === "text" ? renderTextInput(note, choose) : renderFileChoice("file", medium, note, choose);
-	return { element: h("div", { class: "ask-model" }, answer, h("div", { class: "example-input stack" }, input, previews, saved, waiting, teaching)), repeat: predict };
+	const parts = h("div", { class: "example-input stack" }, nextStep, input, problems, teaching, previews);
+	return { element: h("div", { class: "ask-model" }, answer, parts), repeat, dropTaught };
+}
+
+function describeTaught(items, noun) {
+	const labels = items.map(({ label }) => label).filter(Boolean);
+	return `Saved ${pluralize(labels.length, noun)} as ${formatList([...new Set(labels)])}.`;
 }
 
 function renderTextInput(note, choose) {
@@ -164,16 +195,10 @@ function renderPrediction({ now, alone }) {
 	return [heading, h("div", { class: "verdict" }, bars), comparison && h("p", {}, comparison)];
 }
 
-function renderReview(taskId, { medium, learned_from_others: learned, test_rows: nTested, wrong: nWrong, mistakes }) {
+function renderReview(taskId, { medium, test_rows: nTested, wrong: nWrong, mistakes }) {
 	const noun = NOUNS[medium];
 	const shown = mistakes.length && mistakes.length < nWrong ? ` These are the ${mistakes.length} that it was most sure of.` : "";
 	return [
-		learned.length > 0 &&
-			renderSection(
-				"Learned from others",
-				h("p", {}, `This device has trained on no ${noun} of ${learned.length === 1 ? "this class" : `these ${learned.length} classes`}:`),
-				h("ul", { class: "learned-classes" }, learned.map((label) => h("li", {}, label))),
-			),
 		nTested > 0 &&
 			renderSection(
 				"Mistakes on this device",

@@ -42,20 +42,23 @@ function renderRemedy(task) {
 	return h("div", { class: "acts" }, actionButton("Start without them", "The task no longer waits.", start, { class: "button plain" }));
 }
 
-/** Render a request for this owner's approval of an update. If a waiver has a milder alternative, Accept chooses that. */
-export function renderApproval(approval) {
+/**
+ * Render a request for this owner's approval of an update. If a waiver has a milder alternative, Accept chooses that.
+ * An owner who has asked for the form gets a `title` in place of the request, and is told of the answer.
+ */
+export function renderApproval(approval, { title, onAccepted, onDeclined = () => declineApproval(approval) } = {}) {
 	const { id, exposes, per_site_form: perSiteForm } = approval;
 	const form = perSiteForm ?? approval.form;
-	const approve = (isPerSite) => () => post(`/approvals/${id}`, { exposes, per_site: isPerSite });
+	const approve = (isPerSite) => () => post(`/approvals/${id}`, { exposes, per_site: isPerSite }).then(onAccepted);
 	const waive = perSiteForm && [
 		h("p", {}, approval.form.risk),
 		h("div", {}, actionButton("Accept, and expose single edits too", "Accepted.", approve(false), { class: "button plain" })),
 	];
 	return renderRequestCard(
-		renderRequestTitle(form),
+		title ? h("h2", {}, title) : renderRequestTitle(form),
 		renderShortForm(nameOwnColumns(form, findMappingOf(id)), approval.dataset, approval.why && h("p", {}, toSentence(approval.why))),
 		waive && renderFold("More options", ...waive),
-		renderAnswerButtons(approve(Boolean(perSiteForm)), () => declineApproval(approval)),
+		renderAnswerButtons(approve(Boolean(perSiteForm)), onDeclined),
 	);
 }
 

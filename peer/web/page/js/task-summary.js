@@ -2,7 +2,9 @@
 
 import { describeForecast } from "./forecast-view.js";
 import { spellCount, formatList, formatNumber, toPercent, pluralize } from "./format.js";
+import { getMedium } from "./media-files.js";
 import { getReport } from "./model-api.js";
+import { getCard } from "./state.js";
 import { listTargets } from "./submodels.js";
 
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
@@ -117,6 +119,7 @@ export function describeScore(task, mark) {
 	if ("forecast" in task) return [describeForecast(task.forecast)];
 	const result = getScore(task);
 	if (!result && listTargets(task).length) return [`Predicts ${formatList(listTargets(task))}.`];
+	if (!result && task.rows && getMedium(getCard(task).columns)) return ["Answers from this device’s own examples."];
 	if (!result) return [task.peers && !task.metric ? (MODEL_DESCRIPTIONS[task.model] ?? "Has learned from these rows.") : "No answer yet."];
 	const [before, after, alone] = result.phrases,
 		together = result.format(result.now) + result.unit;

@@ -9,7 +9,7 @@ import { renderForecastLinks } from "../forecast-view.js";
 import { renderDownloads, renderJointPrediction } from "../downloads.js";
 import { createMediaView } from "../media.js";
 import { getMedium } from "../media-files.js";
-import { getActiveTasks, getCard, getVerticalTasks } from "../state.js";
+import { getActiveTasks, getCard, getVerticalTasks, pollWhileWaiting } from "../state.js";
 import { formatAmount, formatList, formatTitle } from "../format.js";
 
 const MAX_VISIBLE_FIELDS = 12; // Further fields are collapsed.
@@ -40,7 +40,7 @@ export default function predictView(taskName) {
 	);
 	if (!vertical.includes(task) && getMedium(getCard(task).columns)) {
 		const { element, update } = createMediaView(task);
-		return { page: h("div", {}, learned.length > 1 && tabs, element), update };
+		return { page: h("div", {}, learned.length > 1 && tabs, element), update, stop: pollWhileWaiting() };
 	}
 	if (vertical.includes(task)) container.append(renderVerticalTask(task));
 	else

@@ -1,0 +1,52 @@
+"""The options of `chinwag open` that connect a phone, and that list and end phones' sessions."""
+
+from __future__ import annotations
+
+from ...client import routes
+from ...client.responses import unwrap_response
+from ...local_api.api_client import Control
+from ...terminal.output import CommandOutput, format_time
+from ...text.formatting import format_duration
+
+
+def connect_phone(out: CommandOutput, control: Control) -> None:
+    """Print a link that logs in one phone, with its QR code."""
+    from ..membership.invites import render_qr_code
+
+    link = routes.NEW_PHONE_LINK.call(control)
+    out.print_info(
+        "Scan this code with a phone on the same network.",
+        link.warning,
+        f"To be sure, compare its SHA-256 fingerprint: {link.fingerprint}",
+        "",
+    )
+    out.print_result(unwrap_response(link), *render_qr_code(out, link.url), "", link.url)
+    out.print_info(
+        f"The code works once, for {format_duration(link.valid_s)}. Whoever scans it can use this "
+        "device's page.",
+        "If the page does not load, check that no firewall blocks the port in the link.",
+    )
+    if link.url.startswith("https://127."):
+        out.note("This device is on no network, so no phone can reach it. See: chinwag doctor")
+    out.next("chinwag open --phone-off", "to log out all phones and close the port")
+
+
+def manage_phones(out: CommandOutput, ended: str | None, *, ends_access: bool) -> None:
+    """End one session or all access if asked to, and print the remaining sessions."""
+    control = Control.of(out.home)
+    if ends_access:
+        phones = routes.END_PHONE_ACCESS.call(control)
+    elif ended is not None:
+        phones = routes.END_PHONE_SESSION.call(control, ended)
+    else:
+        phones = routes.PHONES.call(control)
+    if phones.port is None:
+        out.print_result(unwrap_response(phones), "Access from phones is off.")
+        return
+    rows = [["id", "system", "address", "since"]]
+    for session in phones.sessions:
+        rows.append([session.id, session.system, session.address, format_time(session.since)])
+    lines = out.table(rows) if phones.sessions else ["No phone is logged in."]
+    out.print_result(unwrap_response(phones), f"Access is on, at port {phones.port}.", *lines)
+    if phones.sessions:
+        out.next("chinwag open --end-phone ID", "to end one session")

@@ -1,0 +1,64 @@
+// The offer to release a task's waiting rows at once, with the daemon's form for that approval.
+
+import { actionButton } from "./action-button.js";
+import { post } from "./api.js";
+import { h } from "./dom.js";
+import { formatList, pluralize } from "./format.js";
+import { getMedium, NOUNS } from "./media-files.js";
+import { getCard, state } from "./state.js";
+import { renderApproval } from "./task-progress.js";
+
+const POLL_MS = 500;
+const MAX_POLLS = 40; // After a new class, the devices first agree on the revised task.
+const FEW_EXAMPLES = 20; // The size of a batch that a device releases without asking.
+
+// Both survive re-rendering, and hold the original ids of tasks.
+const openForms = new Set();
+const approvedClasses = new Map();
+
+const findApproval = (approvals, card) => approvals.find(({ id }) => id === card.id || card.former_ids.includes(id));
+
+async function waitForApproval(card) {
+	for (let poll = 0; poll < MAX_POLLS; poll++) {
+		const { approvals, optional } = await post("/approvals");
+		if (findApproval([...approvals, ...optional], card)) return openForms.add(card.original_id);
+		await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+	}
+	throw new Error("There is nothing to approve yet. Home says what the task is waiting for.");
+}
+
+function describeSum({ waiting, fewest_waiting: count }, noun) {
+	const subject = waiting.length > 1 ? `as few as ${pluralize(count, noun)}` : `your ${pluralize(count, noun)} of ${waiting[0]}`;
+	const sentence = `The others would see ${subject} as one sum, which leaves out any that are kept for testing.`;
+	return count < FEW_EXAMPLES ? `${sentence} A sum of so few says much about each, so consider adding more first.` : sentence;
+}
+
+/** Render the offer, or its form once the owner has opened that. `isExpected` is true if the daemon may not have the form yet. */
+export function renderShareNow(task, isExpected) {
+	const card = getCard(task);
+	const { waiting = [], can_share: canShare } = task.classes ?? {};
+	const approval = findApproval([...state.approvals, ...state.optionalApprovals], card);
+	const approved = approvedClasses.get(card.original_id);
+	if (approved && !approval) return h("p", { role: "status" }, describeApproved(task, approved));
+	const needsApproval = card.privacy === "sums" && card.updates !== "immediate";
+	if (!approval && !canShare && !(isExpected && waiting.length && needsApproval)) return null;
+	const sum = waiting.length ? describeSum(task.classes, NOUNS[getMedium(card.columns)] ?? "row") : "Your latest changes are not in the shared model yet.";
+	if (!approval || !openForms.has(card.original_id)) {
+		const button = actionButton("Share now", "Read what this would share.", () => waitForApproval(card));
+		return h("div", { class: "share-now" }, h("p", {}, sum), h("div", { class: "acts" }, button));
+	}
+	const onDeclined = () => openForms.delete(card.original_id);
+	const onAccepted = () => {
+		openForms.delete(card.original_id);
+		approvedClasses.set(card.original_id, waiting);
+	};
+	return h("div", { class: "share-now" }, h("p", {}, sum), renderApproval(approval, { title: "Share this now?", onAccepted, onDeclined }));
+}
+
+function describeApproved(task, labels) {
+	if (task.is_current && !task.classes?.waiting.length) return labels.length ? `Shared. The others now know ${formatList(labels)}.` : "Shared.";
+	return `You have approved the update. ${task.wait?.text ?? "The devices are adding up their sums …"}`;
+}
+
+/** Forget the outcome of the last approval, because the owner has changed the examples again. */
+export const resetShareNow = (card) => approvedClasses.delete(card.original_id);
