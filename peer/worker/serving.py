@@ -160,7 +160,7 @@ class ModelServer:
         if not classes:
             baseline_error = float(np.median(np.abs(baseline.truth - baseline.predicted)))
         return {
-            "test_rows": len(self.split.test),
+            "test_rows": len(baseline.truth),
             "metric": comparison.metric,
             "positive": classes[comparison.positive] if len(classes) == 2 else None,
             "rare_class": find_rare_class(classes, self.split.train),

@@ -31,7 +31,8 @@ FLAGS = (
     "--disable-component-update",
     "--disable-sync",
     # Disable name resolution, so that external hosts are never even looked up.
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost, EXCLUDE 10.77.0.*",
+    "--no-proxy-server",
 )
 
 TIMEOUT_MS = 60_000
@@ -66,6 +67,8 @@ class MonitoredWindow:
     def __init__(self, context: BrowserContext) -> None:
         self.context = context
         self.faults: list[str] = []
+        self.hosts = set(LOOPBACK)
+        """The hosts that the page may contact. A phone adds the address of its device."""
         self._expected: list[str] = []
         context.set_default_timeout(TIMEOUT_MS)
         context.route("**/*", self._on_request)
@@ -105,7 +108,7 @@ class MonitoredWindow:
             self.faults.append(f"console: {message.text} {message.location['url']}")
 
     def _on_request(self, route: Route) -> None:
-        if urlsplit(route.request.url).hostname in LOOPBACK:
+        if urlsplit(route.request.url).hostname in self.hosts:
             route.continue_()
         else:
             self.faults.append(

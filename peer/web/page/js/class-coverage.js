@@ -35,8 +35,8 @@ export function renderClassGain(task) {
 
 /** Say which classes wait, and offer to share them or to use them here. `hasTaught` is true if the owner has just changed examples. */
 export function renderWaitingClasses(task, hasTaught = false) {
-	const { waiting = [], can_personalize: canPersonalize } = task.classes ?? {};
-	const canSwitch = canPersonalize && servesShared(task) && (waiting.length > 0 || hasTaught);
+	const { waiting = [], can_personalize: canPersonalize, can_share: hasUnsent } = task.classes ?? {};
+	const canSwitch = canPersonalize && servesShared(task) && (waiting.length > 0 || (hasTaught && hasUnsent));
 	const offer = renderShareNow(task, hasTaught);
 	const subject = waiting.length ? nameClasses(waiting) : "your new examples";
 	const knower = canPersonalize && !servesShared(task) ? `This device knows ${subject}, but the others do not yet.` : `The shared model does not know ${subject} yet.`;

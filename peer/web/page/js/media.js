@@ -135,7 +135,7 @@ function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught
 	const repeat = () => choose(items.map(({ file }) => file));
 	const dropTaught = () => choose(items.filter(({ label }) => !label).map(({ file }) => file));
 	choose([]);
-	const note = `A ${noun} is kept only if you teach it, and never leaves this device.`;
+	const note = `A ${noun} is kept only if you teach it, and is never sent to the others.`;
 	const input = medium === "text" ? renderTextInput(note, choose) : renderFileChoice("file", medium, note, choose);
 	const parts = h("div", { class: "example-input stack" }, nextStep, input, problems, teaching, previews);
 	return { element: h("div", { class: "ask-model" }, answer, parts), repeat, dropTaught };

@@ -27,10 +27,17 @@ async function waitForApproval(card) {
 	throw new Error("There is nothing to approve yet. Home says what the task is waiting for.");
 }
 
-function describeSum({ waiting, fewest_waiting: count }, noun) {
-	const subject = waiting.length > 1 ? `as few as ${pluralize(count, noun)}` : `your ${pluralize(count, noun)} of ${waiting[0]}`;
-	const sentence = `The others would see ${subject} as one sum, which leaves out any that are kept for testing.`;
-	return count < FEW_EXAMPLES ? `${sentence} A sum of so few says much about each, so consider adding more first.` : sentence;
+/** Say how few examples the others would see as one sum. They see the sum of each class, which may be smaller than the form's groups. */
+function describeSum({ waiting = [], fewest_waiting: fewest }, approval, noun) {
+	const count = fewest ?? approval?.smallest_group;
+	const subject = waiting.length === 1 ? `${pluralize(count, noun)} of ${waiting[0]}` : `as few as ${pluralize(count, noun)}`;
+	return [
+		!waiting.length && "Your latest changes are not in the shared model yet.",
+		count && `The others would see ${subject} as one sum, without those kept for testing.`,
+		count && count < FEW_EXAMPLES && "A sum of so few says much about each, so consider adding more first.",
+	]
+		.filter(Boolean)
+		.join(" ");
 }
 
 /** Render the offer, or its form once the owner has opened that. `isExpected` is true if the daemon may not have the form yet. */
@@ -42,7 +49,7 @@ export function renderShareNow(task, isExpected) {
 	if (approved && !approval) return h("p", { role: "status" }, describeApproved(task, approved));
 	const needsApproval = card.privacy === "sums" && card.updates !== "immediate";
 	if (!approval && !canShare && !(isExpected && waiting.length && needsApproval)) return null;
-	const sum = waiting.length ? describeSum(task.classes, NOUNS[getMedium(card.columns)] ?? "row") : "Your latest changes are not in the shared model yet.";
+	const sum = describeSum(task.classes ?? {}, approval, NOUNS[getMedium(card.columns)] ?? "row");
 	if (!approval || !openForms.has(card.original_id)) {
 		const button = actionButton("Share now", "Read what this would share.", () => waitForApproval(card));
 		return h("div", { class: "share-now" }, h("p", {}, sum), h("div", { class: "acts" }, button));

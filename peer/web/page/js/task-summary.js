@@ -135,7 +135,7 @@ const describeBaseline = ({ scores, baseline_error: error }) =>
 
 /** Describe how many devices and rows the score is based on. `noun` is the word for one row. */
 export function describeScoreBasis(task, noun = "row") {
-	const heldOut = task.test_rows,
+	const heldOut = getAssessment(task)?.test_rows ?? task.test_rows,
 		isScored = getScore(task) !== null;
 	const devices = task.is_peers_estimated ? `About ${pluralize(task.peers, "device")}` : spellCount(task.peers ?? 0, "device");
 	const describeRows = () => (task.is_rows_estimated ? `about ${estimates.format(task.rows_total)}` : formatNumber(task.rows_total));
