@@ -167,8 +167,8 @@ class Teacher:
         snapshot = self.daemon.node.ledger.describe(dataset.task_id, self.daemon.clock.now())
         if snapshot["snapshot"] is not None and snapshot["snapshot"]["has_copy"]:
             notes.append(
-                "If an example was shared, its vector stays in this device's copy of the shared "
-                "rows, and in the shared model, until an update removes it."
+                "If an example was here at the last shared update, its vector stays in the shared "
+                "model, and in this device's copy of that update's rows, until the next one."
             )
         return notes
 

@@ -33,6 +33,7 @@ FLAGS = (
     # Disable name resolution, so that external hosts are never even looked up.
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost, EXCLUDE 10.77.0.*",
     "--no-proxy-server",
+    "--use-fake-device-for-media-stream",
 )
 
 TIMEOUT_MS = 60_000

@@ -36,6 +36,10 @@ def build_task_block(
     if task.cluster:
         qualifier += f", cluster {task.cluster}"
     details = [task.why]
+    if task.classes and task.wait and task.wait.cause == "start":
+        # A new class has revised the task, so this is not its first aggregate for the owner.
+        devices = format_list(task.wait.devices)
+        details = [f"the model keeps answering; its update with the new class waits for {devices}"]
     if task.submodels:
         details += task.submodels.summary
     if task.forecast:

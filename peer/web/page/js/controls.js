@@ -19,7 +19,7 @@ const openFolds = new Set(); // The keys of the folds that stay open when a view
 export function renderFoldOnPhone(key, title, ...parts) {
 	if (!isPhoneWidth()) return h("div", { class: "unfolded" }, ...parts);
 	const fold = renderFold(title, ...parts);
-	fold.id = `fold-${key}`;
+	fold.classList.add("lasting");
 	fold.open = openFolds.has(key);
 	fold.firstChild.addEventListener("click", () => openFolds.delete(key) || openFolds.add(key));
 	return fold;

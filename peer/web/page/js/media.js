@@ -13,7 +13,7 @@ import { createTaughtList, renderTeaching } from "./media-teaching.js";
 import { patchChildren } from "./patch.js";
 import { resetShareNow } from "./share-now.js";
 import { findDatasetOf, getCard, refresh, state } from "./state.js";
-import { reportInterruption } from "./teaching-batch.js";
+import { finishInterruptedBatch } from "./teaching-batch.js";
 
 const NONE_OF_THESE = "None of these";
 const MAX_CLASSES_SHOWN = 5;
@@ -62,7 +62,11 @@ function createView(firstTask) {
 	const classes = createClassList(() => card, medium, onChanged);
 	const question = createQuestion(() => card, () => canTeach() && classes.getOffered(), medium, nextStep, onAsked, onChanged);
 	const taught = createTaughtList(() => card, classes.getOffered, medium, onChanged);
-	if (canTeach()) taught.load().then((examples) => (outcome.textContent = reportInterruption(card, medium, examples)), showError(taught.element));
+	const onLoaded = async (examples) => {
+		const message = await finishInterruptedBatch(card, medium, examples);
+		if (message) await onChanged(message);
+	};
+	if (canTeach()) taught.load().then(onLoaded).catch(showError(taught.element));
 
 	function update() {
 		// A task gets a new id whenever a device adds a class.
@@ -122,7 +126,7 @@ function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught
 		show(...(items.length > 1 ? renderSummary(answered) : renderPrediction(answered[0].result)));
 		announce(answer.querySelector("h1").lastChild.textContent);
 		if (!getClasses()) return;
-		teaching.replaceChildren(renderTeaching(getCard(), getClasses(), medium, answered, () => onTaught(describeTaught(items, noun))));
+		teaching.replaceChildren(renderTeaching(getCard(), getClasses(), medium, answered, () => onTaught(describeTaught(answered, noun))));
 		teaching.scrollIntoView({ block: "nearest" });
 	}
 	function choose(files) {

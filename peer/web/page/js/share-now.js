@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { formatList, pluralize } from "./format.js";
 import { getMedium, NOUNS } from "./media-files.js";
 import { getCard, state } from "./state.js";
-import { renderApproval } from "./task-progress.js";
+import { describeWait, renderApproval } from "./task-progress.js";
 
 const POLL_MS = 500;
 const MAX_POLLS = 40; // After a new class, the devices first agree on the revised task.
@@ -64,7 +64,7 @@ export function renderShareNow(task, isExpected) {
 
 function describeApproved(task, labels) {
 	if (task.is_current && !task.classes?.waiting.length) return labels.length ? `Shared. The others now know ${formatList(labels)}.` : "Shared.";
-	return `You have approved the update. ${task.wait?.text ?? "The devices are adding up their sums …"}`;
+	return `You have approved the update. ${task.wait ? describeWait(task) : "The devices are adding up their sums …"}`;
 }
 
 /** Forget the outcome of the last approval, because the owner has changed the examples again. */

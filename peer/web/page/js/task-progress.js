@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { formatList, formatTitle } from "./format.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { declineApproval, findMappingOf, state } from "./state.js";
-import { capitalize } from "./task-summary.js";
+import { awaitsRevisedTotal, capitalize } from "./task-summary.js";
 import { renderAction } from "./waits.js";
 
 export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
@@ -18,8 +18,15 @@ export function renderProgressBar({ wait }) {
 	return h("progress", { max: wait.progress.total, value: wait.progress.done, "aria-label": "Training progress" });
 }
 
+/** Return the daemon's text on a wait, unless that would call the update after a new class the task's first aggregate. */
+export function describeWait(task) {
+	if (!awaitsRevisedTotal(task) || task.wait.cause !== "start") return task.wait.text;
+	return `The model keeps answering. Its update with the new class waits for ${formatList(task.wait.devices)}.`;
+}
+
 /** Explain why a task waits, who has accepted it, and what resolves the wait. */
 export function renderBlock(task) {
+	if (awaitsRevisedTotal(task) && task.wait.cause === "start") return h("p", {}, describeWait(task));
 	const accepted = state.peers.filter((peer) => peer.tasks.includes(task.name)).map((peer) => peer.name);
 	return h(
 		"div",

@@ -77,6 +77,7 @@ function getServedScore(task) {
 
 /** Return a task's local and served scores with their formatter and scale, or null if it has no score. */
 export function getScore(task) {
+	if (awaitsRevisedTotal(task)) return null; // The status then scores the local model, which is not the one that answers.
 	const served = isShared(task) && getServedScore(task);
 	if (served) return served;
 	const error = task.typical_error;
@@ -114,11 +115,15 @@ export const nameScore = (result) => result.phrases[3];
 /** Return true if other devices contributed to the model. */
 export const isShared = (task) => task.peers > 1;
 
+/** Return true if a new class has revised the task, and the last total answers until the revision has its own. */
+export const awaitsRevisedTotal = (task) => Boolean(task.classes) && !isShared(task);
+
 /** Describe the score in a sentence. `mark(kind, text)` renders each value. */
 export function describeScore(task, mark) {
 	if ("forecast" in task) return [describeForecast(task.forecast)];
 	const result = getScore(task);
 	if (!result && listTargets(task).length) return [`Predicts ${formatList(listTargets(task))}.`];
+	if (awaitsRevisedTotal(task)) return ["The next update brings a new score."];
 	if (!result && task.rows && getMedium(getCard(task).columns)) return ["Answers from this device’s own examples."];
 	if (!result) return [task.peers && !task.metric ? (MODEL_DESCRIPTIONS[task.model] ?? "Has learned from these rows.") : "No answer yet."];
 	const [before, after, alone] = result.phrases,

@@ -48,10 +48,11 @@ export async function teachBatch(card, medium, items, settle, report) {
 	localStorage.removeItem(getStorageKey(card));
 }
 
-/** Say which examples of an interrupted batch are among the stored `examples`, and forget the batch. Return "" if there is none. */
-export function reportInterruption(card, medium, examples) {
+/** Have the model learn those examples of an interrupted batch that are among the stored `examples`. Return a report, or null. */
+export async function finishInterruptedBatch(card, medium, examples) {
 	const notes = JSON.parse(localStorage.getItem(getStorageKey(card)));
-	if (!notes) return "";
+	if (!notes) return null;
+	await post(`/media/${card.original_id}/learn`);
 	localStorage.removeItem(getStorageKey(card));
 	const missing = notes.filter(({ key }) => !examples.some((example) => example.key === key)).map(({ name }) => name);
 	return `Teaching was interrupted. ${describeArrival(medium, notes.length, missing)}`;
