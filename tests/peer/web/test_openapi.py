@@ -45,7 +45,9 @@ from tests.peer.web.routes.lifecycle_tour import tour_lifecycle_routes
 from tests.peer.web.routes.media_tour import tour_media_routes
 from tests.peer.web.routes.test_datasets import upload_file
 from tests.peer.web.routes.test_invites import tour_membership_routes
+from tests.peer.web.routes.test_taught_classes import tour_class_routes
 from tests.peer.web.routes.test_taught_examples import tour_teaching_routes
+from tests.peer.web.test_phone_sessions import tour_phone_routes
 
 ROOT = Path(__file__).parents[3]
 
@@ -178,6 +180,8 @@ def test_every_route_is_documented_and_matches_its_schema(
         tour_membership_routes,
         tour_media_routes,
         tour_teaching_routes,
+        tour_class_routes,
+        tour_phone_routes,
     ):
         asyncio.run(tour(tmp_path))
     broker = Mosquitto(tmp_path)

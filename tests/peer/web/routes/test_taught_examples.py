@@ -2,10 +2,11 @@
 
 import asyncio
 import json
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
 from unittest.mock import patch
 from urllib.parse import urlencode
 
+import numpy as np
 import pytest
 
 from peer.feeds.encoder_requests import Located
@@ -26,14 +27,30 @@ async def send(daemon, path, content, **query):
     return json.loads(await read_first_line(daemon, f"{path}?{urlencode(query)}", content.encode()))
 
 
-@asynccontextmanager
-async def serving(home):
+@contextmanager
+def encoding_numbers():
+    encoder = NumberEncoder()
     with (
-        serve_in_process(NumberEncoder()),
+        serve_in_process(encoder),
         patch.object(EncoderServer, "_locate", lambda server, request: Located("", EMBEDDING)),
     ):
+        yield encoder
+
+
+@asynccontextmanager
+async def serving(home):
+    with encoding_numbers():
         async with running(home) as daemon:
             yield daemon
+
+
+async def upload(daemon, name, files):
+    """Upload examples, and return their keys by the names of their files."""
+    keys = {}
+    for path, content in files.items():
+        query = {"upload": name, "medium": "image", "label": path.partition("/")[0]}
+        keys[path] = (await send(daemon, "/media-datasets/examples", content, **query))["key"]
+    return keys
 
 
 async def create_task(daemon, origin):
@@ -58,10 +75,13 @@ async def tour_teaching_routes(folder):
     """Start without a folder, teach a new class, and relabel and delete an example."""
     home = make_home(folder / "phone", ONE)
     async with serving(home) as daemon:
-        for name, content in (OWLS | WRENS).items():
-            query = {"upload": UPLOAD, "medium": "image", "label": name.partition("/")[0]}
-            await send(daemon, "/media-datasets/examples", content, **query)
+        assert "reads_heic" in await get(daemon, "/media-datasets/formats")
+        await upload(daemon, UPLOAD, {"removed/0.jpg": "1 2 3"})
+        await post(daemon, "/media-datasets/discard", {"upload": UPLOAD})
+        await upload(daemon, UPLOAD, OWLS | WRENS)
         await create_task(daemon, {"upload": UPLOAD})
+        with pytest.raises(ControlError, match="still reads"):
+            await post(daemon, "/media-datasets/discard", {"upload": UPLOAD})
         assert (await predict(daemon, "0 0 5000"))["unfamiliar"]
 
         path = "/media/birds/examples"
@@ -75,7 +95,7 @@ async def tour_teaching_routes(folder):
         answer = await predict(daemon, "0 9 5000")
         assert (answer["answer"], answer["unfamiliar"]) == ("tit/jay", False)
 
-        newest, *older = (await get(daemon, path))["examples"]
+        newest, *older = (await post(daemon, "/media/birds/learn"))["examples"]
         assert len(older) == 20
         one = f"{path}/{newest['key']}"
         assert (await read_first_line(daemon, f"{one}/preview")).startswith(b"preview")
@@ -118,6 +138,68 @@ def test_teaching_leaves_the_owners_folder_alone_and_outlasts_a_restart(tmp_path
     asyncio.run(run())
     assert sorted(photos.rglob("*")) == before
     assert not list(home.path.glob("examples/*"))
+
+
+def find_traces(home, content):
+    """Return the files that hold an example, or its vector as a database or a table stores it."""
+    vector = np.array(content.split()).astype("<i2")
+    cells = ",".join(f"{value / 10_000:.4f}" for value in vector)
+    needles = (content.encode(), vector.tobytes(), cells.encode())
+    files = [path for path in home.path.rglob("*") if path.is_file()]
+    return [path for path in files if any(needle in path.read_bytes() for needle in needles)]
+
+
+@pytest.mark.slow
+def test_deleted_example_leaves_no_copy_in_other_uploads(tmp_path):
+    home = make_home(tmp_path / "phone", ONE)
+    private = {"owl/private.jpg": "4321 1234 -987"}
+
+    async def run():
+        async with serving(home) as daemon:
+            for name, others in (("uploads-0000000a", WRENS), ("uploads-0000000b", {})):
+                await upload(daemon, name, private | others)
+                await post(daemon, "/media-datasets", {"upload": name})
+            await upload(daemon, "uploads-0000000c", private | WRENS)  # It was interrupted.
+            keys = await upload(daemon, UPLOAD, private | OWLS | WRENS)
+            await create_task(daemon, {"upload": UPLOAD})
+            assert len(find_traces(home, *private.values())) == 10
+            await post(daemon, f"/media/birds/examples/{keys['owl/private.jpg']}/delete")
+            assert find_traces(home, *private.values()) == []
+            names = {each["name"] for each in (await get(daemon, "/datasets"))["datasets"]}
+            assert names == {"uploads-0000000a", UPLOAD}
+
+    asyncio.run(run())
+    assert len(TaughtExamples.of_upload(home.path, "uploads-0000000a").list_examples()) == 8
+
+
+@pytest.mark.slow
+def test_answered_examples_are_taught_without_being_encoded_again(tmp_path):
+    contents = [f"{90 * k} 0 5000" for k in range(5)]
+
+    async def run(encoder):
+        async with running(make_home(tmp_path / "phone", ONE)) as daemon:
+            await upload(daemon, UPLOAD, OWLS | WRENS)
+            await create_task(daemon, {"upload": UPLOAD})
+            for content in contents:
+                await predict(daemon, content)
+            n_encoded = encoder.n_encoded
+            for content in contents:
+                query = {"label": "jay", "propose": "true", "defer": "true"}
+                await send(daemon, "/media/birds/examples", content, **query)
+            await post(daemon, "/media/birds/learn")
+            assert encoder.n_encoded == n_encoded
+            assert (await predict(daemon, "0 9 5000"))["answer"] == "jay"
+
+    with encoding_numbers() as encoder:
+        asyncio.run(run(encoder))
+
+
+def test_example_that_is_taught_again_takes_its_new_label(tmp_path):
+    examples = TaughtExamples.of_upload(tmp_path, UPLOAD)
+    for label in ("owl", "wren"):
+        (tmp_path / "upload").write_text("content")
+        examples.add(tmp_path / "upload", label, ".jpg")
+    assert [example.label for example in examples.list_examples()] == ["wren"]
 
 
 @pytest.mark.parametrize("label", ["..", "a/b", "100%2F", ".hidden", "why?", "Grünfink"])

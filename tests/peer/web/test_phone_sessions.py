@@ -1,0 +1,149 @@
+"""Tests of the codes and sessions with which phones open the page."""
+
+import asyncio
+import http.client
+import logging
+import ssl
+from contextlib import closing
+from unittest.mock import AsyncMock, Mock
+from urllib.parse import urlsplit
+
+import pytest
+from starlette.datastructures import Headers
+
+from peer.local_api.api_client import ControlError
+from peer.web.phone_sessions import CODE_TTL_S, SESSION_TTL_S, PhoneSessions
+from peer.web.remote_access import MAX_FAILED_LOGINS, TooManyGuesses
+from tests.peer.daemon.test_process_lifecycle import ONE, get, make_home, post, running
+from tests.peer.web.test_remote_access import PAGE, send_request
+
+
+@pytest.fixture
+def clock():
+    return Mock(return_value=1000.0)
+
+
+@pytest.fixture
+def phones(tmp_path, clock):
+    sessions = PhoneSessions(tmp_path / "phones.json", clock)
+    sessions.server = Mock(serve_phones=AsyncMock(return_value=8787))
+    return sessions
+
+
+def create_code(phones):
+    return asyncio.run(phones.create_code("192.0.2.1"))
+
+
+def log_in(phones, code):
+    """Return the headers of the phone's later requests, or None if it is refused."""
+    cookie = phones.log_in(code, Headers({"user-agent": "Mozilla/5.0 (iPhone)"}), "192.0.2.9")
+    return cookie and Headers({"cookie": cookie.partition(";")[0]})
+
+
+def test_code_works_once_and_only_in_time(phones, clock):
+    used = create_code(phones)
+    late = create_code(phones)
+    assert phones.find(log_in(phones, used)).system == "iPhone"
+    assert log_in(phones, used) is None
+    clock.return_value += CODE_TTL_S
+    assert log_in(phones, late) is None
+
+
+def test_guesses_are_limited_without_ending_a_session(phones):
+    headers = log_in(phones, create_code(phones))
+    code = create_code(phones)
+    for guess in ["", "é", *map(str, range(MAX_FAILED_LOGINS - 2))]:
+        assert log_in(phones, guess) is None
+    with pytest.raises(TooManyGuesses):
+        log_in(phones, code)
+    assert phones.find(headers)
+
+
+def test_each_session_ends_by_itself(phones, clock):
+    first = log_in(phones, create_code(phones))
+    second = log_in(phones, create_code(phones))
+    phones.end(phones.find(first))
+    assert phones.find(first) is None
+    assert phones.find(second)
+    clock.return_value += SESSION_TTL_S
+    assert phones.find(second) is None
+
+
+def test_nothing_from_before_access_was_off_works_again(phones, tmp_path):
+    headers = log_in(phones, create_code(phones))
+    code = create_code(phones)
+    phones.switch_off()
+    assert not list(tmp_path.iterdir())
+    create_code(phones)
+    assert phones.find(headers) is None
+    assert log_in(phones, code) is None
+
+
+class Phone:
+    """An HTTPS client that trusts only the daemon's certificate."""
+
+    def __init__(self, home, link):
+        self.url = urlsplit(link["url"])
+        self.code = self.url.fragment.removeprefix("t=")
+        self.headers = dict(PAGE)
+        self._context = ssl.create_default_context(cafile=home.path / "phones.pem")
+        self._context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+
+    def connect(self):
+        return http.client.HTTPSConnection(self.url.netloc, timeout=60, context=self._context)
+
+    async def send(self, path, body=None, **headers):
+        """Return the status of the response, and keep its cookie."""
+        with closing(self.connect()) as connection:
+            arguments = (connection, path, self.headers | headers, body)
+            status, _, cookie = await asyncio.to_thread(send_request, *arguments)
+        if cookie:
+            self.headers["Cookie"] = cookie.partition(";")[0]
+        return status
+
+
+async def tour_phone_routes(folder):
+    """Log in, outlast a restart, lose the session and then the port. Return the secrets."""
+    home = make_home(folder / "camera-with-phone", ONE)
+    async with running(home) as daemon:
+        assert await get(daemon, "/phones") == {"port": None, "sessions": []}
+        phone = Phone(home, await post(daemon, "/phones/link"))
+        assert await phone.send("/status") == 401
+        local_token = (await post(daemon, "/links"))["url"].partition("#t=")[2]
+        assert await phone.send("/session", {"word": local_token}) == 401
+        assert await phone.send("/session", {"word": phone.code}) == 200
+        assert await phone.send("/session", {"word": phone.code}) == 401
+        assert await phone.send("/status", Origin="https://other.example") == 401
+        assert await phone.send("/datasets", {"source": str(home.control)}) == 403
+        assert await phone.send("/phones/link", {}) == 403
+        assert await phone.send("/links", {}) == 403
+    secrets = [phone.code, phone.headers["Cookie"].partition("=")[2]]
+    stored = b"".join(path.read_bytes() for path in home.path.rglob("*") if path.is_file())
+    assert not any(secret.encode() in stored for secret in secrets)
+
+    async with running(home) as daemon:
+        assert await phone.send("/status") == 200
+        [session] = (await get(daemon, "/phones"))["sessions"]
+        with closing(phone.connect()) as connection:
+            await asyncio.to_thread(
+                connection.request, "GET", "/api/v1/events", None, phone.headers
+            )
+            stream = await asyncio.to_thread(connection.getresponse)
+            await post(daemon, f"/phones/{session['id']}/end")
+            await post(daemon, "/pause")
+            assert b"sharing.paused" not in await asyncio.to_thread(stream.read)
+        assert await phone.send("/status") == 401
+        with pytest.raises(ControlError, match="No phone"):
+            await post(daemon, f"/phones/{session['id']}/end")
+        await post(daemon, "/phones/off")
+        with pytest.raises(ConnectionError):
+            await phone.send("/status")
+    return secrets
+
+
+@pytest.mark.slow
+def test_secrets_of_a_phone_reach_no_log(tmp_path, caplog):
+    caplog.set_level(logging.DEBUG)
+    secrets = asyncio.run(tour_phone_routes(tmp_path))
+    assert caplog.text
+    assert not any(secret in caplog.text for secret in secrets)
