@@ -95,6 +95,7 @@ ENTRIES: Final = (
         "metrics-token", "the lasting bearer token that can only read `/metrics`", is_moved=False
     ),
     HomeEntry("page.json", "the sessions of the web page", is_moved=False),
+    HomeEntry("phones.*", "the sessions of phones, and their TLS key", is_moved=False),
     HomeEntry("state.lock*", "the lock of the database", is_moved=False),
     HomeEntry("datasets.lock*", "the lock of `datasets.json`", is_moved=False),
     HomeEntry("daemon.log*", "the log of a background daemon", is_moved=False),

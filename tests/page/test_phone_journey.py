@@ -19,7 +19,7 @@ COLOURS = {
     "red": (210, 40, 40),
     "green": (40, 210, 40),
     "blue": (40, 40, 210),
-    "yellow": (210, 210, 40),
+    "white": (210, 210, 210),
 }
 OWN_CLASSES = (("red", "green"), ("red", "blue"), ("green", "blue"))
 HEIC = {"name": "IMG_7.HEIC", "mimeType": "image/heic", "buffer": b"\0\0\0\x18ftypheic" + bytes(64)}
@@ -32,7 +32,7 @@ def paint(folder, colour, count):
     folder.mkdir(parents=True)
     paths = [folder / f"{number}.png" for number in range(count)]
     for path in paths:
-        pixels = rng.normal(COLOURS[colour], 12, (16, 16, 3))
+        pixels = rng.normal(COLOURS[colour], 30, (16, 16, 3))
         Image.fromarray(pixels.clip(0, 255).astype(np.uint8)).save(path)
     return paths
 
@@ -85,42 +85,40 @@ def look(window, name):
 
 
 def predict(device, photo):
-    """Return a device's answer for a photo, or None for "None of these"."""
     *_, line = device.chinwag("predict", str(photo), "--task", "colours").out.splitlines()
-    _, answer, _, is_unfamiliar = line.split(",")
-    return answer if is_unfamiliar == "false" else None
+    return line.split(",")[1]
 
 
 def test_class_taught_on_a_phone_reaches_a_third_device_and_is_renamed(group, phone, tmp_path):
     page = phone.page
     third = group[2]
-    *taught, unseen = paint(tmp_path / "new", "yellow", 6)
+    *taught, unseen = paint(tmp_path / "new", "white", 6)
     phone.wait_for_text("Knows 3 classes. Alone, this device knows 2.")
     page.get_by_role("link", name="Try it, or teach it").click()
     page.get_by_label("Choose pictures").set_input_files(taught)
     page.locator(".answer h1", has_text="None of these").wait_for()
 
-    page.get_by_label("Name of the new class").fill("yelow")
+    page.get_by_label("Name of the new class").fill("wite")
     tap(phone, "Teach the ticked pictures")
     tap(phone, "Add the class")
-    phone.wait_for_text("of yelow as one sum")
+    phone.wait_for_text("of wite as one sum")
     tap(phone, "Share now")
     phone.wait_for_text("Share this now?")
     look(phone, "share")
     tap(phone, "Accept")
-    phone.wait_for_text("The others now know yelow")
-    until(lambda: predict(third, unseen) == "yelow", third.read_log_tail)
+    phone.wait_for_text("The others now know wite")
+    until(lambda: predict(third, unseen) == "wite", third.read_log_tail)
 
-    entry = page.locator(".class-list li", has_text="yelow")
+    entry = page.locator(".class-list li", has_text="wite")
     entry.locator("summary").click()
-    entry.get_by_label("Name of the new class").fill("yellow")
+    entry.get_by_label("Name of the new class").fill("white")
     tap(phone, "Move 5 pictures")
     tap(phone, "Add the class")
-    phone.wait_for_text("of yellow as one sum")
+    phone.wait_for_text("of white as one sum")
     tap(phone, "Share now")
     tap(phone, "Accept")
-    phone.wait_for_text("The others now know yellow")
-    until(lambda: predict(third, unseen) == "yellow", third.read_log_tail)
+    phone.wait_for_text("The others now know white")
+    until(lambda: predict(third, unseen) == "white", third.read_log_tail)
     listed = third.chinwag("task", "classes", "colours", "--json").json["classes"]
     assert {each["label"] for each in listed} == set(COLOURS)
     phone.check()

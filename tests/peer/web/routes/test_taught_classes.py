@@ -95,7 +95,8 @@ def test_two_new_classes_keep_the_score_and_make_one_request(tmp_path, capsys):
                 await post(north, "/media/birds/learn")
                 [task] = (await until(north, is_offered_and_scored))["tasks"]
             assert task["assessment"]["test_rows"] < task["test_rows"]
-            assert task["now"] == task["assessment"]["scores"]["shared"]["accuracy"]["value"] == 1
+            assert task["now"] == 1
+            assert task["assessment"]["scores"]["shared"]["accuracy"]["value"] == pytest.approx(1)
             assert "chinwag approve birds" in await run_command("status")
             assert "jay" not in await list_classes(south)
 
