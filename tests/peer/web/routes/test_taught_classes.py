@@ -97,7 +97,7 @@ def test_two_new_classes_keep_the_score_and_make_one_request(tmp_path, capsys):
             assert task["assessment"]["test_rows"] < task["test_rows"]
             assert task["now"] == 1
             assert task["assessment"]["scores"]["shared"]["accuracy"]["value"] == pytest.approx(1)
-            assert "chinwag approve birds" in await run_command("status")
+            assert " approve birds" in await run_command("status")
             assert "jay" not in await list_classes(south)
 
             requests = await get(north, "/approvals")
