@@ -2,7 +2,9 @@
 
 import asyncio
 import json
-from contextlib import asynccontextmanager, contextmanager
+import os
+from contextlib import asynccontextmanager, contextmanager, suppress
+from pathlib import Path
 from unittest.mock import patch
 from urllib.parse import urlencode
 
@@ -145,8 +147,14 @@ def find_traces(home, content):
     vector = np.array(content.split()).astype("<i2")
     cells = ",".join(f"{value / 10_000:.4f}" for value in vector)
     needles = (content.encode(), vector.tobytes(), cells.encode())
-    files = [path for path in home.path.rglob("*") if path.is_file()]
-    return [path for path in files if any(needle in path.read_bytes() for needle in needles)]
+    traces = []
+    for folder, _, names in os.walk(home.path):
+        for name in names:
+            with suppress(FileNotFoundError):  # The daemon may be deleting it.
+                stored = Path(folder, name).read_bytes()
+                if any(needle in stored for needle in needles):
+                    traces.append(name)
+    return traces
 
 
 @pytest.mark.slow
