@@ -146,8 +146,8 @@ class TeachingEndpoints:
                 raise ControlError(problem, None, Exit.REFUSED)
             with report_data_errors():
                 await asyncio.to_thread(dataset.examples.delete, path)
-            notes = await self._teacher.erase_copies(dataset, [path.stem])
             await self._teacher.learn(request, dataset)
+            notes = await self._teacher.erase_copies(dataset, [path.stem])
         return TaughtList(await asyncio.to_thread(_list_examples, dataset), notes)
 
 
