@@ -36,6 +36,10 @@ def build_task_block(
     if task.cluster:
         qualifier += f", cluster {task.cluster}"
     details = [task.why]
+    if task.classes and task.wait and task.wait.cause == "start":
+        # A new class has revised the task, so this is not its first aggregate for the owner.
+        devices = format_list(task.wait.devices)
+        details = [f"the model keeps answering; its update with the new class waits for {devices}"]
     if task.submodels:
         details += task.submodels.summary
     if task.forecast:
@@ -53,6 +57,9 @@ def build_task_block(
         waiting, command = describe_waiting_classes(task, task.classes)
         details.append(waiting)
         commands.append(command)
+        if task.classes.waiting and task.classes.can_share:
+            details.append(_describe_sharing(task.classes))
+            commands.insert(0, shlex.join(["chinwag", "approve", task.name]))
     if task.forecast_problem:
         details.append(f"{out.bad('warning')}: There is no forecast. {task.forecast_problem}")
     details += [*score_details, *_list_notices(out, task), _describe_rows(task)]
@@ -81,6 +88,14 @@ def describe_waiting_classes(
         return f"{line}; this device knows them already", None
     command = shlex.join(["chinwag", "model", "use", task.name, "personalized"])
     return f"{line}; the personalized model knows them already, and sends nothing", command
+
+
+def _describe_sharing(classes: ClassCoverage) -> str:
+    rows = plural(classes.fewest_waiting or 0, "example")
+    return (
+        f"you can share them now; the others would see as few as {rows} as one sum, and more "
+        "examples hide each one better"
+    )
 
 
 def _describe_forecast(

@@ -7,7 +7,7 @@ import { h } from "./dom.js";
 import { formatList, formatTitle } from "./format.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { declineApproval, findMappingOf, state } from "./state.js";
-import { capitalize } from "./task-summary.js";
+import { awaitsRevisedTotal, capitalize } from "./task-summary.js";
 import { renderAction } from "./waits.js";
 
 export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
@@ -18,8 +18,15 @@ export function renderProgressBar({ wait }) {
 	return h("progress", { max: wait.progress.total, value: wait.progress.done, "aria-label": "Training progress" });
 }
 
+/** Return the daemon's text on a wait, unless that would call the update after a new class the task's first aggregate. */
+export function describeWait(task) {
+	if (!awaitsRevisedTotal(task) || task.wait.cause !== "start") return task.wait.text;
+	return `The model keeps answering. Its update with the new class waits for ${formatList(task.wait.devices)}.`;
+}
+
 /** Explain why a task waits, who has accepted it, and what resolves the wait. */
 export function renderBlock(task) {
+	if (awaitsRevisedTotal(task) && task.wait.cause === "start") return h("p", {}, describeWait(task));
 	const accepted = state.peers.filter((peer) => peer.tasks.includes(task.name)).map((peer) => peer.name);
 	return h(
 		"div",
@@ -42,20 +49,23 @@ function renderRemedy(task) {
 	return h("div", { class: "acts" }, actionButton("Start without them", "The task no longer waits.", start, { class: "button plain" }));
 }
 
-/** Render a request for this owner's approval of an update. If a waiver has a milder alternative, Accept chooses that. */
-export function renderApproval(approval) {
+/**
+ * Render a request for this owner's approval of an update. If a waiver has a milder alternative, Accept chooses that.
+ * An owner who has asked for the form gets a `title` in place of the request, and is told of the answer.
+ */
+export function renderApproval(approval, { title, onAccepted, onDeclined = () => declineApproval(approval) } = {}) {
 	const { id, exposes, per_site_form: perSiteForm } = approval;
 	const form = perSiteForm ?? approval.form;
-	const approve = (isPerSite) => () => post(`/approvals/${id}`, { exposes, per_site: isPerSite });
+	const approve = (isPerSite) => () => post(`/approvals/${id}`, { exposes, per_site: isPerSite }).then(onAccepted);
 	const waive = perSiteForm && [
 		h("p", {}, approval.form.risk),
 		h("div", {}, actionButton("Accept, and expose single edits too", "Accepted.", approve(false), { class: "button plain" })),
 	];
 	return renderRequestCard(
-		renderRequestTitle(form),
+		title ? h("h2", {}, title) : renderRequestTitle(form),
 		renderShortForm(nameOwnColumns(form, findMappingOf(id)), approval.dataset, approval.why && h("p", {}, toSentence(approval.why))),
 		waive && renderFold("More options", ...waive),
-		renderAnswerButtons(approve(Boolean(perSiteForm)), () => declineApproval(approval)),
+		renderAnswerButtons(approve(Boolean(perSiteForm)), onDeclined),
 	);
 }
 
