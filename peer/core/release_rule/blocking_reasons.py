@@ -144,4 +144,7 @@ class LedgerReporter:
             return None
         if self._describe_approval(scope) is not None:
             wait = wait._replace(action=Remedy(RemedyKind.APPROVE))
-        return wait._replace(tasks=sorted(set(map(self.get_name, state.decision.earlier))))
+        # An earlier revision has the task's own name, which would read as another task.
+        former = self._context.table.lineage.list_former(TaskId(scope))
+        earlier = set(state.decision.earlier).difference(former)
+        return wait._replace(tasks=sorted(set(map(self.get_name, earlier))))

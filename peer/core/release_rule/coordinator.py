@@ -612,6 +612,9 @@ class LedgerCoordinator(Extension):
                 in_use.append(other.view)
             elif other.status in (Status.LEFT, Status.FROZEN) and other.compared is not None:
                 idle[scope] = other.compared.view
+        left = [scope for scope, other in self.state.scopes.items() if other.status == Status.LEFT]
+        lineage = self.context.table.lineage
+        replaced = [scope for scope in state.dataset.record.scopes if lineage.is_superseded(scope)]
         return CompareRows(
             view=view,
             min_rows=state.terms.min_rows,
@@ -620,9 +623,8 @@ class LedgerCoordinator(Extension):
             releases=[release.describe(self.context.me) for release in state.dataset.releases],
             in_use=in_use,
             idle=idle,
-            retired=[
-                scope for scope, other in self.state.scopes.items() if other.status == Status.LEFT
-            ],
+            retired=[*left, *replaced],
+            replaced=replaced,
         )
 
     def _store_comparison(self, state: ScopeState, event: Trained, now: Seconds) -> list[Action]:

@@ -50,6 +50,8 @@ class CompareRows(Job[RowsCompared | RelatedScopes], frozen=True, kw_only=True):
     idle: Mapping[bytes, str]
     """The last compared view of each scope that is left or frozen."""
     retired: Sequence[bytes]
+    replaced: Sequence[bytes] = ()
+    """The retired scopes that a revision has replaced. They never read their rows again."""
 
 
 class DeleteCopies(Job[JobDone], frozen=True):

@@ -130,6 +130,8 @@ def _prune(
     scopes = set(job.scopes)
     for scope, view_id in job.idle.items():
         store.opened[scope] = [key for key in store.opened.get(scope, ()) if key != view_id]
+    for scope in job.replaced:
+        store.opened.pop(scope, None)
     opened = store.opened.setdefault(current.scope, [current.id])
     if current.id in opened:
         del opened[: opened.index(current.id)]

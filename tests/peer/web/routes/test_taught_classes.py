@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from peer.cli import main
+from peer.home.config import Home
 from peer.local_api.api_client import ControlError
 from tests.peer.daemon.test_process_lifecycle import ONE, get, make_home, post, until
 from tests.peer.feeds.media import write_files
@@ -14,6 +15,7 @@ from tests.peer.web.routes.test_taught_examples import (
     WRENS,
     create_task,
     encoding_numbers,
+    find_traces,
     send,
     serving,
 )
@@ -100,6 +102,12 @@ def test_two_new_classes_keep_the_score_and_make_one_request(tmp_path, capsys):
             assert " approve birds" in await run_command("status")
             assert "jay" not in await list_classes(south)
 
+            # The revision that "tit" replaced must not keep its copy of the first jay.
+            *_, oldest = (await get(north, "/media/birds/examples"))["examples"]
+            await post(north, f"/media/birds/examples/{oldest['key']}/delete")
+            await until(north, lambda _: not find_traces(Home(tmp_path / "north"), "0 -4400 5000"))
+            await until(north, is_offered_and_scored)
+
             requests = await get(north, "/approvals")
             assert (len(requests["approvals"]), len(requests["optional"])) == (0, 1)
             assert "asks you" not in await run_command("approve", "birds", "--yes")
@@ -109,7 +117,7 @@ def test_two_new_classes_keep_the_score_and_make_one_request(tmp_path, capsys):
 
             await run_command("task", "classes", "birds", "--rename", "jay", "tit")
             classes = await list_classes(north)
-            assert (classes["jay"], classes["tit"]) == ((0, "withdrawn"), (24, "shared"))
+            assert (classes["jay"], classes["tit"]) == ((0, "withdrawn"), (23, "shared"))
 
     with encoding_numbers():
         asyncio.run(run())
