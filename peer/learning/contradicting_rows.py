@@ -149,8 +149,13 @@ def find_contradiction(
 def _select(
     X: Floats, features: list[int], y: NDArray[Any], n_classes: int, rows: NDArray[np.intp]
 ) -> tuple[NDArray[np.intp], Floats, Floats]:
-    """Return those of `rows` that have a label, with their imputed features and targets."""
-    rows = rows[~np.isnan(y[rows])]
+    """Return those of `rows` that can be judged, with their imputed features and targets.
+
+    A row contradicts nothing if it lacks its label, or a feature that all of the first rows have.
+    """
+    required = np.compress(~np.isnan(X[:MIN_EARLIER_ROWS, features]).any(axis=0), features)
+    is_incomplete = np.isnan(X[np.ix_(rows, required)]).any(axis=1)
+    rows = rows[~is_incomplete & ~np.isnan(y[rows])]
     selected = X[np.ix_(rows, features)]
     is_missing = np.isnan(selected)
     means = np.nansum(selected, axis=0) / np.maximum(np.count_nonzero(~is_missing, axis=0), 1)

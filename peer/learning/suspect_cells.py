@@ -39,7 +39,8 @@ class SuspectCell(Struct, frozen=True):
         True if training uses the end of the column's ordinary range instead.
     is_remote
         True for a cell that lies as far from the earlier values as a gross error, but that too many
-        others resemble. A column that has shifted or changed its unit begins with such a cell.
+        others resemble, or that another feature follows. A column that has shifted or changed its
+        unit begins with such a cell.
     """
 
     location: str
@@ -62,6 +63,8 @@ class SuspectCell(Struct, frozen=True):
             statement += f" The column has {self.n_gross:,} such values."
         if self.is_clipped:
             statement += " Training clips such values to the ordinary range, but scores and predictions do not."
+        elif self.n_gross and self.is_remote:
+            statement += " Training keeps them, because another column is extreme in the same rows."
         elif self.n_gross:
             statement += " Training clips such values from the next update with new rows."
         command = shlex.join(["chinwag", "data", "map", task_name, "=".join(self.confirmation)])

@@ -62,6 +62,7 @@ class _Column:
     values: Floats
     is_discrete: bool
     may_be_clipped: bool
+    is_target: bool = False
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -130,7 +131,10 @@ class Winsorizer:
         if limit < np.inf and LEGACY_KEY not in self._mapped.mapping:
             is_spike = np.abs(values) > limit
             limit = find_largest_real(values, _list_other_values(column, columns, is_spike))
-            is_confirmed |= is_spike & (np.abs(values) <= limit)
+            is_kept = is_spike & (np.abs(values) <= limit)
+            if not column.is_target:
+                self._report_unexplained(column, columns, is_kept & ~is_confirmed)
+            is_confirmed |= is_kept
         gross_rows = np.flatnonzero((np.abs(values) > limit) & ~is_confirmed)
         if len(gross_rows):
             cell = self._describe_cell(column, int(gross_rows[0]))
@@ -146,6 +150,16 @@ class Winsorizer:
             cell = self._describe_cell(column, row)
             self._most_extreme = [structs.replace(cell, is_remote=bool(excess[row] > MIN_GAP))]
         return None
+
+    def _report_unexplained(
+        self, column: _Column, columns: Sequence[_Column], is_kept: NDArray[np.bool_]
+    ) -> None:
+        """Record the spikes of a feature if no target follows them: sensors can fail together."""
+        targets = _list_other_values(column, [each for each in columns if each.is_target], is_kept)
+        rows = np.flatnonzero(is_kept)
+        if len(rows) and not are_real_spikes(column.values, is_kept, targets):
+            cell = self._describe_cell(column, int(rows[0]))
+            self._gross.append(structs.replace(cell, n_gross=len(rows), is_remote=True))
 
     def _describe_cell(self, column: _Column, row: int) -> SuspectCell:
         value = self._convert_to_file_unit(column.name, column.values[row])
@@ -183,7 +197,8 @@ def _list_columns(task: Task, rows: Rows) -> list[_Column]:
     labels = [rows.y] if rows.targets is None else rows.targets.T
     for each, values in zip(list_target_tasks(task), labels, strict=True):
         may_be_clipped = each.does == "estimates" and each.target.high is None
-        columns.append(_Column(each.target.name, values, each.is_classification, may_be_clipped))
+        name = each.target.name
+        columns.append(_Column(name, values, each.is_classification, may_be_clipped, True))
     return columns
 
 

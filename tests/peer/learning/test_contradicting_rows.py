@@ -44,6 +44,19 @@ def test_exchanged_labels_are_named(n_classes):
     assert start == pytest.approx(400, abs=5)
 
 
+def test_values_that_were_declared_missing_contradict_nothing():
+    X, y = draw_pump(450)
+    X[300:, 0] = np.nan
+    assert find_contradiction(X, [0, 1], y, 0) is None
+
+
+def test_column_with_gaps_does_not_hide_a_fault():
+    X, y = draw_pump(450)
+    X[::2, 1] = np.nan
+    freeze_feature(X, y, 300)
+    assert find_contradiction(X, [0, 1], y, 0) == pytest.approx(300, abs=5)
+
+
 def test_new_class_contradicts_nothing():
     y = np.repeat([0, 1, 2], 200)
     X = 5.0 * np.eye(3)[y] + np.random.default_rng(0).normal(size=(600, 3))

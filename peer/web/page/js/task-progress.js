@@ -86,7 +86,7 @@ export function renderCloseForm(task, card) {
 		const text = `${card.author_name} was removed. This device can revise and close the task in its place, and new devices then receive it.`;
 		return renderConfirmation(task, "Take over", text, "take-over");
 	}
-	const text = "The task ends on all devices. They keep their models, which no longer change.";
+	const text = "The task ends on all devices. They keep their models, which no longer change. Deleted rows that are still in the model stay in it for good.";
 	return card.maintainer === state.status.peer && renderConfirmation(task, "Close for everyone", text, "close");
 }
 

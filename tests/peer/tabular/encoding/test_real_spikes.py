@@ -45,6 +45,16 @@ def test_spikes_that_the_target_follows_stay(make_file):
     assert not any(cell.n_gross for cell in rows.suspect_cells)
 
 
+def test_spikes_of_two_features_that_the_target_ignores_are_named(make_file):
+    table = draw_heater([])
+    table[[100, 200, 300], :2] = [[65001, 64002], [63000, 65100], [64500, 63300]]
+    rows = read_rows(TASK, make_file(format_table(table)), {})
+    np.testing.assert_array_equal(rows.X, table[:, :2])
+    named = [(cell.column, cell.value, cell.n_gross) for cell in rows.suspect_cells]
+    assert named == [("watts", 65001, 3), ("room", 64002, 3)]
+    assert "Training keeps them" in rows.notes[-1]
+
+
 def test_spikes_of_a_class_stay(make_file):
     table = draw_heater().astype(object)
     table[:, 2] = np.where(table[:, 0] > 100, "heating", "idle")
