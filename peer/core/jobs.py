@@ -83,6 +83,7 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     def to_json(self) -> dict[str, Any]:
         values = super().to_json()
         del values["suspect_cells"]  # The notes describe them.
+        del values["train_classes"]  # Only the list of classes shows them.
         for name in ("view", "file_problem", "is_partly_labelled"):
             if values[name] is None:
                 del values[name]
