@@ -15,7 +15,6 @@ from starlette.routing import Route
 from ...core.tasks.class_coverage import ClassSummary
 from ...feeds.media_sources import list_source
 from ...local_api.api_client import ControlError, Exit
-from ...tabular.io.label_text import fold_separators
 from ...text.formatting import format_list
 from ..auth import NotFound
 from ..example_uploads import report_data_errors
@@ -95,9 +94,11 @@ class ClassEndpoints:
             if self._list_own_classes(dataset) == [label]:
                 problem = "This is the last class here. Leave the task, and remove its dataset."
                 raise ControlError(problem, None, Exit.REFUSED)
+            with report_data_errors():
+                renamed = dataset.examples.load_renamed_labels()
             keys = await self._change(request, dataset, label, None)
             notes = await self._teacher.erase_copies(dataset, keys)
-        if fold_separators(label) in dataset.examples.load_renamed_labels():
+        if dataset.examples.load_renamed_labels() != renamed:
             notes.append(f"The examples in {dataset.settings.source} stay there, but are not used.")
         return ClassList(self._teacher.list_classes(dataset), notes)
 
