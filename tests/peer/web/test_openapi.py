@@ -194,7 +194,7 @@ def test_every_route_is_documented_and_matches_its_schema(
         for path, methods in document["paths"].items()
         for method, about in methods.items()
     }
-    assert set(routes) - called_routes == {"GET /events", "GET /metrics"}  # Neither returns JSON.
+    assert set(routes) - called_routes == {"GET /metrics"}  # It returns no JSON.
     for route, about in routes.items():
         assert about["summary"].endswith("."), f"the endpoint of {route} has no docstring"
         assert about.get("x-command", "chinwag status").split()[1] in COMMANDS | _COMMANDS

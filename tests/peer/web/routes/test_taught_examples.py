@@ -99,6 +99,7 @@ async def tour_teaching_routes(folder):
 
         newest, *older = (await post(daemon, "/media/birds/learn"))["examples"]
         assert len(older) == 20
+        assert (await get(daemon, path))["examples"] == [newest, *older]
         one = f"{path}/{newest['key']}"
         assert (await read_first_line(daemon, f"{one}/preview")).startswith(b"preview")
         assert (await post(daemon, f"{one}/label", {"label": " OWL"}))["label"] == "owl"
