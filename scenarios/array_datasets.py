@@ -39,14 +39,15 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
             raise ScenarioError(f"[data] {name} needs named columns, which this source lacks.")
     train, test = read_examples(cell)
     sets = [train] if test is None else [train, test]
-    labels, n_classes = _encode_targets(cell, np.concatenate([each.y for each in sets]))
+    targets = np.concatenate([each.y for each in sets])
+    labels, n_classes = _encode_targets(cell, targets)
     if test is not None and n_classes:
         _check_test_classes(labels[: len(train.y)], labels[len(train.y) :])
     store = None
     if cell.model.train is None:
         features = _build_table(cell, sets)
     else:
-        store = ExampleStore(train, test, n_classes)
+        store = ExampleStore(train, test, n_classes, _keep_negative_labels(cell, targets))
         features = np.arange(1.0, len(labels) + 1)[:, None]
         _check_labels_are_usable(cell, store)
     task = _draft_task(cell, features, n_classes, train.names if store is None else ())
@@ -70,6 +71,7 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
         tests = ()
         if has_site_tests and test.sites is not None:
             tests = tuple(test_rows.take(np.flatnonzero(test.sites == site)) for site in sites)
+            _warn_of_unknown_sites(len(test_rows), sum(map(len, tests)))
     if not len(test_rows):
         raise ScenarioError("[data] source: too few distinct examples to hold any out for testing.")
     if has_site_tests and not all(map(len, tests)):
@@ -166,6 +168,32 @@ def _encode_targets(cell: Cell, y: Array) -> tuple[Array, int]:
     if is_own_model and not is_text and classes[0] >= 0:
         return y.astype(np.int64), int(classes[-1]) + 1  # The user's model expects these numbers.
     return indices.astype(np.int64), len(classes)
+
+
+def _keep_negative_labels(cell: Cell, y: Array) -> Array | None:
+    """Return the label of each class index, if some are negative and the user's model gets them.
+
+    The default score takes a model's outputs for the classes 0, 1 and so on, so it needs indices.
+    """
+    is_signed = y.ndim == 1 and y.dtype.kind in "if"
+    if cell.protocol.model not in CLASSIFIERS or not is_signed or y.min() >= 0:
+        return None
+    classes = np.unique(y).astype(np.int64)
+    if cell.model.score is not None:
+        return classes
+    warnings.warn(
+        f"[data] source: the labels {classes[0]} to {classes[-1]} are renumbered 0 to {len(classes) - 1}, because some are negative. To keep them, add a function score to [model].",
+        stacklevel=2,
+    )
+    return None
+
+
+def _warn_of_unknown_sites(n_tests: int, n_at_known_sites: int) -> None:
+    if n_at_known_sites < n_tests:
+        warnings.warn(
+            f"[data] site: {n_tests - n_at_known_sites:,} of {n_tests:,} test examples belong to a site without training examples, so no peer is scored on them.",
+            stacklevel=2,
+        )
 
 
 def _check_test_classes(train: Array, test: Array) -> None:

@@ -36,6 +36,8 @@ class ExampleStore:
     train: ExampleSet
     test: ExampleSet | None
     n_classes: int
+    labels: Array | None = None
+    """The label that the user's functions get for each class index, if it is not the index."""
     offsets: Array | None = None
 
     @property
@@ -58,6 +60,8 @@ class ExampleStore:
 
     def take_targets(self, rows: Rows) -> Array:
         """Return a copy of the targets of `rows`."""
+        if self.labels is not None:
+            return np.asarray(self.labels[rows.y])
         if not self.has_array_targets:
             return rows.y.copy()
         examples, indices = self._locate(rows)

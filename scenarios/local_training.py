@@ -251,9 +251,12 @@ class UserTraining(LocalTraining):
         if self._examples is not None:
             n_features = self._examples.n_features
             n_classes = self._examples.n_classes
+        labels = list(range(n_classes))
+        if self._examples is not None and self._examples.labels is not None:
+            labels = self._examples.labels.tolist()
         model = build.call(n_features=n_features, n_classes=n_classes)
         try:
-            initialize_estimator(model, n_features, range(n_classes) or None)
+            initialize_estimator(model, n_features, labels or None)
             return model, ModelAdapter(model)
         except (TypeError, ValueError) as error:
             raise ScenarioError(

@@ -176,8 +176,8 @@ def run(folder: Path | None, **values: Any) -> int:
     from protocol.conformance.case import PROFILES
     from protocol.conformance.cases import cases
     from protocol.conformance.report import case_to_dict
+    from protocol.conformance.runner import check_network, select_cases
     from protocol.conformance.runner import run as run_cases
-    from protocol.conformance.runner import select_cases
     from protocol.conformance.transports import OwnerCommand
     from protocol.conformance.verdicts import Behaviour
 
@@ -219,6 +219,8 @@ def run(folder: Path | None, **values: Any) -> int:
         name = options.name or options.relay
     else:
         connector, name = _make_connector(options, len(picked))
+    if options.target:
+        check_network(connector, kit)
     if options.listen:
         out.note("Tell the target to dial: " + " ".join(connector.addresses))
     outcomes: list[CaseOutcome] = []
@@ -310,8 +312,8 @@ def export(folder: Path) -> None:
     """Write the test vectors to DIR as JSON.
 
     The vectors cover structures, frames, payloads, signed envelopes, exchanges, statistics, secure
-    sessions and invalid input. They are deterministic for a given version of Chinwag. index.json
-    describes each file.
+    sessions, gossip training and invalid input. They are deterministic for a given version of
+    Chinwag. index.json describes each file.
     """
     from protocol.conformance.vectors import generate_vectors
 

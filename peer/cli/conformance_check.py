@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from protocol.conformance.case import Case
     from protocol.conformance.runner import CaseOutcome
 
-LEVEL_NAMES: Final = ("member", "open", "secure")
+LEVEL_NAMES: Final = ("member", "open", "secure", "training")
 EXTENSIONS: Final = "extensions"
 
 
@@ -41,7 +41,7 @@ class CheckOptions(SharedOptions):
     """The options of `chinwag conformance check`."""
 
     peer: str | None
-    level: str
+    levels: tuple[str, ...]
     has_extensions: bool
     stops_early: bool
     jobs: int
@@ -56,10 +56,12 @@ class CheckOptions(SharedOptions):
 )
 @click.option(
     "--level",
+    "levels",
     type=click.Choice(LEVEL_NAMES),
-    default="secure",
+    multiple=True,
+    default=("secure",),
     show_default=True,
-    help="Level to claim. It includes those before it.",
+    help="Level to claim; repeatable. Both secure and training include open, which includes member.",
 )
 @click.option(
     "--extensions",
@@ -121,13 +123,21 @@ def check(**values: Any) -> int:
             finished = _run_stage(out, stage, cases, folder, options)
             outcomes += finished
             has_passed = has_passed and not any(
-                _counts_against(stage, outcome) for outcome in finished
+                _counts_against(stage, outcome, options) for outcome in finished
             )
             if options.stops_early and not has_passed:
                 break
     write_reports(outcomes, options.name or options.peer or "Chinwag", options)
     _print_levels(out, outcomes)
     return find_exit_code(outcomes) or int(not has_passed)
+
+
+def _list_claimed_levels(options: CheckOptions) -> list[str]:
+    """Return the names of the claimed levels and of those that they include, in their order."""
+    from protocol.conformance.levels import LEVELS
+
+    claimed = {name for level in LEVELS if level.name in options.levels for name in level.names}
+    return [name for name in LEVEL_NAMES if name in claimed]
 
 
 def _select_stages(options: CheckOptions) -> dict[str, list[Case]]:
@@ -137,9 +147,10 @@ def _select_stages(options: CheckOptions) -> dict[str, list[Case]]:
     from protocol.conformance.levels import find_level
     from protocol.conformance.runner import matches_filter
 
-    names = list(LEVEL_NAMES[: LEVEL_NAMES.index(options.level) + 1])
+    names = _list_claimed_levels(options)
     if options.has_extensions:
-        names.append(EXTENSIONS)
+        # For a peer that does not claim the level, gossip training is an optional feature.
+        names += ["training", EXTENSIONS]
     stages: dict[str, list[Case]] = {name: [] for name in names}
     unused = set(options.only)
     for case in cases():
@@ -150,7 +161,8 @@ def _select_stages(options: CheckOptions) -> dict[str, list[Case]]:
             stages[stage].append(case)
             unused -= matching
     if unused:
-        sentence = f"No case of the level {options.level} matches {', '.join(sorted(unused))}."
+        claim = " or ".join(options.levels)
+        sentence = f"No case of the level {claim} matches {', '.join(sorted(unused))}."
         raise ControlError(sentence, "chinwag conformance check --extensions --dry-run", Exit.USAGE)
     return {name: selected for name, selected in stages.items() if selected}
 
@@ -167,9 +179,9 @@ def _open_folder(keep: Path | None) -> Iterator[Path]:
     yield keep.absolute()
 
 
-def _counts_against(stage: str, outcome: CaseOutcome) -> bool:
-    """Return True if an outcome fails the run. Only an extension may be missing."""
-    if stage == EXTENSIONS:
+def _counts_against(stage: str, outcome: CaseOutcome, options: CheckOptions) -> bool:
+    """Return True if an outcome fails the run. Only an unclaimed feature may be missing."""
+    if stage not in _list_claimed_levels(options):
         return outcome.is_failed
     return not outcome.is_passed
 
@@ -205,7 +217,7 @@ def _run_stage(
     with closing(run.run(cases)) as results:
         for outcome in results:
             outcomes.append(outcome)
-            is_failure = _counts_against(stage, outcome)
+            is_failure = _counts_against(stage, outcome, options)
             if (
                 prints_all
                 or is_failure
@@ -230,5 +242,5 @@ def _print_levels(out: CommandOutput, outcomes: list[CaseOutcome]) -> None:
     from protocol.conformance.levels import judge_levels
 
     results = judge_levels(cases(), outcomes)
-    lines = [f"{result.level.name:7} {result.describe()}" for result in results]
+    lines = [f"{result.level.name:8} {result.describe()}" for result in results]
     out.print_result({"levels": [result.to_dict() for result in results]}, *lines)

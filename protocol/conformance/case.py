@@ -89,7 +89,9 @@ class Case:
     checks.
     """
     is_last: bool = False
-    """True if the case must run last, because it drops all of the target's connections."""
+    """True if the case must run last, because it drops all of the target's connections, or
+    because it relies on rules of later sections and should not be the first to fail for them.
+    """
     is_optional: bool = False
     """True if no conformance level requires the case, although one requires its clause."""
 

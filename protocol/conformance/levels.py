@@ -1,5 +1,5 @@
 """The conformance levels that a peer can claim, and the cases that each requires. A level includes
-those before it.
+the one that it extends.
 """
 
 from __future__ import annotations
@@ -21,6 +21,12 @@ class ConformanceLevel:
     name: str
     ability: str
     clauses: tuple[tuple[str, str], ...]
+    extends: ConformanceLevel | None = None
+
+    @property
+    def names(self) -> set[str]:
+        """The names of this level and of all that it includes."""
+        return {self.name} | (self.extends.names if self.extends else set())
 
     def has_clause(self, clause: str) -> bool:
         return any(
@@ -61,6 +67,7 @@ OPEN: Final = ConformanceLevel(
         ("12.2.1", "12.3.2"),
         ("19.1.1", "19.2.2"),
     ),
+    MEMBER,
 )
 
 SECURE: Final = ConformanceLevel(
@@ -79,18 +86,33 @@ SECURE: Final = ConformanceLevel(
         ("20.1.1", "20.1.4"),
         ("20.1.6", "20.3.1"),
     ),
+    OPEN,
 )
 
-LEVELS: Final = (MEMBER, OPEN, SECURE)
+TRAINING: Final = ConformanceLevel(
+    "training",
+    "can train logistic by gossip in open tasks",
+    (("5.3.6", "5.3.7"), ("7.5.1", "7.5.10")),
+    OPEN,
+)
+
+LEVELS: Final = (MEMBER, OPEN, SECURE, TRAINING)
 
 EXCEPTIONS: Final = {
-    "5.3.5/4": None,  # These three need a model with weights.
-    "5.3.5/5": None,
-    "5.3.5/6": None,
+    "5.2.5/2": TRAINING,  # The cases of this level need a model with weights.
+    "5.3.3/2": TRAINING,
+    "5.3.3/3": TRAINING,
+    "5.3.5/4": TRAINING,
+    "5.3.5/5": TRAINING,
+    "5.3.5/6": TRAINING,
+    "5.3.8/2": TRAINING,
+    "5.4.5/4": TRAINING,
     "5.7.2/5": SECURE,
     "6.2.6/2": None,  # These two need an inviter.
     "6.3.7/1": None,
     "6.5.5/1": OPEN,
+    "7.4.1/3": TRAINING,
+    "7.5.10/1": None,  # This one needs a neural network.
     "12.1.3/2": SECURE,
 }
 """The cases that need more than the level of their clause."""
@@ -111,7 +133,7 @@ def find_level(case: Case) -> ConformanceLevel | None:
 
 @dataclass(frozen=True, slots=True)
 class LevelResult:
-    """The counts of one level's own cases. `is_reached` also depends on the levels before it."""
+    """The counts of one level's own cases. `is_reached` also depends on the levels that it includes."""
 
     level: ConformanceLevel
     required: int
@@ -128,7 +150,7 @@ class LevelResult:
         if self.is_reached:
             return f"Reached. The peer {self.level.ability}."
         if self.passed == self.required:
-            return "Not reached, because the level before it is not."
+            return "Not reached, because a level that it includes is not."
         return f"Not reached: of {self.required} cases, {self.failed} failed and {self.not_run} did not run."
 
     def to_dict(self) -> dict[str, Any]:
@@ -148,12 +170,14 @@ def judge_levels(cases: Iterable[Case], outcomes: Iterable[CaseOutcome]) -> list
     levels = {case.id: find_level(case) for case in cases}
     by_id = {outcome.case.id: outcome for outcome in outcomes}
     results = []
-    is_reached = True
+    complete = set()
     for level in LEVELS:
         required = [case_id for case_id, found in levels.items() if found is level]
         finished = [by_id[case_id] for case_id in required if case_id in by_id]
         passed = sum(outcome.is_passed for outcome in finished)
         failed = sum(outcome.is_failed for outcome in finished)
-        is_reached = is_reached and passed == len(required)
+        if passed == len(required):
+            complete.add(level.name)
+        is_reached = level.names <= complete
         results.append(LevelResult(level, len(required), passed, failed, is_reached))
     return results

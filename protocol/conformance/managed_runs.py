@@ -18,6 +18,7 @@ from typing import Final
 
 from .case import Case, NotRun, Role
 from .fixtures import Kit
+from .levels import TRAINING, find_level
 from .live_network import DaemonFactory, LiveNetwork
 from .peer_test_harness import Connector
 from .runner import CaseOutcome, run
@@ -48,6 +49,8 @@ def _name_batch(case: Case) -> str:
         return case.id  # A program joins only once.
     if case.role is not Role.LISTENER:
         return ""
+    if find_level(case) is TRAINING:
+        return TRAINING.name  # These cases build on each other, so their order matters.
     section = case.clause.rpartition(".")[0]
     chapter = int(section.partition(".")[0])
     if section in CROWDED_SECTIONS:

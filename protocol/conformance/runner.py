@@ -5,9 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
+from contextlib import closing
 from dataclasses import dataclass, replace
 from threading import RLock, Thread
 from typing import Final
+
+from cryptography import x509
 
 from protocol.messages import Hello
 
@@ -16,6 +19,7 @@ from .fixtures import Kit
 from .frame_trace import FrameTrace
 from .peer_test_harness import Connector, Trial
 from .supervision import Supervisor
+from .transports import TcpConnector, get_peer_certificate, make_tls_context
 from .verdicts import Behaviour, Ending, Verdict
 
 TIMEOUT_S: Final = 2.0
@@ -155,6 +159,23 @@ def _start_in_thread(run_one: Callable[[Case], CaseOutcome], case: Case) -> Futu
 def runs_in_background(case: Case) -> bool:
     """Return True if the case mostly waits for the tested peer and should run concurrently."""
     return case.is_slow or case.role is Role.DIALER
+
+
+def check_network(connector: TcpConnector, kit: Kit) -> None:
+    """Raise NotRun if the target's certificate belongs to another network than the kit's.
+
+    Any other problem is left to the cases, which name its clause.
+    """
+    try:
+        with closing(connector.open_tls(make_tls_context(kit.new_member()))) as link:
+            leaf = x509.load_der_x509_certificate(get_peer_certificate(link) or b"")
+    except (Verdict, ValueError):
+        return
+    if leaf.issuer != x509.load_der_x509_certificate(kit.target.leaf).issuer:
+        raise NotRun(
+            "No cases were run, because the target belongs to another network: its certificate does not come from the root.pem of this folder.",
+            "start the target with the key and certificates of this folder, or let chinwag conformance check start it",
+        )
 
 
 def _expect_greeting(trial: Trial, supervisor: Supervisor) -> None:

@@ -60,7 +60,7 @@ def iter_statistics_vectors(kit: Kit) -> Iterator[StatisticsVector]:
             card=card,
             csv=format_table(table),
             schema=schema,
-            statistics=_round(statistics),
+            statistics=round_arrays(statistics),
         )
 
 
@@ -119,7 +119,7 @@ def _build_session(kit: Kit, model: str, has_single_words: bool) -> SessionVecto
             ],
             seed=key.private_bytes_raw(),
             entry=message_frame(entry),
-            statistics=_round(compute_statistics(task, table, moments)),
+            statistics=round_arrays(compute_statistics(task, table, moments)),
         )
         members.append(member)
 
@@ -141,7 +141,7 @@ def _build_session(kit: Kit, model: str, has_single_words: bool) -> SessionVecto
         moments=moments,
         fractional_bits=fractional_bits,
         steps=[_build_step(first, first_inputs, keys), _build_step(second, second_inputs, keys)],
-        result=_round(compute_result(task, tables)),
+        result=round_arrays(compute_result(task, tables)),
     )
 
 
@@ -167,8 +167,10 @@ def _build_step(
     )
 
 
-def _round(statistics: Arrays) -> Arrays:
+def round_arrays(statistics: Arrays, digits: int = DIGITS) -> Arrays:
+    """Round arrays to the digits that do not depend on the computer."""
+
     def round_value(value: float) -> float:
-        return round(float(f"{value:.{DIGITS}g}"), DIGITS) + 0.0
+        return round(float(f"{value:.{digits}g}"), digits) + 0.0
 
     return {name: np.vectorize(round_value)(array) for name, array in statistics.items()}

@@ -43,6 +43,9 @@ READ_BYTES: Final = 256 * 1024
 
 SERVICE: Final = "_chinwag._tcp.local."
 
+OWN_INSTANCE_PREFIX: Final = "chwkit"
+"""The start of the instance names that the kit announces, which have the target's tag too."""
+
 LINGER_S: Final = 2.0
 """Time to wait for further dials after the target dials the first advertised neighbour."""
 
@@ -205,7 +208,11 @@ class ListeningConnector:
         """Accept a TLS connection on the next unused port. Raises Unclean on timeout or handshake
         failure.
         """
-        listener = self.listeners.pop(0)
+        with self.listeners.pop(0) as listener:
+            return self.accept_tls(listener, tls)
+
+    def accept_tls(self, listener: socket.socket, tls: ssl.SSLContext) -> Socket:
+        """Accept a TLS connection at `listener`, which stays open."""
         listener.settimeout(self.patience_s)
         try:
             raw, _ = listener.accept()
@@ -215,8 +222,6 @@ class ListeningConnector:
             raise Unclean("the target did not dial in time") from None
         except OSError as error:
             raise Unclean(f"the TLS handshake failed: {describe_error(error)}") from None
-        finally:
-            listener.close()
 
     def record_failed_dials(self, count: int) -> list[float]:
         """Drop `count` connection attempts by the tested peer, and return their times in seconds to
@@ -262,9 +267,10 @@ class Mdns:
                 f"no mDNS is tried at {connector.host}: {describe_error(error)}"
             ) from None
 
-    def discover(self, port: int, seconds: float) -> tuple[str, bytes] | None:
-        """Return the instance name and TXT record that the tested peer advertises for `port`, or
-        None on timeout.
+    def discover(self, tag: str, port: int, seconds: float) -> ServiceInfo | None:
+        """Return the tested peer's announcement, or None on timeout.
+
+        It is recognized by the network's tag or by its address, since either may be wrong.
         """
         with self._open_zeroconf() as link:
             names: Queue[str] = Queue()
@@ -276,12 +282,11 @@ class Mdns:
                 except Empty:
                     return None
                 info = link.get_service_info(SERVICE, name)
-                if (
-                    info is not None
-                    and info.port == port
-                    and self.target in info.parsed_addresses()
-                ):
-                    return name.removesuffix("." + SERVICE), bytes(info.text)
+                if info is None or name.startswith(OWN_INSTANCE_PREFIX):
+                    continue
+                has_address = info.port == port and self.target in info.parsed_addresses()
+                if has_address or info.properties.get(b"n") == tag.encode():
+                    return info
         return None
 
     def advertise_and_watch(self, texts: Sequence[Mapping[str, str]], seconds: float) -> list[bool]:
@@ -295,7 +300,8 @@ class Mdns:
             link = stack.enter_context(self._open_zeroconf())
             listeners = [stack.enter_context(socket.create_server((self.local, 0))) for _ in texts]
             for text, listener in zip(texts, listeners, strict=True):
-                name, port = secrets.token_hex(16), listener.getsockname()[1]
+                name = OWN_INSTANCE_PREFIX + secrets.token_hex(13)
+                port = listener.getsockname()[1]
                 address = socket.inet_aton(self.local)
                 info = ServiceInfo(
                     SERVICE,

@@ -251,3 +251,68 @@ class SessionVector(Record, frozen=True):
     fractional_bits: int | None
     steps: list[SessionStep]
     result: Arrays
+
+
+# training.json and the vectors of custom models
+
+
+class TrainingStep(Record, frozen=True):
+    action: str
+    given: Arrays
+    weights: Arrays
+    control: Arrays
+    average: Arrays
+
+
+class TrainingVector(Record, frozen=True):
+    card: bytes
+    csv: str
+    statistics: Arrays
+    steps: list[TrainingStep]
+
+
+class CustomTensor(Record, frozen=True):
+    size: int
+    role: str | None = None
+
+
+class CustomPayloadVector(Record, frozen=True):
+    tensors: tuple[CustomTensor, ...]
+    bits: int
+    exact_parts: bool
+    part: str
+    initial: tuple[float, ...]
+    payload: bytes
+    ends: Array
+    digest: bytes
+
+
+class ExchangeSide(Record, frozen=True):
+    round: int
+    weight: int
+    exchanges: int
+    concurrent: int
+    resets: int
+    age: int | None = None
+
+
+class CustomExchangeVector(Record, frozen=True):
+    own: ExchangeSide
+    other: ExchangeSide
+    weights: Array
+    control: Array
+    sent: Array
+    received: Array
+    new_weights: Array
+    new_control: Array
+
+
+class CustomUpdateVector(Record, frozen=True):
+    previous_weight: int
+    weight: int
+    contributors: int
+    weights: Array
+    control: Array
+    update: Array
+    new_weights: Array
+    new_control: Array

@@ -53,6 +53,7 @@ from protocol.tensors import (
 from protocol.wire import Structure, WireError
 from protocol.wire import decode as decode_structure
 
+from . import training_vectors
 from .cases import weak_keys
 from .cases.card_fields import TaskFields
 from .cases.onehot_and_date_features import ICU, MONDAY, OTHER
@@ -113,6 +114,16 @@ ABOUT: Final[Mapping[str, str]] = {
     "digest `roster`. Both `steps` give each member's `inputs` and `masked` inputs and their `total`, as 8-byte little-endian words. "
     "The total of step 0 gives exactly these `moments`. Step 1 encodes the `statistics` as listed, with `fractional_bits`, or in limbs "
     "if that is null. `result` is what the members serve. SPEC 10.1, 10.2, 11.2, 11.3, 20.1.",
+    "training.json": "Gossip training of `logistic`: a task's `card`, a peer's table as `csv`, and the `statistics` that give the scale. "
+    "The `action` of each of the `steps` is train (a local update in which each batch is all rows), exchange (`given` is δ) or rescale "
+    "(`given` are the new statistics). `weights`, `control` and `average` are the state after it, to 10 digits. SPEC 7.5.",
+    "custom-payloads.json": "Gossip payloads of custom models: the `size` and `role` of the `tensors`, the card's `bits` and `exact_parts`, "
+    "the `part` and its `payload`. The initial weights repeat the float32 values of `initial`. `ends` are the first and the last decoded "
+    "weight, and `digest` is the SHA-256 of all of them as little-endian float32. SPEC 14.10.2.",
+    "custom-exchanges.json": "One side of an exchange of a custom model whose third value has a role: the headers `own` and `other`, its "
+    "`weights` and `control`, the decoded payloads `sent` and `received`, and `new_weights` and `new_control`. SPEC 14.10.5, 14.10.9.",
+    "custom-updates.json": "A round of the same model, among this many `contributors`: the peer's `previous_weight` and `weight`, its "
+    "`weights`, `control` and `update`, and `new_weights` and `new_control`. SPEC 14.10.6.",
 }
 
 
@@ -135,6 +146,10 @@ def generate_vectors() -> dict[str, bytes]:
         "points.json": list(iter_point_vectors()),
         "statistics.json": list(iter_statistics_vectors(kit)),
         "sessions.json": list(iter_session_vectors(kit)),
+        "training.json": list(training_vectors.iter_training_vectors(kit)),
+        "custom-payloads.json": list(training_vectors.iter_custom_payload_vectors()),
+        "custom-exchanges.json": list(training_vectors.iter_custom_exchange_vectors()),
+        "custom-updates.json": list(training_vectors.iter_custom_update_vectors()),
     }
     return {name: _encode_file(value) for name, value in content.items()}
 

@@ -170,6 +170,29 @@ def test_test_class_without_training_examples_is_reported(tmp_path):
         Recorder(tmp_path, {"source": source})
 
 
+@pytest.mark.parametrize("partition", ["iid", "dirichlet"])
+def test_negative_labels_are_kept_for_the_users_score(partition, tmp_path):
+    labels = np.array([-1, 1, 3, 4])[LABELS]
+    seen = Recorder(tmp_path, {"source": (PICTURES, labels), "partition": partition})
+    assert seen.sizes == (48, 4)
+    for X, y in (*seen.trained.values(), *seen.scored):
+        np.testing.assert_array_equal(y, labels[X[:, 0, 0, 0]])
+
+
+def test_negative_labels_are_renumbered_with_a_warning_for_the_default_score():
+    model = {"build": lambda: None, "train": lambda model, X, y: None}
+    [cell] = expand_cells(Scenario(data={"source": (PICTURES, LABELS - 1)}, model=model)._scenario)
+    with pytest.warns(UserWarning, match="labels -1 to 2 are renumbered 0 to 3"):
+        partition_dataset(cell, 1)
+
+
+def test_test_examples_of_unknown_sites_are_reported(tmp_path):
+    sites = {"user_train": np.arange(N_TRAIN) % 3, "user_test": np.arange(20) % 4}
+    data = {"source": KERAS | sites, "partition": "sites", "site": "user"}
+    with pytest.warns(UserWarning, match="5 of 20 test examples belong to a site without"):
+        Recorder(tmp_path, data)
+
+
 def test_built_in_model_gets_a_table():
     [cell] = expand_cells(Scenario(data={"source": KERAS})._scenario)
     dataset = partition_dataset(cell, 1).dataset

@@ -214,6 +214,17 @@ def done_applies_update(t: Trial) -> None:
     check_arrays_close(peek_next_state(exchange), mix_states(exchange.ours, theirs), "after DONE")
 
 
+@case("5.4.8", "a late DONE is applied once, even if it is repeated", profile=EXCHANGE)
+def repeated_done(t: Trial) -> None:
+    exchange = start_responding(t)
+    theirs = exchange.run_until_commit()
+    exchange.wire.link.close()
+    asked = exchange.await_resolve()
+    exchange.wire.send_messages(Done(xid=asked.xid), Done(xid=asked.xid))
+    expected = mix_states(exchange.ours, theirs)
+    check_arrays_close(peek_next_state(exchange), expected, "after the second DONE")
+
+
 @case("5.4.9", "ABORTED after COMMIT leaves the state unchanged", profile=EXCHANGE)
 def aborted_keeps_state(t: Trial) -> None:
     exchange = start_responding(t)

@@ -22,13 +22,17 @@ OPEN: Final = ("--privacy", "open")
 
 N_ROWS: Final = 90
 
+ROW_COUNTS: Final = (40, 2600, 257)
+"""Very unequal sizes, which the tables of numbers take in turn."""
+
 live_case = partial(case, profile="network", role=Role.PARTICIPANT)
 
 TableMaker = Callable[[Trial], Table]
 
 
 def draw_numbers(t: Trial) -> Table:
-    return make_table(t.kit.fresh_name(), N_ROWS + t.kit.n_peers % 7)
+    name = t.kit.fresh_name()
+    return make_table(name, ROW_COUNTS[t.kit.n_peers % len(ROW_COUNTS)])
 
 
 def draw_classes(t: Trial) -> Table:

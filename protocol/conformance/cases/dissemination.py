@@ -74,11 +74,11 @@ def connect_observer(t: Trial, **hello: Any) -> Wire:
     return wire
 
 
-def expect_forwarded(wire: Wire, card: bytes) -> None:
+def expect_forwarded(wire: Wire, card: bytes, what: str = "the forwarded card") -> None:
     """Wait for the tested peer to gossip `card`, a signed task definition, peer record or
     revocation, on this connection.
     """
-    wire.expect_matching(lambda message: card in extract_cards(message), "the forwarded card")
+    wire.expect_matching(lambda message: card in extract_cards(message), what)
 
 
 def expect_not_forwarded(wire: Wire, card: bytes, kind: str = "record") -> None:

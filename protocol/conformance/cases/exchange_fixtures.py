@@ -24,10 +24,11 @@ from protocol.messages import (
     Resolve,
     Result,
 )
-from protocol.tensors import Arrays, decode, encode
+from protocol.tensors import Arrays, BadTensor, Manifest, decode, encode
 
 from ..fixtures import Kit, PartSpec
 from ..peer_test_harness import Trial, Wire
+from ..reference_statistics import build_manifest
 from ..verdicts import Failed
 
 ROWS = ((3.0, 1.0, -2.0), (0.0, -1.0, 1.0))
@@ -134,9 +135,8 @@ class ScriptedExchange:
         if hashlib.sha256(payload).digest() != accept.digest:
             raise Failed("the payload does not match the digest in ACCEPT")
         self.send_payload()
-        return dict(decode(self.about.manifest, payload, self.about.encoding)), hashlib.sha256(
-            self.digest + accept.digest
-        ).digest()
+        theirs = decode_payload(self.about.manifest, payload, self.about.encoding)
+        return theirs, hashlib.sha256(self.digest + accept.digest).digest()
 
     def send_payload(self, payload: bytes | None = None) -> None:
         self.wire.send_payload(self.xid, self.payload if payload is None else payload)
@@ -216,6 +216,25 @@ def request_result(
         "RESULT or REFUSE",
     )
     return (answer, wire.receive_payload(xid, answer.size)) if isinstance(answer, Result) else None
+
+
+def fetch_arrays(t: Trial, wire: Wire, task: bytes, part: str, like: Arrays) -> Arrays:
+    """Fetch a result that has the shapes of `like`. Raises Failed if it is refused or invalid."""
+    xid = t.kit.xid()
+    wire.send_messages(Fetch(xid=xid, task=task, part=part))
+    answer = wire.expect_any(Result | Refuse, "RESULT")
+    if isinstance(answer, Refuse):
+        raise Failed(f"the target refuses FETCH of {part} with the reason {answer.reason}")
+    payload = wire.receive_payload(xid, answer.size)
+    return decode_payload(build_manifest(like), payload, "f32" if part == "weights" else "f64")
+
+
+def decode_payload(manifest: Manifest, payload: bytes, encoding: str) -> Arrays:
+    """Decode a payload of the tested peer. Raises Failed if it is invalid."""
+    try:
+        return dict(decode(manifest, payload, encoding))
+    except BadTensor as error:
+        raise Failed(f"the target's payload is not valid {encoding}: {error}") from None
 
 
 def check_fetch_refused(t: Trial, task: bytes, part: str) -> None:

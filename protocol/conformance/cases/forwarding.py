@@ -1,9 +1,13 @@
-"""Cases for a member that forwards a stream between two others (SPEC 23)."""
+"""Cases for a member that forwards a stream between two others, or at which a stream ends
+(SPEC 23).
+"""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from random import Random
 
+from protocol.cards.tasks import Column
 from protocol.forwarding.messages import (
     FORWARDING,
     INITIAL_WINDOW_BYTES,
@@ -14,14 +18,20 @@ from protocol.forwarding.messages import (
     StreamData,
     StreamOpen,
 )
+from protocol.messages import Hello, TaskCard
 
 from ..case import case
+from ..forwarded_streams import StreamEnd, TlsStream
 from ..peer_test_harness import Trial, Wire
+from ..transports import make_tls_context
 from ..verdicts import Failed, Unimplemented
-from .dissemination import RECORDS
+from .dissemination import RECORDS, expect_forwarded
 
 NEEDS = (FORWARDING,)
 SILENCE_S = 0.3
+
+N_WINDOWS = 5
+"""The length of a long transfer, in initial windows."""
 
 SEARCHING = Neighbours(
     is_searching=True, is_forwarding=False, is_inviting=False, peers=(), others=()
@@ -146,3 +156,60 @@ def segments_are_not_rate_limited(t: Trial) -> None:
     pair.origin.send_messages(*[StreamData(stream, b"x")] * n_segments)
     expect_data(pair.destination, b"x" * n_segments)
     pair.origin.expect_alive()
+
+
+def check_long_transfers(t: Trial, pair: Pair) -> None:
+    """Send several windows in each direction. The receiver grants credit in small pieces."""
+    stream = open_stream(t, pair)
+    ends = [StreamEnd(pair.origin, stream), StreamEnd(pair.destination, stream)]
+    for sender, receiver in (ends, ends[::-1]):
+        for number in range(N_WINDOWS):
+            sent = Random(number).randbytes(INITIAL_WINDOW_BYTES)
+            sender.send(sent)
+            received = b""
+            while len(received) < len(sent):
+                received += receiver.receive()
+            if received != sent:
+                raise Failed(f"window {number + 1} of the stream was changed")
+
+
+@case("23.3.3", "a forwarder carries several windows in each direction", profile=RECORDS)
+def long_transfers(t: Trial) -> None:
+    check_long_transfers(t, connect_pair(t))
+
+
+@case("23.3.1", "a stream follows a path of four, on either of its middle places", profile=RECORDS)
+def path_of_four(t: Trial) -> None:
+    pair = connect_pair(t)
+    # The target is connected to this member too, and must not take a shortcut.
+    distant = t.borrow_member()
+    t.handshake(distant, needs=NEEDS).expect_alive()
+    for path in ((*pair.path, distant.peer), (distant.peer, *pair.path)):
+        open_stream(t, replace(pair, path=path))
+
+
+@case("23.3.3", "several windows travel each way on a path of four", profile=RECORDS)
+def long_transfers_on_path_of_four(t: Trial) -> None:
+    pair = connect_pair(t)
+    check_long_transfers(t, replace(pair, path=(*pair.path, t.kit.new_member().peer)))
+
+
+@case("23.3.1", "a stream to the target carries a connection of several windows", profile=RECORDS)
+def stream_to_target(t: Trial) -> None:
+    origin = t.kit.new_member()
+    forwarder = t.borrow_member()
+    hop = t.handshake(forwarder, needs=NEEDS)
+    stream = t.kit.xid()
+    hop.send_messages(StreamOpen(stream, (origin.peer, forwarder.peer, t.kit.target.peer)))
+    wire = t.attach(TlsStream(StreamEnd(hop, stream), make_tls_context(origin)))
+    wire.expect(Hello)
+    wire.send_messages(t.kit.hello())
+
+    # The target passes on each task card, which is longer than two windows.
+    neighbour = t.handshake()
+    neighbour.expect_alive()
+    columns = tuple(Column(f"{index}-".ljust(40, "x"), False) for index in range(800))
+    for sender, receiver in ((wire, neighbour), (neighbour, wire)):
+        _, card = t.kit.make_task(columns=columns)
+        sender.send_messages(TaskCard(card=card))
+        expect_forwarded(receiver, card)

@@ -13,17 +13,18 @@ import numpy as np
 
 from protocol.backward_compat import LATER_CARDS
 from protocol.cards.task_notices import NOTICES
-from protocol.messages import Fetch, Refuse, Result, TaskCard
+from protocol.cards.tasks import Task, open_task
+from protocol.messages import TaskCard
 from protocol.signed_envelopes import card_id
-from protocol.tensors import BadTensor, decode
 
 from ..live_network import LiveNetwork, ReferenceDaemon, SharedModel, wait_until
 from ..peer_test_harness import Trial, Wire
 from ..pooled_fit import predict_pooled
-from ..reference_statistics import build_manifest, check_statistics, compute_result, encode_table
+from ..reference_statistics import check_statistics, compute_result, encode_table
 from ..sample_tables import Table, format_table
 from ..targets import Target
 from ..verdicts import Failed, SetupFailed, Unimplemented
+from .exchange_fixtures import fetch_arrays
 
 TOLERANCE: Final = 1e-6
 """Accepted difference from the pooled fit, in probabilities or in deviations of the predictions."""
@@ -62,7 +63,7 @@ class LiveTask:
             "--yes",
             *options,
         )
-        self._card_id = bytes.fromhex(self.get_status(self.author)["id"])
+        self.card_id = bytes.fromhex(self.get_status(self.author)["id"])
 
     def get_status(self, daemon: ReferenceDaemon) -> dict[str, Any]:
         for task in daemon.status()["tasks"]:
@@ -72,13 +73,16 @@ class LiveTask:
 
     def wait_for_card(self) -> None:
         def is_card(message: object) -> bool:
-            return isinstance(message, TaskCard) and card_id(message.card) == self._card_id
+            return isinstance(message, TaskCard) and card_id(message.card) == self.card_id
 
         def check() -> None:
             for daemon in self._list_running_daemons():
                 self.get_status(daemon)
-            with self._observe() as wire:
-                wire.expect_matching(is_card, "the target to forward it")
+            with self.observe() as wire:
+                message = wire.expect_matching(is_card, "the target to forward it")
+            card = open_task(message.card)[1]
+            assert isinstance(card, Task)
+            self.card = card
 
         wait_until(check, "the task's card")
 
@@ -102,16 +106,20 @@ class LiveTask:
 
     def expect_pooled_model(self) -> None:
         """Wait until every running participant has the model of all rows."""
-        for daemon in self._list_running_daemons():
-            if daemon in self.tables:
-                wait_until(
-                    partial(self._check_daemon, daemon), "the daemons to reach the pooled model"
-                )
-        if self.target in self.tables and self.target not in self._stopped:
+        for daemon in self.list_training_daemons():
+            wait_until(partial(self._check_daemon, daemon), "the daemons to reach the pooled model")
+        if self.is_training(self.target):
             model = self._check_daemon(self.author)
             wait_until(
                 partial(self._check_target, model), "the target to serve the pooled statistics"
             )
+
+    def is_training(self, peer: Target) -> bool:
+        """Return True if a peer takes part and is switched on."""
+        return peer in self.tables and peer not in self._stopped
+
+    def list_training_daemons(self) -> list[ReferenceDaemon]:
+        return [daemon for daemon in self.network.daemons if self.is_training(daemon)]
 
     def _list_running_daemons(self) -> list[ReferenceDaemon]:
         return [daemon for daemon in self.network.daemons if daemon not in self._stopped]
@@ -135,22 +143,13 @@ class LiveTask:
         return model
 
     def _check_target(self, model: SharedModel) -> None:
-        xid = self._trial.kit.xid()
-        with self._observe() as wire:
-            wire.send_messages(Fetch(xid=xid, task=model.task_id, part="statistics"))
-            answer = wire.expect_any(Result | Refuse, "RESULT")
-            if isinstance(answer, Refuse):
-                raise Failed(f"it refuses FETCH with the reason {answer.reason}")
-            payload = wire.receive_payload(xid, answer.size)
         expected = compute_result(model.task, list(self.tables.values()))
-        try:
-            served = decode(build_manifest(expected), payload, "f64")
-        except BadTensor as error:
-            raise Failed(f"its result is invalid: {error}") from None
+        with self.observe() as wire:
+            served = fetch_arrays(self._trial, wire, model.task_id, "statistics", expected)
         check_statistics(served, expected, "its result", TOLERANCE)
 
     @contextmanager
-    def _observe(self) -> Iterator[Wire]:
+    def observe(self) -> Iterator[Wire]:
         """Connect to the target as a member without a record, of which the daemons never learn."""
         wire = self._trial.handshake(self._observer, capabilities=(LATER_CARDS, NOTICES))
         try:

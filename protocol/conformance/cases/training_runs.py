@@ -7,21 +7,31 @@ from typing import Any
 
 import numpy as np
 
+from protocol.messages import Aborted, Ping, Pong, Records, Refuse
 from protocol.tensors import decode, encode
-from protocol.training_runs import TRAINING_RUNS, SharedScaling, TrainingState, derive_epoch
+from protocol.training_runs import (
+    TRAINING_RUNS,
+    Contributor,
+    SharedScaling,
+    TrainingState,
+    derive_epoch,
+)
 
 from ..case import case
+from ..live_network import wait_until
 from ..peer_test_harness import Trial
+from ..reference_training import CONTROL_GAIN, RATE, STEPS, Scale
 from ..verdicts import Failed
 from .exchange_fixtures import READY_S, ScriptedExchange
+from .result_download import converge
 from .task_fixtures import OWNER
 from .weight_averaging import (
     FAR_AWAY,
     NEARBY,
+    ROWS,
     STATISTICS,
     WEIGHTS,
     ZERO_WEIGHTS,
-    Scale,
     accept_logistic_task,
     check_relatively_close,
     compute_statistics,
@@ -87,8 +97,9 @@ def higher_revision(t: Trial) -> None:
     weights = trainer.make_exchange(0, trainer.first).peek_state()
     revised = make_scaling(6, [(a / 2, b / 3, label) for a, b, label in NEARBY])
     trainer.announce(0, revised)
-    before = Scale.from_statistics(decode(STATISTICS, trainer.first.values, "f64"))
-    after = Scale.from_statistics(decode(STATISTICS, revised.values, "f64"))
+    task = trainer.fixture.task
+    before = Scale.from_statistics(task, decode(STATISTICS, trainer.first.values, "f64"))
+    after = Scale.from_statistics(task, decode(STATISTICS, revised.values, "f64"))
     expected = {"coef": weights["coef"] * (before.factor / after.factor)[:, None]}
     check_relatively_close(
         trainer.make_exchange(0, revised).peek_state(), expected, "in the next revision"
@@ -128,3 +139,50 @@ def older_partner(t: Trial) -> None:
     trainer = ScriptedTrainer(t)
     trainer.make_exchange(0, trainer.first).peek_state()
     set_up_training(t, given=trainer.fixture).weights()
+
+
+@case("7.9.6", "in a run, a local update follows the control variate", profile=OWNER)
+def control_variate_in_run(t: Trial) -> None:
+    trainer = ScriptedTrainer(t)
+    exchange = trainer.make_exchange(0, trainer.first, intercept=np.ones(3))
+    offered = exchange.begin().weight
+    exchange.wire.send_messages(Aborted(xid=exchange.xid))
+    exchange.xid = t.kit.xid()
+    exchange.complete()
+    # No gradient changes the mean of the intercepts. The exchange adds δ to it, and the next local
+    # update adds T g h. A peer may take a few more steps.
+    delta = exchange.weight / (exchange.weight + offered)
+    expected = STEPS * RATE * CONTROL_GAIN * delta * offered / len(ROWS)
+    found = exchange.peek_state()["intercept"].mean() - delta
+    if not np.isclose(found, expected, rtol=0.05):
+        raise Failed(f"the control variate adds {found:.4g} to the intercepts, not {expected:.4g}")
+
+
+@case("7.9.8", "a contributor's departure begins the next run", profile=OWNER)
+def departure_begins_run(t: Trial) -> None:
+    trainer = ScriptedTrainer(t)
+    task = trainer.fixture.id
+    leaver = t.kit.new_member()
+    exchange = trainer.fixture.make_exchange(
+        trainer.fixture.part_spec(arrays=STATISTICS), compute_statistics(NEARBY)
+    )
+    converge(t, replace(exchange, wire=trainer.wire))
+    trainer.wire.send_messages(
+        TrainingState(task, 0, (Contributor(leaver.peer, 1, False),)),
+        Records(cards=(t.kit.record(leaver, sequence=2),)),
+    )
+
+    def check() -> None:
+        # A proposal in an unknown scaling makes the tested peer send its own.
+        proposal = trainer.make_exchange(0, make_scaling(1)).proposal()
+        trainer.wire.send_messages(proposal, Ping())
+        runs = [0]
+        while not isinstance(
+            answer := trainer.wire.expect_any(TrainingState | Refuse | Pong, "PONG"), Pong
+        ):
+            if isinstance(answer, TrainingState) and answer.task == task:
+                runs.append(answer.run)
+        if max(runs) == 0:
+            raise Failed("the target's run is 0, not 1")
+
+    wait_until(check, "the next run")

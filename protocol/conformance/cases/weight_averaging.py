@@ -20,6 +20,7 @@ from protocol.tensors import Array, Arrays
 
 from ..case import case
 from ..peer_test_harness import Trial
+from ..reference_training import CONTROL_GAIN, Scale
 from ..verdicts import Failed
 from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange
 from .result_download import converge
@@ -48,11 +49,6 @@ DRIFT: Final = make_manifest(rows=(), starter=(), size=(), coef=(2, 3), intercep
 
 ZERO_WEIGHTS: Final[Arrays] = {"coef": np.zeros((2, 3)), "intercept": np.zeros(3)}
 
-CONTROL_SHARE: Final = 0.5 / (0.3 * 60)
-"""Fraction of a weight update that is added to the control variate h: 0.5 / (g₀ T) for `logistic`
-(SPEC 7.5.4).
-"""
-
 TOLERANCE: Final = 1e-4
 """Relative tolerance for float32 rounding and summation order."""
 
@@ -68,21 +64,6 @@ def compute_statistics(rows: Iterable[tuple[float, float, str]]) -> dict[str, Ar
         "sums": z.sum(0),
         "squares": (z**2).sum(0),
     }
-
-
-@dataclass(frozen=True, slots=True)
-class Scale:
-    """The standardization parameters of the test task's two features (SPEC 7.5.2). `mean` and
-    `factor` have shape (2,).
-    """
-
-    mean: Any
-    factor: Any
-
-    @classmethod
-    def from_statistics(cls, statistics: Arrays) -> Scale:
-        mean = statistics["sums"] / statistics["rows"]
-        return cls(mean, 4 / np.sqrt(2 * (statistics["squares"] / statistics["rows"] - mean**2)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +129,7 @@ def set_up_training(
     exchange, state = converge(
         t, given.make_exchange(given.part_spec(arrays=STATISTICS), compute_statistics(rows))
     )
-    return TrainingSetup(given, Scale.from_statistics(state), exchange)
+    return TrainingSetup(given, Scale.from_statistics(given.task, state), exchange)
 
 
 def check_relatively_close(found: Arrays, wanted: Arrays, what: str) -> None:
@@ -321,9 +302,7 @@ def build_control_variate(t: Trial) -> tuple[TrainingSetup, Arrays]:
     theirs, digest = exchange.swap()
     exchange.commit(digest)
     share = exchange.weight / (exchange.weight + len(ROWS))
-    control = {
-        name: CONTROL_SHARE * share * (exchange.ours[name] - theirs[name]) for name in theirs
-    }
+    control = {name: CONTROL_GAIN * share * (exchange.ours[name] - theirs[name]) for name in theirs}
     return set_up_training(t, given=first.fixture), control
 
 

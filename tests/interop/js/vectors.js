@@ -22,6 +22,7 @@ import { StatementBoard } from "./statements.js";
 import { computeMoments, encodeRows, readCsv, statisticsManifest } from "./statistics.js";
 import * as declared from "./structures.js";
 import { decodeTask, findObstacle } from "./tasks.js";
+import { GossipWeights } from "./weights.js";
 
 const { MESSAGE_SCHEMAS } = declared;
 /** Look up a vector's schema. The vectors call both the message and RevocationBody (6.6.1) "Revocation"; only messages have a frame. */
@@ -52,10 +53,10 @@ function catchErrorName(action) {
 }
 
 /** Check a state against named arrays, up to rounding. */
-function checkClose(state, arrays, label) {
+function checkClose(state, arrays, label, tolerance = 1e-9) {
   const expected = Object.values(arrays).flat(Infinity);
   checkEqual(state.length, expected.length, `size of ${label}`);
-  const index = expected.findIndex((value, k) => !(Math.abs(state[k] - value) <= 1e-9 * (1 + Math.abs(value))));
+  const index = expected.findIndex((value, k) => !(Math.abs(state[k] - value) <= tolerance * (1 + Math.abs(value))));
   checkEqual(state[index], expected[index], `value ${index} of ${label}`);
 }
 
@@ -67,6 +68,27 @@ const checks = {
     if (findObstacle(opened)) return;
     checkEqual(hex(hashSchema(opened.id, "statistics", statisticsManifest(opened.value))), schema, `schema of ${model}`);
     checkClose(computeMoments(opened.value, encodeRows(opened.value, readCsv(csv))), statistics, `the statistics of ${model}`);
+  },
+
+  /** Replay local updates, exchanges and a change of scale (7.5). */
+  training({ card, csv, statistics, steps }) {
+    const { value: task } = decodeTask(bytes(card));
+    const flatten = (arrays) => Float64Array.from(Object.values(arrays).flat(Infinity));
+    const participation = { task, id: bytes(card), peer: { save() {} }, drift: { start() {} }, statistics: {} };
+    const part = new GossipWeights(participation, encodeRows(task, readCsv(csv)));
+    part.enterEpoch({ state: flatten(statistics) });
+    for (const [number, { action, given, weights, control, average }] of steps.entries()) {
+      if (action === "train") part.tick(0);
+      if (action === "rescale") part.enterEpoch({ state: flatten(given) });
+      if (action === "exchange") {
+        const delta = flatten(given);
+        part.state = part.state.map((value, k) => value + delta[k]);
+        part.onUpdate(delta);
+      }
+      checkClose(part.state, weights, `the weights after step ${number}`, 1e-8);
+      checkClose(part.control, control, `the control variate after step ${number}`, 1e-8);
+      checkClose(part.average, average, `the average after step ${number}`, 1e-8);
+    }
   },
 
   /** Replay a default secure session as its first member. */

@@ -87,6 +87,9 @@ export class GossipWeights extends ExchangePart {
     super.tick(now);
     const { published } = this.participation.statistics;
     if (published && isHigher(published.epoch, this.epoch)) this.enterEpoch(published);
+    // Cards that were signed at the same time have equal numbers, so a later merge can have a lower epoch (19.1.4).
+    const merged = this.participation.stored?.result;
+    if (merged && isHigher(this.epoch, merged.epoch)) this.enterEpoch(merged);
     if (!this.basis || this.isReady) return;
     this.state = runLocalUpdate(this.rows, this.state, this.control, this.participation.task.alpha, this.exchanges);
     this.isReady = true;

@@ -1,0 +1,78 @@
+"""Cases for values on both sides of the usual boundaries: the numbers of digits and of bytes, the
+sign bit, and text outside ASCII.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from protocol.exchange import Epoch
+from protocol.membership.identity import PeerId
+
+from ..case import Level, case
+from ..peer_test_harness import Trial
+from ..verdicts import Failed, Verdict
+from .dissemination import RECORDS, connect_observer, expect_forwarded, wrap_card
+from .exchange_fixtures import ROWS
+from .secagg.cohort_fixtures import start_new_task
+from .task_fixtures import OWNER, accept_task
+
+NUMBERS: Final = (9, 10, 99, 100, 127, 128, 255, 256, 9_999, 10_000, 32_767, 32_768, 65_535, 65_536)
+"""Ascending numbers that the bound of SPEC 5.1.4 allows on the first day of a task."""
+
+SEQUENCES: Final = (9, 10, 2**31 - 1, 2**31, 2**32, 2**53, 2**53 + 1, 2**63 - 1, 2**63)
+
+TEXT: Final = "Zürich 東京 🌲 " * 2 + "é"
+"""Characters of one to four bytes. There are fewer than 32, but more bytes, so the two lengths
+even need different headers.
+"""
+
+
+@case("2.2.1", "text outside ASCII is measured in bytes", profile=RECORDS)
+def text_outside_ascii(t: Trial) -> None:
+    # Without capabilities, the observer gets only the cards that the target finds canonical.
+    observer = connect_observer(t, capabilities=())
+    wire = t.handshake(agent=TEXT)
+    cards = {
+        "record": t.kit.record(t.kit.new_member(), name=TEXT),
+        "task": t.kit.make_task(about=TEXT)[1],
+    }
+    for kind, card in cards.items():
+        wire.send_messages(wrap_card(kind, card))
+        expect_forwarded(observer, card, f"the {kind} with the text {TEXT!r}")
+
+
+@case("5.1.2", "epochs compare as numbers, and their starters as unsigned bytes", profile=OWNER)
+def epoch_order(t: Trial) -> None:
+    fixture = accept_task(t, ROWS)
+    exchange = fixture.make_exchange(fixture.part_spec(), t.kit.statistics(ROWS, starter=1.0))
+    for number in NUMBERS:
+        for first_byte in (0x7F, 0x80):
+            exchange.epoch = Epoch(number, PeerId(bytes([first_byte]) * 32))
+            try:
+                exchange.peek_state()
+            except Verdict as verdict:
+                raise Failed(
+                    f"the higher epoch ({number}, {first_byte:x}…) is not entered: {verdict}"
+                ) from None
+
+
+@case("5.9.1", "cohorts compare as numbers", profile=OWNER)
+def cohort_order(t: Trial) -> None:
+    cohort = start_new_task(t).abort()
+    for number in NUMBERS:
+        if number > cohort.roster.number:
+            cohort = cohort.next()
+            cohort.roster = cohort.roster._replace(number=number)
+            cohort.open()
+
+
+@case("6.5.2", "sequences compare as unsigned 64-bit numbers", profile=RECORDS, level=Level.SHOULD)
+def sequence_order(t: Trial) -> None:
+    member = t.kit.new_member()
+    observer = connect_observer(t)
+    wire = t.handshake()
+    for sequence in SEQUENCES:
+        card = t.kit.record(member, sequence=sequence)
+        wire.send_messages(wrap_card("record", card))
+        expect_forwarded(observer, card, f"the record with the higher sequence {sequence}")

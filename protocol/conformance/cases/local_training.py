@@ -1,0 +1,257 @@
+"""Cases that compare exchanges of weights and local updates with their specified values (SPEC 5.2
+to 5.4, 7.5).
+
+A peer may draw its batches as it likes, so the tested peer usually gets many copies of one row. All
+batches then have the same gradient. It trains after every exchange, so an exchange is observed in
+the mean of the weights over the classes, which no gradient of the loss changes.
+
+Each case adds one rule to those before it. The first failure therefore names the broken rule.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+import numpy as np
+
+from protocol.messages import Aborted
+
+from ..case import Level, add_case, case
+from ..live_network import wait_until
+from ..peer_test_harness import Trial
+from ..reference_statistics import Floats, build_manifest, check_statistics, compute_statistics
+from ..reference_training import ReferenceTrainer, Scale, split_weights, stack_weights
+from ..sample_tables import CLASSES, Table, describe_open_task, make_table
+from ..verdicts import Failed
+from .exchange_fixtures import ScriptedExchange, fetch_arrays
+from .restarts.fixtures import restart_case, restart_target
+from .result_download import converge
+from .task_fixtures import OWNER, offer_task
+
+N_ROWS: Final = 300
+"""The tested peer's rows. The number needs two bytes, and exceeds the usual sizes of a batch."""
+
+COPIES: Final = make_table("target", 2, CLASSES)[1:] * N_ROWS
+"""Copies of a row that has a blank, and whose class is the last on the card."""
+
+PARTNER_TABLE: Final = make_table("partner", 30, CLASSES)
+"""So few rows that the copies lie near the pooled mean, where no peer clips its gradient."""
+
+NEWCOMER_TABLE: Final = [{**row, "load": row["load"] + 2000.0} for row in PARTNER_TABLE]
+"""Rows that change the pooled mean and deviation considerably."""
+
+VARIED_TABLE: Final = make_table("target", N_ROWS, CLASSES)
+"""Rows for the cases with two epochs. Between them, a peer may pass through the scale of its own
+rows, in which the columns of the copies are constant and lose their weights.
+"""
+
+TOLERANCES: Final = {"f32": 1e-4, "int8": 0.06}
+"""The accepted error in each encoding. In int8, the weights are rounded both before and after the
+update, in steps of up to 0.02.
+"""
+
+
+class TrainingProbe:
+    """A simulated partner that keeps a model of the tested peer's state in `expected`."""
+
+    def __init__(
+        self, t: Trial, own: Table = COPIES, partner: Table = PARTNER_TABLE, encoding: str = "f32"
+    ) -> None:
+        # With varied rows, the penalty's effect would depend on how often a gradient is clipped.
+        alpha = 0.0 if own is VARIED_TABLE else 0.01
+        fields = describe_open_task("logistic")
+        self.fixture = offer_task(t, **fields, alpha=alpha, encoding=encoding)
+        self.fixture.accept_table(own)
+        self.expected = ReferenceTrainer(self.fixture.task, own, self.begin_epoch(partner))
+
+    def begin_epoch(self, partner: Table) -> Scale:
+        """Average the statistics in a new epoch, and return the scale that they give."""
+        fixture = self.fixture
+        ours = compute_statistics(fixture.task, partner) | {"starter": np.array(1.0)}
+        exchange = fixture.make_exchange(fixture.part_spec(arrays=build_manifest(ours)), ours)
+        self.link, statistics = converge(fixture.trial, exchange)
+        return Scale.from_statistics(fixture.task, statistics)
+
+    def prepare(self, ours: Floats, weight: int = 100) -> ScriptedExchange:
+        """Return an exchange of weights that has not been proposed yet."""
+        arrays = split_weights(ours)
+        about = self.fixture.part_spec(
+            "weights", build_manifest(arrays), self.fixture.task.encoding
+        )
+        xid = self.fixture.trial.kit.xid()
+        return replace(self.link, about=about, xid=xid, ours=arrays, weight=weight)
+
+    def read_weights(self) -> Floats:
+        return stack_weights(self.prepare(self.expected.weights).peek_state())
+
+    def exchange(self, distance: float = 1.0, weight: int = 100) -> None:
+        """Exchange weights that differ from the tested peer's by about `distance`, in both
+        directions, and advance `expected` to the end of the next local update.
+        """
+        theirs = self.read_weights()
+        pattern = np.sin(np.arange(theirs.size) + self.expected.n_exchanges) + 0.5
+        exchange = self.prepare(theirs + distance * pattern.reshape(theirs.shape), weight)
+        offered, digest = exchange.swap()
+        exchange.commit(digest)
+        self.expected.weights = stack_weights(offered)
+        difference = stack_weights(exchange.ours) - self.expected.weights
+        self.expected.apply_exchange(weight / (weight + N_ROWS) * difference)
+        self.expected.train()
+
+    def check_weights(self, what: str) -> None:
+        """Raise Failed unless the tested peer offers the expected weights."""
+        found = split_weights(self.read_weights())
+        tolerance = TOLERANCES[self.fixture.task.encoding]
+        check_statistics(found, split_weights(self.expected.weights), what, tolerance)
+
+
+def check_class_means(found: Floats, expected: Floats, what: str) -> None:
+    name = "the mean over the classes"
+    means = {name: found.mean(axis=1)}
+    check_statistics(means, {name: expected.mean(axis=1)}, what, TOLERANCES["f32"])
+
+
+@case("5.2.5", "the weight of `weights` is the number of rows", profile=OWNER)
+def weight_counts_rows(t: Trial) -> None:
+    probe = TrainingProbe(t)
+    weight = probe.prepare(probe.expected.weights).begin().weight
+    if weight != N_ROWS:
+        raise Failed(f"Accept.weight is {weight}, not {N_ROWS}")
+
+
+def check_layout(encoding: str, t: Trial) -> None:
+    # Both sides have the same rows, one of each class. Almost any training separates them.
+    table = make_table("layout", len(CLASSES), CLASSES)
+    probe = TrainingProbe(t, table, table, encoding)
+    model = probe.expected
+    model.train()
+    expected_norm = np.linalg.norm(model.weights)
+    model.weights = probe.read_weights()
+    norm = np.linalg.norm(model.weights)
+    if not expected_norm / 3 < norm < 3 * expected_norm:
+        raise Failed(f"the decoded weights have the norm {norm:.3g}, not about {expected_norm:.3g}")
+    if (model.predict() != model.labels).any():
+        raise Failed(
+            f"the decoded weights give the target's rows the classes {model.predict()}, not {model.labels}"
+        )
+
+
+for _encoding in TOLERANCES:
+    add_case(
+        "5.3.3",
+        f"weights in {_encoding} have the specified order, sign and magnitude",
+        partial(check_layout, _encoding),
+        profile=OWNER,
+    )
+
+
+@case("5.4.5", "an exchange moves the weights by the partner's share of the rows", profile=OWNER)
+def weighted_mean(t: Trial) -> None:
+    # The control variate enlarges both moves by the same factor.
+    moves = []
+    for weight in (N_ROWS // 99, N_ROWS):
+        probe = TrainingProbe(t)
+        probe.exchange(weight=weight)
+        moves.append(probe.read_weights()[-1].mean())
+    if not np.isclose(moves[1], 50.5 * moves[0], rtol=0.05):
+        raise Failed(
+            f"partners with shares of 1/101 and 1/2 move the intercepts by {moves[0]:.4g} and {moves[1]:.4g}, not in the ratio 1 : 50.5"
+        )
+
+
+@case("7.4.1", "weights of a norm above 10,000 are refused", profile=OWNER, level=Level.SHOULD)
+def implausible_weights(t: Trial) -> None:
+    probe = TrainingProbe(t)
+    exchange = probe.prepare(probe.expected.weights + 2200.0)
+    exchange.swap()
+    exchange.wire.expect(Aborted, xid=exchange.xid)
+
+
+@case("7.5.1", "a local update of constant columns follows the mean loss", profile=OWNER)
+def mean_loss(t: Trial) -> None:
+    probe = TrainingProbe(t, partner=COPIES)
+    probe.exchange(distance=0.0)
+    probe.check_weights("after a local update")
+
+
+@case("7.5.2", "a local update uses the scale of the pooled statistics", profile=OWNER)
+def pooled_scale(t: Trial) -> None:
+    probe = TrainingProbe(t)
+    probe.exchange(distance=0.0)
+    probe.check_weights("after a local update")
+
+
+@case(
+    "7.5.3",
+    "the served weights are the running average",
+    profile=OWNER,
+    level=Level.SHOULD,
+    is_last=True,
+)
+def running_average(t: Trial) -> None:
+    probe = TrainingProbe(t)
+    for _ in range(3):
+        probe.exchange()
+    arrays = split_weights(probe.expected.average)
+
+    def check() -> None:
+        served = fetch_arrays(t, probe.link.wire, probe.fixture.id, "weights", arrays)
+        check_class_means(stack_weights(served), probe.expected.average, "the served weights")
+
+    wait_until(check, "the average of three exchanges")
+
+
+def check_updates(encoding: str, t: Trial) -> None:
+    probe = TrainingProbe(t, encoding=encoding)
+    for number, weight in enumerate((100, N_ROWS, 7), 1):
+        probe.exchange(weight=weight)
+        probe.check_weights(f"after exchange {number} and a local update")
+
+
+add_case(
+    "7.5.4",
+    "local updates follow the control variate and the decaying rate",
+    partial(check_updates, "f32"),
+    profile=OWNER,
+)
+case("5.3.8", "exchanges in int8 use the decoded weights", profile=OWNER, is_last=True)(
+    partial(check_updates, "int8")
+)
+
+
+@restart_case("7.5.4", "after a restart: training goes on with its control variate and rate")
+def training_survives(t: Trial) -> None:
+    probe = TrainingProbe(t)
+    probe.exchange()
+    restart_target(t)
+    probe.link.wire = t.handshake(probe.link.me)
+    probe.exchange()
+    probe.check_weights("after the restart, an exchange and a local update")
+
+
+@case("7.5.5", "new statistics rescale the control variate", profile=OWNER)
+def control_variate_rescaled(t: Trial) -> None:
+    probe = TrainingProbe(t, VARIED_TABLE)
+    probe.exchange()
+    probe.read_weights()  # The local update must be complete before the scale changes.
+    probe.expected.rescale(probe.begin_epoch(NEWCOMER_TABLE))
+    probe.exchange(distance=0.0)
+    check_class_means(probe.read_weights(), probe.expected.weights, "after a local update")
+
+
+@case("7.5.8", "the converged `drift` is subtracted from the control variate", profile=OWNER)
+def drift_subtracted(t: Trial) -> None:
+    probe = TrainingProbe(t, VARIED_TABLE)
+    probe.exchange()
+    probe.begin_epoch(PARTNER_TABLE)
+    probe.read_weights()
+    # The partner of that exchange has gone. The new one has a third of the rows and h = 0.
+    zeros = split_weights(np.zeros_like(probe.expected.control))
+    ours = {"rows": np.array(N_ROWS / 3), "starter": np.array(1.0), "size": np.array(0.0), **zeros}
+    about = probe.fixture.part_spec("drift", build_manifest(ours), "f32")
+    converge(t, replace(probe.link, about=about, xid=t.kit.xid(), ours=ours))
+    probe.expected.control = probe.expected.control / 4
+    probe.exchange(distance=0.0)
+    check_class_means(probe.read_weights(), probe.expected.weights, "after a local update")
