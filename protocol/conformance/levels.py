@@ -114,6 +114,7 @@ EXCEPTIONS: Final = {
     "7.4.1/3": TRAINING,
     "7.5.10/1": None,  # This one needs a neural network.
     "12.1.3/2": SECURE,
+    "19.1.4/5": TRAINING,
 }
 """The cases that need more than the level of their clause."""
 
@@ -133,7 +134,7 @@ def find_level(case: Case) -> ConformanceLevel | None:
 
 @dataclass(frozen=True, slots=True)
 class LevelResult:
-    """The counts of one level's own cases. `is_reached` also depends on the levels that it includes."""
+    """The counts of one level's own cases. `is_reached` also depends on the included levels."""
 
     level: ConformanceLevel
     required: int

@@ -1,4 +1,4 @@
-"""Gossip training of `logistic` (SPEC 7.5), from which cases and vectors take their expected values.
+"""Gossip training of `logistic` (SPEC 7.5), which gives cases and vectors their expected values.
 
 It follows the text of the specification and shares no code with the daemon. Weights are held as one
 matrix of shape (d + 1, K), whose last row is the intercept.

@@ -2,7 +2,7 @@
 
 The files are JSON, with bytes in lowercase hex, and `index.json` documents their fields. They are
 generated from fixed seeds, so each version of the reference implementation reproduces them byte for
-byte.
+byte. Those of gossip training are stored in `stored_vectors/`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from importlib.resources import files
 from operator import methodcaller
 from typing import Any, Final
 
@@ -53,7 +54,6 @@ from protocol.tensors import (
 from protocol.wire import Structure, WireError
 from protocol.wire import decode as decode_structure
 
-from . import training_vectors
 from .cases import weak_keys
 from .cases.card_fields import TaskFields
 from .cases.onehot_and_date_features import ICU, MONDAY, OTHER
@@ -146,15 +146,13 @@ def generate_vectors() -> dict[str, bytes]:
         "points.json": list(iter_point_vectors()),
         "statistics.json": list(iter_statistics_vectors(kit)),
         "sessions.json": list(iter_session_vectors(kit)),
-        "training.json": list(training_vectors.iter_training_vectors(kit)),
-        "custom-payloads.json": list(training_vectors.iter_custom_payload_vectors()),
-        "custom-exchanges.json": list(training_vectors.iter_custom_exchange_vectors()),
-        "custom-updates.json": list(training_vectors.iter_custom_update_vectors()),
     }
-    return {name: _encode_file(value) for name, value in content.items()}
+    generated = {name: encode_file(value) for name, value in content.items()}
+    stored = files("protocol.conformance").joinpath("stored_vectors").iterdir()
+    return generated | {file.name: file.read_bytes() for file in stored}
 
 
-def _encode_file(content: object) -> bytes:
+def encode_file(content: object) -> bytes:
     plain = msgspec.to_builtins(content, builtin_types=(bytes,), enc_hook=methodcaller("tolist"))
     text = json.dumps(plain, indent=1, ensure_ascii=False, default=bytes.hex)
     return text.encode() + b"\n"

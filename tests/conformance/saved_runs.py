@@ -29,6 +29,8 @@ def check_all_levels(folder, target, *options):
     """
     report = folder / "report.json"
     arguments = [
+        "--level=secure",
+        "--level=training",
         "--strict",
         "--extensions",
         "--timeout",
@@ -47,5 +49,5 @@ def check_all_levels(folder, target, *options):
     _, outcomes = load_run(report.read_text(encoding="utf-8"))
     save_run(outcomes, target, "levels")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert done.stdout.count("Reached.") == 3
+    assert done.stdout.count("Reached.") == 4
     return outcomes

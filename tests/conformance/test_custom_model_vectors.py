@@ -9,10 +9,14 @@ import pytest
 
 from peer.core.custom_models.contributor_table import ContributorTable
 from peer.core.custom_models.gossip_replica import Replica
+from peer.learning.custom_models.weight_codec import WeightCodec
 from peer.learning.custom_models.weight_updates import Delta, Layout, Update
-from protocol.conformance import training_vectors
 from protocol.custom_models.gossip_messages import ExchangeHeader, GossipContributor
 from protocol.custom_models.task_definition import SharedTensor
+
+from . import training_vectors
+from .mutants.custom_models import CUSTOM_MODEL_MUTANTS
+from .mutants.forked_daemon import find_changed_function
 
 DIGEST = bytes(32)
 SMALL_MODEL = Layout([SharedTensor("w", "F32", (2,)), SharedTensor("mean", "F32", (1,), "buffer")])
@@ -25,6 +29,12 @@ def make_replica(layout, reference, bits=8, has_exact_parts=False):
 
 def make_header(side):
     return ExchangeHeader(reference=DIGEST, contributors=(), **msgspec.structs.asdict(side))
+
+
+def test_stored_vectors_are_current():
+    stored = {path.name: path.read_bytes() for path in training_vectors.FOLDER.iterdir()}
+    is_current = stored == training_vectors.generate_files()
+    assert is_current, "run: python -m tests.conformance.training_vectors"
 
 
 def check_state(replica, vector):
@@ -73,3 +83,19 @@ def test_custom_update_gives_the_state_of_the_vector(vector):
     delta = Delta(np.int8(8 * vector.update), np.full(2, 1 / 8))
     replica.apply_update(Update(DIGEST, delta, vector.weight), replica.weights.copy(), 0, 1, 0.0)
     check_state(replica, vector)
+
+
+def replay_all_vectors():
+    for vector in training_vectors.iter_custom_payload_vectors():
+        test_custom_payload_is_decoded_and_encoded_as_in_the_vector(vector)
+    for vector in training_vectors.iter_custom_exchange_vectors():
+        test_custom_exchange_gives_the_state_of_the_vector(vector)
+
+
+@pytest.mark.parametrize("mutant", CUSTOM_MODEL_MUTANTS, ids=lambda mutant: mutant.name)
+def test_vectors_catch_the_mutant(mutant, monkeypatch):
+    original, mutated = find_changed_function(mutant)
+    owner = {"Replica": Replica, "WeightCodec": WeightCodec}[original.co_qualname.split(".")[0]]
+    monkeypatch.setattr(getattr(owner, original.co_name), "__code__", mutated)
+    with pytest.raises(AssertionError):
+        replay_all_vectors()

@@ -13,7 +13,15 @@ from chinwag import main
 from protocol.conformance.case import Role, load_clauses
 from protocol.conformance.cases import cases
 from protocol.conformance.frame_trace import FrameTrace
-from protocol.conformance.levels import EXCEPTIONS, LEVELS, OPEN, find_level, judge_levels
+from protocol.conformance.levels import (
+    EXCEPTIONS,
+    LEVELS,
+    OPEN,
+    SECURE,
+    TRAINING,
+    find_level,
+    judge_levels,
+)
 from protocol.conformance.managed_runs import split_into_batches
 from protocol.conformance.peer_test_harness import Wire
 from protocol.conformance.runner import CaseOutcome
@@ -33,7 +41,28 @@ def list_reached(outcomes):
 
 
 def test_levels_are_reached_without_any_extension():
-    assert list_reached(PASSED) == ["member", "open", "secure"]
+    assert list_reached(PASSED) == ["member", "open", "secure", "training"]
+
+
+@pytest.mark.parametrize(("missing", "other"), [(SECURE, TRAINING), (TRAINING, SECURE)])
+def test_secure_and_training_do_not_need_each_other(missing, other):
+    outcomes = [outcome for outcome in PASSED if find_level(outcome.case) is not missing]
+    assert list_reached(outcomes) == ["member", "open", other.name]
+
+
+@pytest.mark.parametrize(
+    ("options", "stages"),
+    [
+        ([], ["member", "open", "secure"]),
+        (["--level=training"], ["member", "open", "training"]),
+        (["--level=training", "--level=secure"], ["member", "open", "secure", "training"]),
+        (["--level=member", "--extensions"], ["member", "training", "extensions"]),
+    ],
+)
+def test_claim_selects_its_stages(options, stages, capsys):
+    assert main(["--json", "conformance", "check", "--dry-run", *options]) == 0
+    listed = [json.loads(line)["stage"] for line in capsys.readouterr().out.splitlines()]
+    assert list(dict.fromkeys(listed)) == stages
 
 
 @pytest.mark.parametrize(
@@ -108,6 +137,7 @@ def test_failing_target_reaches_no_level(capsys):
     levels = json.loads(capsys.readouterr().out.splitlines()[-1])["levels"]
     assert [(level["is_reached"], level["failed"]) for level in levels] == [
         (False, 1),
+        (False, 0),
         (False, 0),
         (False, 0),
     ]

@@ -4,7 +4,6 @@ each is caught.
 
 import subprocess
 import sys
-from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -14,6 +13,8 @@ from protocol.conformance.cases import cases
 from protocol.conformance.runner import select_cases
 
 from .mutants.javascript import JAVASCRIPT_MUTANTS
+from .mutants.javascript_mistakes import JAVASCRIPT_MISTAKES
+from .mutants.mechanical import list_changes
 from .mutants.table import MUTANTS
 
 ROOT = Path(__file__).parents[2]
@@ -45,14 +46,24 @@ def test_mutant_names_are_unique():
     assert len({m.name for m in MUTANTS}) == len(MUTANTS)
 
 
-@pytest.mark.parametrize("mutants", [MUTANTS, JAVASCRIPT_MUTANTS], ids=["Python", "JavaScript"])
+@pytest.mark.parametrize(
+    "mutants", [MUTANTS, JAVASCRIPT_MUTANTS + JAVASCRIPT_MISTAKES], ids=["Python", "JavaScript"]
+)
 def test_mutated_text_occurs_exactly_once(mutants):
-    texts = {file: (ROOT / file).read_text(encoding="utf-8") for file in {m.file for m in mutants}}
-    found = Counter({m.name: texts[m.file].count(m.old) for m in mutants})
-    assert {name: times for name, times in found.items() if times != 1} == {}
+    edits = [edit for mutant in mutants for edit in mutant.edits]
+    texts = {file: (ROOT / file).read_text(encoding="utf-8") for file in {e.file for e in edits}}
+    assert [edit for edit in edits if texts[edit.file].count(edit.old) != 1] == []
 
 
 def test_every_mutant_has_a_relevant_case():
     assert [
         m.name for m in MUTANTS if not select_cases(cases(), PROFILES, Role(m.role), m.clauses)
     ] == []
+
+
+def test_mechanical_changes_leave_strings_and_comments_alone():
+    line = '    if (a < 0x0f && b) send("x + 1", 0.5); // 2 - 1'
+    changes = [(change.old, change.new) for change in list_changes("peer.js", 1, line)]
+    assert changes == [("<", ">="), ("&&", "||"), ("0x0f", "16"), ("0.5", "1.0")]
+    [dropped] = list_changes("peer.js", 1, "    this.save();")
+    assert (dropped.column, dropped.old, dropped.new) == (4, "this.save();", "")

@@ -15,6 +15,8 @@ from typing import Any
 import numpy as np
 import pytest
 
+from chinwag import main
+from peer.cli.conformance_daemon import create_daemon
 from peer.client.models import load_stored_model
 from peer.core.events import TaskId
 from peer.home.config import Home
@@ -29,7 +31,10 @@ from protocol.cards.tasks import Target, Thresholds
 from protocol.conformance.case import Role
 from protocol.conformance.cases import cases
 from protocol.conformance.fixtures import ROWS, Kit
+from protocol.conformance.levels import TRAINING, find_level
+from protocol.conformance.managed_runs import ManagedRun
 from protocol.conformance.runner import CaseOutcome, run, select_cases
+from protocol.conformance.targets import Program
 from protocol.conformance.transports import StdioConnector
 from protocol.conformance.vectors import generate_vectors
 from protocol.conformance.verdicts import Behaviour
@@ -107,6 +112,7 @@ GROUP_CLAUSES = {
     "5.11.7",
 }
 UNIMPLEMENTED_CLAUSES = GROUP_CLAUSES | {
+    "3.9.1",
     "3.9.2",
     "5.2.8",
     "5.3.11",
@@ -132,6 +138,8 @@ UNIMPLEMENTED_CLAUSES = GROUP_CLAUSES | {
     "7.9.1",
     "7.9.3",
     "7.9.4",
+    "7.9.6",
+    "7.9.8",
     "7.9.9",
 }
 """Clauses that the JavaScript peer omits: mDNS, held-out evaluation, neural networks, set-valued
@@ -149,6 +157,24 @@ def test_js_peer_reaches_every_level(tmp_path: Path) -> None:
         if outcome.behaviour is Behaviour.UNIMPLEMENTED and not lacks_extension(outcome)
     ]
     assert {outcome.case.clause for outcome in missing} == UNIMPLEMENTED_CLAUSES
+
+
+@pytest.mark.timeout(900)
+def test_js_peer_passes_the_cases_of_the_training_level(tmp_path: Path) -> None:
+    selected = [case for case in cases() if find_level(case) is TRAINING]
+    managed = ManagedRun(Program(COMMAND), create_daemon, tmp_path, 20.0, jobs=2, is_strict=True)
+    outcomes = list(managed.run(selected))
+    assert len(outcomes) == len(selected) > 20
+    assert [f"{each.case.id}: {each.says}" for each in outcomes if not each.is_passed] == []
+
+
+def test_target_of_another_network_is_told_so(tmp_path: Path, capsys) -> None:
+    assert main(["conformance", "prepare", str(tmp_path / "kit")]) == 0
+    with JavaScriptPeer(prepare_folder(make_kit(), tmp_path / "other")) as js_peer:
+        target = f"127.0.0.1:{js_peer.port}"
+        arguments = ["run", str(tmp_path / "kit"), "--target", target, "--only", "3.3.1/1"]
+        assert main(["conformance", *arguments]) == 2
+    assert "another network" in capsys.readouterr().err
 
 
 def test_js_stdio_passes_one_case_per_core_clause(tmp_path: Path) -> None:

@@ -4,8 +4,16 @@
 
 from __future__ import annotations
 
+import struct
+from hashlib import sha256
+from operator import attrgetter
+
+import numpy as np
+
 from protocol.cards.task_requirements import STORED_STATISTICS
-from protocol.membership.identity import Identity
+from protocol.cards.tasks import Target
+from protocol.exchange import Epoch
+from protocol.membership.identity import Identity, PeerId
 from protocol.messages import Fetch, Result
 from protocol.signed_envelopes import sign_card
 from protocol.stored_statistics import (
@@ -24,7 +32,9 @@ from protocol.tensors import Arrays, decode, encode
 from ..case import case
 from ..fixtures import ROWS, STATISTICS, Kit
 from ..peer_test_harness import Trial, Wire
+from ..reference_statistics import build_manifest
 from ..verdicts import Failed
+from . import weight_averaging
 from .exchange_fixtures import READY_S, check_arrays_close
 from .exchange_fixtures import ROWS as OURS
 from .task_fixtures import OWNER, TaskFixture, accept_task
@@ -52,7 +62,7 @@ def sign_statistics(
     t: Trial, fixture: TaskFixture, signer: Identity, arrays: Arrays
 ) -> StatisticsCard:
     content = DeviceStatistics(
-        fixture.id, 1, int(t.kit.now), SHARED, encode(STATISTICS, arrays, "f64", None)
+        fixture.id, 1, int(t.kit.now), SHARED, encode(build_manifest(arrays), arrays, "f64", None)
     )
     return StatisticsCard(sign_card(STATISTICS_CARD, content.encode(), signer.key))
 
@@ -105,6 +115,32 @@ def result_is_the_mean(t: Trial) -> None:
     check_arrays_close(
         decode(STATISTICS, wire.receive_payload(xid, result.size), "f64"), expected, "the result"
     )
+
+
+@case("19.1.4", "the weights follow each new merge, also into a lower epoch", profile=OWNER)
+def weights_follow_merges(t: Trial) -> None:
+    wire = t.handshake(needs=(STORED_STATISTICS,))
+    fixture = accept_task(
+        t,
+        weight_averaging.ROWS,
+        model="logistic",
+        target=Target("y", weight_averaging.CLASSES),
+        stores_statistics=True,
+        needs=(STORED_STATISTICS,),
+    )
+    about = fixture.part_spec("weights", weight_averaging.WEIGHTS, fixture.task.encoding)
+    exchange = fixture.make_exchange(about, weight_averaging.ZERO_WEIGHTS)
+    expect_index(wire, fixture)
+    # All cards have the same number, so the starters decide the order of the epochs, at random.
+    highest = exchange.epoch = Epoch(0, exchange.me.peer)
+    while exchange.epoch >= highest:
+        highest = exchange.epoch
+        statistics = weight_averaging.compute_statistics(weight_averaging.NEARBY)
+        signer = offer_statistics(t, fixture, wire, statistics | {"starter": np.array(0.0)})
+        entries = sorted(wait_for_index(wire, fixture, signer.peer).entries, key=attrgetter("peer"))
+        names = b"".join(e.peer + struct.pack(">QQ", e.number, e.signed) for e in entries)
+        exchange.epoch = Epoch(max(e.number for e in entries), PeerId(sha256(names).digest()))
+        exchange.peek_state()
 
 
 @case("19.2.1", "malformed messages about stored statistics are skipped", profile=OWNER)

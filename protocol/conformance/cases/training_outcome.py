@@ -122,15 +122,6 @@ def expect_pooled_accuracy(t: Trial, task: LiveTask, phase: str) -> None:
         except Failed as failure:
             complaint = str(failure)
             last_miss = number
-        print(
-            "DBG",
-            phase,
-            number,
-            count_exchanges(task),
-            round(t.clock()),
-            last_miss == number and complaint,
-            file=open("/tmp/i107/dbg.log", "a"),
-        )
         if number == last_miss + 2:
             return
     raise Failed(f"{phase}, {complaint}")

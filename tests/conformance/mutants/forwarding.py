@@ -48,4 +48,32 @@ FORWARDING_MUTANTS = (
         "for message in messages]",
         ("23.3.5",),
     ),
+    Mutant(
+        "credit-is-absolute",
+        "protocol/forwarding/flow_control.py",
+        "min(self.credit_bytes + size_bytes, MAX_WINDOW_BYTES)",
+        "min(size_bytes, MAX_WINDOW_BYTES)",
+        ("23.3.3",),
+    ),
+    Mutant(
+        "credit-one-way",
+        SWITCH,
+        "        if grant_bytes:\n",
+        "        if grant_bytes and (sender is stream.source or not stream.is_forwarded):\n",
+        ("23.3.3",),
+    ),
+    Mutant(
+        "forwards-to-last-hop",
+        COORDINATOR,
+        "self._find_hop(path[position + 1])",
+        "self._find_hop(path[-1])",
+        ("23.3.1",),
+    ),
+    Mutant(
+        "no-streams-to-itself",
+        COORDINATOR,
+        "self.context.me not in path[1:]",
+        "self.context.me not in path[1:-1]",
+        ("23.3.1",),
+    ),
 )

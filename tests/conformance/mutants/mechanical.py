@@ -34,7 +34,7 @@ SWAPS = {
 }
 
 OPERATOR = re.compile(r"(?<= )(?:[-+]=?|[*/]|[<>]=?|[=!]==|&&|\|\|)(?= |$)|\b(?:true|false)\b")
-INTEGER = re.compile(r"(?<![\w.])(?<!e-)(?:0x[\da-f]+|\d[\d_]*)(?=n?\b)(?!\.)")
+INTEGER = re.compile(r"(?<![\w.])(?<!e-)(?:0x[\da-f]+|\d+(?:_\d+)*)(?=n?\b)(?!\.)")
 DECIMAL = re.compile(r"(?<![\w.])\d+(?:\.\d+|e-\d+)")
 STATEMENT = re.compile(r"(?<=  )(?!const |let |return\b)[a-z].*;$")
 NOT_CODE = re.compile(r'^\s*(?:/?\*|import ).*|"[^"]*"|`[^`]*`|//.*')

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from .absent_devices import ABSENT_DEVICE_MUTANTS
 from .device_counts import DEVICE_COUNT_MUTANTS
+from .discovery import DISCOVERY_MUTANTS
 from .forwarding import FORWARDING_MUTANTS
 from .group_runs import GROUP_RUN_MUTANTS
 from .membership import MEMBERSHIP_MUTANTS
@@ -630,4 +631,5 @@ MUTANTS = (
     *GROUP_RUN_MUTANTS,
     *SUBMODEL_MUTANTS,
     *ABSENT_DEVICE_MUTANTS,
+    *DISCOVERY_MUTANTS,
 )

@@ -1,4 +1,4 @@
-"""Every mutant of the JavaScript peer fails a case that restarts it."""
+"""Every mutant of the JavaScript peer fails a case of its own clause."""
 
 import os
 import re
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from peer.cli.conformance_daemon import create_daemon
-from protocol.conformance.case import Role
+from protocol.conformance.case import PROFILES, Role
 from protocol.conformance.cases import cases
 from protocol.conformance.managed_runs import ManagedRun
 from protocol.conformance.runner import select_cases
@@ -19,20 +19,22 @@ from protocol.conformance.verdicts import Behaviour
 
 from ...interop.javascript_peer import SOURCE
 from .javascript import JAVASCRIPT_MUTANTS
+from .javascript_mistakes import JAVASCRIPT_MISTAKES
 
 CONCURRENCY = 4
 """Number of mutants to run in parallel. Cases spend most of their time waiting."""
 
 
-def find_failure(mutant, folder):
+def find_failure(mutant, profiles, folder):
     """Return the outcome of the first case that the mutant fails, or None if it survives."""
     source = shutil.copytree(SOURCE, folder / "js")
-    file = source / Path(mutant.file).name
-    text = file.read_text(encoding="utf-8")
-    file.write_text(text.replace(mutant.old, mutant.new), encoding="utf-8")
+    for edit in mutant.edits:
+        file = source / Path(edit.file).name
+        text = file.read_text(encoding="utf-8")
+        file.write_text(text.replace(edit.old, edit.new), encoding="utf-8")
     program = Program(["node", f"--openssl-config={source}/tickets.cnf", f"{source}/main.js"])
     run = ManagedRun(program, create_daemon, folder, timeout_s=10.0, is_strict=True)
-    selected = select_cases(cases(), ["restart"], Role.LISTENER, mutant.clauses)
+    selected = select_cases(cases(), profiles, Role(mutant.role), mutant.clauses)
     with closing(run.run(selected)) as outcomes:
         for outcome in outcomes:
             if outcome.behaviour is Behaviour.FAILED:
@@ -41,13 +43,20 @@ def find_failure(mutant, folder):
 
 
 @pytest.mark.timeout(900)
-def test_each_mutant_fails_a_case_across_a_restart(tmp_path):
+@pytest.mark.parametrize(
+    ("mutants", "profiles"),
+    [(JAVASCRIPT_MUTANTS, ["restart"]), (JAVASCRIPT_MISTAKES, PROFILES)],
+    ids=["across a restart", "ordinary mistakes"],
+)
+def test_each_mutant_fails_a_case_of_its_clause(mutants, profiles, tmp_path):
     """MUTANTS and MUTANT_STEP select mutants as in test_mutants.py."""
     pattern = os.environ.get("MUTANTS", ".*")
-    chosen = [mutant for mutant in JAVASCRIPT_MUTANTS if re.fullmatch(pattern, mutant.name)]
+    chosen = [mutant for mutant in mutants if re.fullmatch(pattern, mutant.name)]
     chosen = chosen[:: int(os.environ.get("MUTANT_STEP", "1"))]
     with ThreadPoolExecutor(CONCURRENCY) as pool:
-        failures = pool.map(lambda mutant: find_failure(mutant, tmp_path / mutant.name), chosen)
+        failures = pool.map(
+            lambda mutant: find_failure(mutant, profiles, tmp_path / mutant.name), chosen
+        )
     survivors = [
         mutant.name for mutant, failure in zip(chosen, failures, strict=True) if not failure
     ]

@@ -26,4 +26,18 @@ TRAINING_RUN_MUTANTS = (
         "Contributor(link.peer, sequence, False)",
         ("7.9.9",),
     ),
+    Mutant(
+        "departure-keeps-run",
+        SYNC,
+        "if not (run.is_damaged or tracker.weights.has_departures):",
+        "if not run.is_damaged:",
+        ("7.9.8",),
+    ),
+    Mutant(
+        "subtracts-control-change",
+        "peer/core/model_state/sgd_replica.py",
+        "value + control_change[name]",
+        "value - control_change[name]",
+        ("7.9.6",),
+    ),
 )

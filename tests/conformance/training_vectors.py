@@ -1,36 +1,99 @@
-"""Test vectors for gossip training of a built-in model (SPEC 7.5) and of custom models (SPEC 14.10).
+"""Generate the vectors of gossip training: `python -m tests.conformance.training_vectors`.
 
-The arithmetic follows the text of the specification and shares no code with the daemon.
+They cover a built-in model (SPEC 7.5) and custom models (SPEC 14.10). The arithmetic follows the
+text of the specification and shares no code with the daemon. The files are stored, so that a change
+to a rule on which released peers depend shows in a diff.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Final
 
 import numpy as np
 from msgspec.structs import replace
 
-from .fixtures import Kit
-from .reference_statistics import Floats, compute_result
-from .reference_training import ReferenceTrainer, Scale, split_weights
-from .sample_tables import describe_open_task, format_table, make_table
-from .statistics_vectors import round_arrays
-from .vector_records import (
-    CustomExchangeVector,
-    CustomPayloadVector,
-    CustomTensor,
-    CustomUpdateVector,
-    ExchangeSide,
-    TrainingStep,
-    TrainingVector,
-)
+import protocol.conformance
+from protocol.conformance.fixtures import Kit
+from protocol.conformance.reference_statistics import Floats, compute_result
+from protocol.conformance.reference_training import ReferenceTrainer, Scale, split_weights
+from protocol.conformance.sample_tables import describe_open_task, format_table, make_table
+from protocol.conformance.statistics_vectors import round_arrays
+from protocol.conformance.vector_records import Record
+from protocol.conformance.vectors import MADE_AT, SEED, encode_file
+from protocol.tensors import Array, Arrays
+
+FOLDER: Final = Path(protocol.conformance.__file__).with_name("stored_vectors")
+
+
+class TrainingStep(Record, frozen=True):
+    action: str
+    given: Arrays
+    weights: Arrays
+    control: Arrays
+    average: Arrays
+
+
+class TrainingVector(Record, frozen=True):
+    card: bytes
+    csv: str
+    statistics: Arrays
+    steps: list[TrainingStep]
+
+
+class CustomTensor(Record, frozen=True):
+    size: int
+    role: str | None = None
+
+
+class CustomPayloadVector(Record, frozen=True):
+    tensors: tuple[CustomTensor, ...]
+    bits: int
+    exact_parts: bool
+    part: str
+    initial: tuple[float, ...]
+    payload: bytes
+    ends: Array
+    digest: bytes
+
+
+class ExchangeSide(Record, frozen=True):
+    round: int
+    weight: int
+    exchanges: int
+    concurrent: int
+    resets: int
+    age: int | None = None
+
+
+class CustomExchangeVector(Record, frozen=True):
+    own: ExchangeSide
+    other: ExchangeSide
+    weights: Array
+    control: Array
+    sent: Array
+    received: Array
+    new_weights: Array
+    new_control: Array
+
+
+class CustomUpdateVector(Record, frozen=True):
+    previous_weight: int
+    weight: int
+    contributors: int
+    weights: Array
+    control: Array
+    update: Array
+    new_weights: Array
+    new_control: Array
+
 
 BLOCK_SIZE: Final = 32_768
 GROUP_SIZE: Final = 256
 EXACT_SIZE: Final = 4096
-"""The values in a block, those that share a scale, and the most that `exact_parts` sends exactly."""
+"""The values in a block, those that share a scale, and the most in an exact tensor."""
 
 SMALL_TENSORS: Final = (CustomTensor(EXACT_SIZE), CustomTensor(EXACT_SIZE + 1))
 LARGE_TENSORS: Final = (CustomTensor(5), CustomTensor(3, "buffer"), CustomTensor(BLOCK_SIZE + 300))
@@ -190,3 +253,18 @@ def iter_custom_update_vectors() -> Iterator[CustomUpdateVector]:
 
 def _round(values: Floats) -> Floats:
     return values.round(9) + 0.0
+
+
+def generate_files() -> dict[str, bytes]:
+    content = {
+        "training.json": iter_training_vectors(Kit(MADE_AT, SEED)),
+        "custom-payloads.json": iter_custom_payload_vectors(),
+        "custom-exchanges.json": iter_custom_exchange_vectors(),
+        "custom-updates.json": iter_custom_update_vectors(),
+    }
+    return {name: encode_file(list(vectors)) for name, vectors in content.items()}
+
+
+if __name__ == "__main__":
+    for name, text in generate_files().items():
+        (FOLDER / name).write_bytes(text)
