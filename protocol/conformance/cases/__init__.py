@@ -11,6 +11,7 @@ from . import (  # noqa: F401
     averaging_responder,
     beside_daemons,
     boundaries,
+    card_limits,
     certificate_renewal,
     certificates,
     connection_states,

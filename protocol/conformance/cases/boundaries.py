@@ -20,7 +20,7 @@ from .task_fixtures import OWNER, accept_task
 NUMBERS: Final = (9, 10, 99, 100, 127, 128, 255, 256, 9_999, 10_000, 32_767, 32_768, 65_535, 65_536)
 """Ascending numbers that the bound of SPEC 5.1.4 allows on the first day of a task."""
 
-SEQUENCES: Final = (9, 10, 2**31 - 1, 2**31, 2**32, 2**53, 2**53 + 1, 2**63 - 1, 2**63)
+SEQUENCES: Final = (0, 9, 10, 2**31 - 1, 2**31, 2**32, 2**53, 2**53 + 1, 2**63 - 1, 2**63)
 
 TEXT: Final = "Zürich 東京 🌲 " * 2 + "é"
 """Characters of one to four bytes. There are fewer than 32, but more bytes, so the two lengths

@@ -42,7 +42,7 @@ class TaskFields(TypedDict, total=False):
     thresholds: dict[str, int]
     network: bytes
     ends: int | None
-    settings: dict[str, int | str]
+    settings: dict[str, float | str | list[int]]
     is_evaluated: bool
     needs: Sequence[str] | None
     updates: str
