@@ -47,9 +47,9 @@ VARIED_TABLE: Final = make_table("target", N_ROWS, CLASSES)
 rows, in which the columns of the copies are constant and lose their weights.
 """
 
-TOLERANCES: Final = {"f32": 1e-4, "int8": 0.06}
+TOLERANCES: Final = {"f32": 1e-4, "int8": 0.1}
 """The accepted error in each encoding. In int8, the weights are rounded both before and after the
-update, in steps of up to 0.02.
+update, in steps of up to 0.04.
 """
 
 
@@ -86,19 +86,35 @@ class TrainingProbe:
     def read_weights(self) -> Floats:
         return stack_weights(self.prepare(self.expected.weights).peek_state())
 
-    def exchange(self, distance: float = 1.0, weight: int = 100) -> None:
-        """Exchange weights that differ from the tested peer's by about `distance`, in both
-        directions, and advance `expected` to the end of the next local update.
+    def exchange(self, weight: int = 100, *, is_echo: bool = False) -> None:
+        """Exchange weights, and advance `expected` to the end of the next local update.
+
+        An echo returns the tested peer's own weights, so its control variate stays the same. Any
+        other exchange undoes its training, so that the next gradients are large.
         """
-        theirs = self.read_weights()
-        pattern = np.sin(np.arange(theirs.size) + self.expected.n_exchanges) + 0.5
-        exchange = self.prepare(theirs + distance * pattern.reshape(theirs.shape), weight)
+        ours = self.read_weights()
+        if not is_echo:
+            pattern = np.sin(np.arange(ours.size) + self.expected.n_exchanges) + 0.5
+            ours = pattern.reshape(ours.shape) - ours
+        exchange = self.prepare(ours, weight)
         offered, digest = exchange.swap()
         exchange.commit(digest)
         self.expected.weights = stack_weights(offered)
         difference = stack_weights(exchange.ours) - self.expected.weights
         self.expected.apply_exchange(weight / (weight + N_ROWS) * difference)
         self.expected.train()
+
+    def check_first_weights(self) -> None:
+        """Check the magnitude of the weights before any exchange, and adopt them as `expected`.
+
+        They are not known exactly, because a peer may have trained alone for a while.
+        """
+        self.expected.train()
+        expected = np.linalg.norm(self.expected.weights)
+        self.expected.weights = self.read_weights()
+        norm = np.linalg.norm(self.expected.weights)
+        if not expected / 3 < norm < 3 * expected:
+            raise Failed(f"the first weights have the norm {norm:.3g}, not about {expected:.3g}")
 
     def check_weights(self, what: str) -> None:
         """Raise Failed unless the tested peer offers the expected weights."""
@@ -125,13 +141,8 @@ def check_layout(encoding: str, t: Trial) -> None:
     # Both sides have the same rows, one of each class. Almost any training separates them.
     table = make_table("layout", len(CLASSES), CLASSES)
     probe = TrainingProbe(t, table, table, encoding)
+    probe.check_first_weights()
     model = probe.expected
-    model.train()
-    expected_norm = np.linalg.norm(model.weights)
-    model.weights = probe.read_weights()
-    norm = np.linalg.norm(model.weights)
-    if not expected_norm / 3 < norm < 3 * expected_norm:
-        raise Failed(f"the decoded weights have the norm {norm:.3g}, not about {expected_norm:.3g}")
     if (model.predict() != model.labels).any():
         raise Failed(
             f"the decoded weights give the target's rows the classes {model.predict()}, not {model.labels}"
@@ -172,14 +183,15 @@ def implausible_weights(t: Trial) -> None:
 @case("7.5.1", "a local update of constant columns follows the mean loss", profile=OWNER)
 def mean_loss(t: Trial) -> None:
     probe = TrainingProbe(t, partner=COPIES)
-    probe.exchange(distance=0.0)
+    probe.check_first_weights()
+    probe.exchange(is_echo=True)
     probe.check_weights("after a local update")
 
 
 @case("7.5.2", "a local update uses the scale of the pooled statistics", profile=OWNER)
 def pooled_scale(t: Trial) -> None:
     probe = TrainingProbe(t)
-    probe.exchange(distance=0.0)
+    probe.exchange(is_echo=True)
     probe.check_weights("after a local update")
 
 
@@ -237,7 +249,7 @@ def control_variate_rescaled(t: Trial) -> None:
     probe.exchange()
     probe.read_weights()  # The local update must be complete before the scale changes.
     probe.expected.rescale(probe.begin_epoch(NEWCOMER_TABLE))
-    probe.exchange(distance=0.0)
+    probe.exchange(is_echo=True)
     check_class_means(probe.read_weights(), probe.expected.weights, "after a local update")
 
 
@@ -253,5 +265,5 @@ def drift_subtracted(t: Trial) -> None:
     about = probe.fixture.part_spec("drift", build_manifest(ours), "f32")
     converge(t, replace(probe.link, about=about, xid=t.kit.xid(), ours=ours))
     probe.expected.control = probe.expected.control / 4
-    probe.exchange(distance=0.0)
+    probe.exchange(is_echo=True)
     check_class_means(probe.read_weights(), probe.expected.weights, "after a local update")

@@ -3,7 +3,7 @@
     python -m tests.conformance.mutants.measure results.jsonl --seed 2 --count 60
 
 Each mutant runs on a virtual LAN of its own, which has no route out. The kit runs in three
-passes: the scripted cases of the sections that the changed file cites, their cases beside daemons,
+passes: the scripted cases of the sections that comments near the change cite, the rest of their level,
 and all other cases. Every result is appended to the file, and a repeated command resumes from
 there. A survivor takes a full check, so this does not run in CI.
 """
@@ -14,6 +14,7 @@ import re
 import shutil
 import tempfile
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -21,6 +22,7 @@ from pathlib import Path
 from peer.client import subprocesses
 from protocol.conformance.case import Role
 from protocol.conformance.cases import cases
+from protocol.conformance.levels import MEMBER, find_level
 from protocol.conformance.report import load_run
 from protocol.conformance.runner import matches_filter
 from scenarios.lan import Lan
@@ -62,22 +64,17 @@ def find_failure(source, selected):
     return f"{last.case.id} {last.behaviour.value}: {last.says[:300]}"
 
 
-def split_cases(file):
-    """Return the cases of each pass, for a change to this file."""
-    sections = list_cited_sections(file)
-    scripted = []
-    live = []
-    others = []
-    for case in cases():
-        if case.role is Role.RELAYED:
-            continue
-        if not any(matches_filter(case, section) for section in sections):
-            others.append(case)
-        elif case.role is Role.PARTICIPANT:
-            live.append(case)
-        else:
-            scripted.append(case)
-    return [scripted, live, others]
+def split_cases(change):
+    """Return the cases of each pass."""
+    sections = list_cited_sections(change)
+    available = [case for case in cases() if case.role is not Role.RELAYED]
+    cited = [case for case in available if any(matches_filter(case, each) for each in sections)]
+    likely = [case for case in cited if case.role is not Role.PARTICIPANT]
+    # A file that cites no section with a level is probably used by every member.
+    [(level, _)] = Counter(filter(None, map(find_level, cited))).most_common(1) or [(MEMBER, 0)]
+    remaining = [case for case in available if case not in likely]
+    related = [case for case in remaining if find_level(case) is level]
+    return [likely, related, [case for case in remaining if case not in related]]
 
 
 def judge(change, n_passes, max_passes):
@@ -87,7 +84,7 @@ def judge(change, n_passes, max_passes):
     with tempfile.TemporaryDirectory() as folder:
         source = shutil.copytree(SOURCE, Path(folder) / "js")
         (source / change.file).write_text(change.apply(), encoding="utf-8")
-        for selected in split_cases(change.file)[n_passes:max_passes]:
+        for selected in split_cases(change)[n_passes:max_passes]:
             n_passes += 1
             failure = find_failure(source, selected)
             if failure is not None:

@@ -33,6 +33,8 @@ SWAPS = {
     "false": "true",
 }
 
+NEARBY_LINES = 25
+
 OPERATOR = re.compile(r"(?<= )(?:[-+]=?|[*/]|[<>]=?|[=!]==|&&|\|\|)(?= |$)|\b(?:true|false)\b")
 INTEGER = re.compile(r"(?<![\w.])(?<!e-)(?:0x[\da-f]+|\d+(?:_\d+)*)(?=n?\b)(?!\.)")
 DECIMAL = re.compile(r"(?<![\w.])\d+(?:\.\d+|e-\d+)")
@@ -101,10 +103,17 @@ def has_valid_syntax(source):
     return subprocess.run(command, input=source.encode(), capture_output=True).returncode == 0
 
 
-def list_cited_sections(file):
-    """Return the sections and chapters of the specification that a file's comments cite."""
-    text = (SOURCE / file).read_text(encoding="utf-8")
-    comments = " ".join(COMMENT.findall(text))
+def list_cited_sections(change):
+    """Return the sections and chapters of the specification that comments cite near a change or
+    at the top of its file. If there are none, return those of the whole file.
+    """
+    lines = (SOURCE / change.file).read_text(encoding="utf-8").split("\n")
+    nearby = lines[max(change.line - NEARBY_LINES, 0) : change.line + NEARBY_LINES]
+    return find_citations(lines[:3] + nearby) or find_citations(lines)
+
+
+def find_citations(lines):
+    comments = " ".join(COMMENT.findall("\n".join(lines)))
     sections = set(SECTION.findall(comments))
     for chapter, first, last in re.findall(r"(\d+)\.(\d+) to \1\.(\d+)", comments):
         sections.update(f"{chapter}.{number}" for number in range(int(first), int(last)))
