@@ -22,7 +22,7 @@ Table = list[dict[str, Any]]
 CLASSES: Final = ("2", "10", "33")
 """Labels whose order on a card, by value, differs from their order as text."""
 
-CATEGORIES: Final = ("pump", "Lüfter", "弁")
+CATEGORIES: Final = ("pump", "lüfter", "弁")
 
 WIDE_COLUMNS: Final = 260
 """A number of columns at which the statistics of `ridge` need two chunks."""
@@ -32,7 +32,7 @@ COLUMNS: Final = (
     Column("load", False),
     Column("drift", True),
     Column("kind: pump", False, source="kind", texts=("pump",)),
-    Column("kind: other", False, source="kind", texts=("pump", "Lüfter"), is_other=True),
+    Column("kind: other", False, source="kind", texts=("pump", "lüfter"), is_other=True),
     Column("seen: years", False, source="seen", part="years"),
 )
 
