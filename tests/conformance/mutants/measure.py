@@ -2,16 +2,19 @@
 
     python -m tests.conformance.mutants.measure results.jsonl --seed 2 --count 60
 
-Each mutant runs on a virtual LAN of its own, which has no route out. The kit runs in three
-passes: the scripted cases of the sections that comments near the change cite, the rest of their level,
-and all other cases. Every result is appended to the file, and a repeated command resumes from
-there. A survivor takes a full check, so this does not run in CI.
+The tool restarts itself on a virtual LAN, which has no route out. The kit runs in three passes: the
+scripted cases of the sections that comments near the change cite, the rest of their level, and all
+other cases. Every result is appended to the file, and a repeated command resumes from there. A
+survivor takes a full check, so this does not run in CI.
 """
 
 import argparse
 import json
+import multiprocessing
+import os
 import re
 import shutil
+import sys
 import tempfile
 import time
 from collections import Counter
@@ -19,18 +22,22 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from peer.client import subprocesses
+import chinwag
 from protocol.conformance.case import Role
 from protocol.conformance.cases import cases
 from protocol.conformance.levels import MEMBER, find_level
 from protocol.conformance.report import load_run
 from protocol.conformance.runner import matches_filter
-from scenarios.lan import Lan
+from scenarios.lan import KEEPER_ENV_VAR, Lan
 
 from ...interop.javascript_peer import SOURCE
 from .mechanical import draw_changes, list_cited_sections
 
-CHECK_TIMEOUT_S = 3600
+# Importing the kit takes longer than most mutants need to be caught, so it is imported only once.
+CONTEXT = multiprocessing.get_context("forkserver")
+CONTEXT.set_forkserver_preload(
+    ["chinwag", "peer.cli.conformance", "peer.cli.conformance_daemon", "protocol.conformance.cases"]
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +50,13 @@ class Result:
     seconds: int
 
 
+def run_check(arguments, log):
+    with log.open("wb") as file:
+        os.dup2(file.fileno(), 1)
+        os.dup2(file.fileno(), 2)
+    sys.exit(chinwag.main(["conformance", "check", *arguments]))
+
+
 def find_failure(source, selected):
     """Run cases against the peer in the folder `source`, and describe the first failure."""
     if not selected:
@@ -52,13 +66,14 @@ def find_failure(source, selected):
     peer = f"node --openssl-config={source}/tickets.cnf {source}/main.js"
     arguments = ["--peer", peer, "--extensions", "--strict", "--fail-fast", "--out", str(report)]
     arguments += [f"--only={case.id}" for case in selected]
-    command = subprocesses.command_line("chinwag", "conformance", "check", *arguments)
-    with Lan(1) as lan:
-        done = lan.hosts[0].run(command, timeout=CHECK_TIMEOUT_S, env=subprocesses.environment())
-    if done.returncode == 0:
+    log = source / "check.log"
+    process = CONTEXT.Process(target=run_check, args=(arguments, log))
+    process.start()
+    process.join()
+    if process.exitcode == 0:
         return None
     if not report.exists():
-        return done.stderr.strip()[-300:]
+        return log.read_text(encoding="utf-8").strip()[-300:]
     _, outcomes = load_run(report.read_text(encoding="utf-8"))
     last = outcomes[-1]
     return f"{last.case.id} {last.behaviour.value}: {last.says[:300]}"
@@ -81,7 +96,7 @@ def judge(change, n_passes, max_passes):
     """Run the kit on a mutant that has survived `n_passes` passes."""
     began = time.monotonic()
     failure = None
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
         source = shutil.copytree(SOURCE, Path(folder) / "js")
         (source / change.file).write_text(change.apply(), encoding="utf-8")
         for selected in split_cases(change)[n_passes:max_passes]:
@@ -113,6 +128,10 @@ def parse_arguments():
 
 def main():
     options = parse_arguments()
+    if KEEPER_ENV_VAR not in os.environ:
+        with Lan(1) as lan:
+            command = [sys.executable, "-m", __spec__.name, *sys.argv[1:]]
+            sys.exit(lan.hosts[0].popen(command).wait())
     changes = draw_changes(options.seed, options.count)
     known = read_results(options.results)
 
