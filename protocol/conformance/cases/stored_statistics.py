@@ -141,6 +141,7 @@ def weights_follow_merges(t: Trial) -> None:
         names = b"".join(e.peer + struct.pack(">QQ", e.number, e.signed) for e in entries)
         exchange.epoch = Epoch(max(e.number for e in entries), PeerId(sha256(names).digest()))
         exchange.peek_state()
+        exchange.wire.expect_alive()  # The next merge must not overtake the end of this exchange.
 
 
 @case("19.2.1", "malformed messages about stored statistics are skipped", profile=OWNER)
