@@ -8,6 +8,7 @@ from typing import Final
 
 from protocol.exchange import Epoch
 from protocol.membership.identity import PeerId
+from protocol.messages import Ping, Pong
 
 from ..case import Level, case
 from ..peer_test_harness import Trial
@@ -40,6 +41,14 @@ def text_outside_ascii(t: Trial) -> None:
     for kind, card in cards.items():
         wire.send_messages(wrap_card(kind, card))
         expect_forwarded(observer, card, f"the {kind} with the text {TEXT!r}")
+
+
+@case("2.2.2", "an integer with its highest bit set is not negative", profile=RECORDS)
+def highest_bit(t: Trial) -> None:
+    wire = t.handshake()
+    wire.send_messages(wrap_card("record", t.kit.record(t.kit.new_member(), sequence=2**63)))
+    wire.send_messages(Ping())
+    wire.expect_any(Pong, f"PONG after a record with the sequence {2**63}")
 
 
 @case("5.1.2", "epochs compare as numbers, and their starters as unsigned bytes", profile=OWNER)

@@ -140,7 +140,7 @@ JAVASCRIPT_MISTAKES = (
         "tests/interop/js/encoding.js",
         "bytes.readBigUInt64BE()",
         "bytes.readBigInt64BE()",
-        ("6.5.2",),
+        ("2.2.2",),
     ),
     Mutant(
         "length-in-characters",
