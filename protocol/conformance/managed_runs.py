@@ -60,6 +60,14 @@ def _name_batch(case: Case) -> str:
     return case.profile
 
 
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """Cases that share a target, and their outcomes or the error that has ended them."""
+
+    cases: list[Case]
+    results: Queue[CaseOutcome | BaseException] = field(default_factory=Queue)
+
+
 @dataclass(slots=True)
 class ManagedRun:
     """Runs cases against an implementation, in `jobs` batches at a time. The peers keep their state
@@ -79,21 +87,24 @@ class ManagedRun:
     def run(self, cases: list[Case]) -> Generator[CaseOutcome]:
         """Yield the outcome of every case. Closing the generator kills all processes. Raises NotRun
         if the target does not start.
+
+        The outcomes come batch by batch. The first failure is then that of the earliest rule, and
+        not of whichever later case happened to reach its consequences first.
         """
-        batches = iter(split_into_batches(cases))
-        results: Queue[CaseOutcome | BaseException] = Queue()
+        batches = [Batch(batch) for batch in split_into_batches(cases)]
+        waiting = iter(batches)
         workers = [
-            Thread(target=self._work, args=(batches, results), daemon=True)
-            for _ in range(self.jobs)
+            Thread(target=self._work, args=(waiting,), daemon=True) for _ in range(self.jobs)
         ]
         for worker in workers:
             worker.start()
         try:
-            for _ in cases:
-                result = results.get()
-                if isinstance(result, BaseException):
-                    raise result
-                yield result
+            for batch in batches:
+                for _ in batch.cases:
+                    result = batch.results.get()
+                    if isinstance(result, BaseException):
+                        raise result
+                    yield result
             for worker in workers:
                 worker.join()
         finally:
@@ -101,19 +112,19 @@ class ManagedRun:
             for cleanup in list(self._cleanups):
                 cleanup.close()
 
-    def _work(
-        self, batches: Iterator[list[Case]], results: Queue[CaseOutcome | BaseException]
-    ) -> None:
-        try:
-            for batch in batches:
+    def _work(self, batches: Iterator[Batch]) -> None:
+        for batch in batches:
+            try:
                 with ExitStack() as cleanup:
                     self._cleanups.append(cleanup)
-                    for outcome in self._run_batch(batch, cleanup):
+                    for outcome in self._run_batch(batch.cases, cleanup):
                         if self._is_stopped.is_set():
                             return
-                        results.put(outcome)
-        except BaseException as error:  # The main thread raises it again.
-            results.put(error)
+                        batch.results.put(outcome)
+            except BaseException as error:  # The main thread raises it again.
+                batch.results.put(error)
+                if self._is_stopped.is_set():
+                    return
 
     def _run_batch(self, batch: list[Case], cleanup: ExitStack) -> Iterator[CaseOutcome]:
         kit = Kit(int(time.time()), secrets.token_bytes(16))

@@ -4,19 +4,26 @@ sign bit, and text outside ASCII.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
+from protocol.cards.task_notices import NOTICE, TaskNotice
+from protocol.cards.task_revisions import extend_task
+from protocol.cards.tasks import Target
 from protocol.exchange import Epoch
 from protocol.membership.identity import PeerId
 from protocol.messages import Ping, Pong
+from protocol.signed_envelopes import card_id, sign_card
 
 from ..case import Level, case
 from ..peer_test_harness import Trial
 from ..verdicts import Failed, Verdict
 from .dissemination import RECORDS, connect_observer, expect_forwarded, wrap_card
 from .exchange_fixtures import ROWS
+from .restarts.notices import make_classifier_exchange
 from .secagg.cohort_fixtures import start_new_task
-from .task_fixtures import OWNER, accept_task
+from .task_fixtures import OWNER, TaskFixture, accept_task
+from .task_notices import send_notices
 
 NUMBERS: Final = (9, 10, 99, 100, 127, 128, 255, 256, 9_999, 10_000, 32_767, 32_768, 65_535, 65_536)
 """Ascending numbers that the bound of SPEC 5.1.4 allows on the first day of a task."""
@@ -31,8 +38,7 @@ even need different headers.
 
 @case("2.2.1", "text outside ASCII is measured in bytes", profile=RECORDS)
 def text_outside_ascii(t: Trial) -> None:
-    # Without capabilities, the observer gets only the cards that the target finds canonical.
-    observer = connect_observer(t, capabilities=())
+    observer = connect_observer(t)
     wire = t.handshake(agent=TEXT)
     cards = {
         "record": t.kit.record(t.kit.new_member(), name=TEXT),
@@ -41,6 +47,21 @@ def text_outside_ascii(t: Trial) -> None:
     for kind, card in cards.items():
         wire.send_messages(wrap_card(kind, card))
         expect_forwarded(observer, card, f"the {kind} with the text {TEXT!r}")
+
+
+@case("2.2.1", "the target encodes text outside ASCII with its length in bytes", profile=OWNER)
+def encoded_text(t: Trial) -> None:
+    # Every peer encodes an amended card itself, and the card's id is the digest of those bytes.
+    rows = [(a, b, "ash" if y > 0 else "oak") for a, b, y in ROWS]
+    original = accept_task(t, rows, model="lda", target=Target("y", ("ash", "oak")), about=TEXT)
+    notice = TaskNotice(original.id, int(t.wall()), classes=("elm",))
+    send_notices(t, sign_card(NOTICE, notice.encode(), t.kit.new_member().key))
+    task = replace(extend_task(original.task, ["elm"], {}), amends=original.id)
+    task_id = card_id(sign_card("task", task.encode(), t.kit.founder.key))
+    try:
+        make_classifier_exchange(TaskFixture(t, task, task_id)).peek_state()
+    except Verdict as verdict:
+        raise Failed(f"a card with {TEXT!r} must have the id {task_id.hex()}: {verdict}") from None
 
 
 @case("2.2.2", "an integer with its highest bit set is not negative", profile=RECORDS)
