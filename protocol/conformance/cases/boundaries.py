@@ -9,19 +9,20 @@ from typing import Final
 
 from protocol.cards.task_notices import NOTICE, TaskNotice
 from protocol.cards.task_revisions import extend_task
-from protocol.cards.tasks import Target
+from protocol.cards.tasks import Column, Target
 from protocol.exchange import Epoch
 from protocol.membership.identity import PeerId
 from protocol.messages import Ping, Pong
 from protocol.signed_envelopes import card_id, sign_card
 
 from ..case import Level, case
+from ..fixtures import ROWS
 from ..peer_test_harness import Trial
+from ..reference_statistics import build_manifest
 from ..verdicts import Failed, Verdict
 from .dissemination import RECORDS, connect_observer, expect_forwarded, wrap_card
-from .exchange_fixtures import ROWS
 from .restarts.notices import make_classifier_exchange
-from .secagg.cohort_fixtures import start_new_task
+from .secagg.cohort_fixtures import RANGE, compute_statistics, make_distinct_rows, start_new_task
 from .task_fixtures import OWNER, TaskFixture, accept_task
 from .task_notices import send_notices
 
@@ -95,6 +96,19 @@ def cohort_order(t: Trial) -> None:
             cohort = cohort.next()
             cohort.roster = cohort.roster._replace(number=number)
             cohort.open()
+
+
+@case("5.9.8", "a mask of more than 65,536 bytes is one keystream", profile=OWNER)
+def long_mask(t: Trial) -> None:
+    columns = tuple(Column(f"x{index}", False, None, -RANGE, RANGE) for index in range(130))
+    rows = make_distinct_rows(t, [[*row[:2] * 65, row[2]] for row in ROWS])
+    statistics = compute_statistics(rows)
+    cohort = start_new_task(t, rows, columns=columns)
+    cohort.arrays = build_manifest(statistics)
+    for member in cohort.members:
+        member.inputs = statistics
+    cohort.check_input(cohort.collect(cohort.members[0]), statistics)
+    cohort.abort()
 
 
 @case("6.5.2", "sequences compare as unsigned 64-bit numbers", profile=RECORDS, level=Level.SHOULD)
