@@ -2,7 +2,7 @@
 
 The files are JSON, with bytes in lowercase hex, and `index.json` documents their fields. They are
 generated from fixed seeds, so each version of the reference implementation reproduces them byte for
-byte.
+byte. Those of gossip training are stored in `stored_vectors/`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from importlib.resources import files
 from operator import methodcaller
 from typing import Any, Final
 
@@ -113,6 +114,16 @@ ABOUT: Final[Mapping[str, str]] = {
     "digest `roster`. Both `steps` give each member's `inputs` and `masked` inputs and their `total`, as 8-byte little-endian words. "
     "The total of step 0 gives exactly these `moments`. Step 1 encodes the `statistics` as listed, with `fractional_bits`, or in limbs "
     "if that is null. `result` is what the members serve. SPEC 10.1, 10.2, 11.2, 11.3, 20.1.",
+    "training.json": "Gossip training of `logistic`: a task's `card`, a peer's table as `csv`, and the `statistics` that give the scale. "
+    "The `action` of each of the `steps` is train (a local update in which each batch is all rows), exchange (`given` is δ) or rescale "
+    "(`given` are the new statistics). `weights`, `control` and `average` are the state after it, to 10 digits. SPEC 7.5.",
+    "custom-payloads.json": "Gossip payloads of custom models: the `size` and `role` of the `tensors`, the card's `bits` and `exact_parts`, "
+    "the `part` and its `payload`. The initial weights repeat the float32 values of `initial`. `ends` are the first and the last decoded "
+    "weight, and `digest` is the SHA-256 of all of them as little-endian float32. SPEC 14.10.2.",
+    "custom-exchanges.json": "One side of an exchange of a custom model whose third value has a role: the headers `own` and `other`, its "
+    "`weights` and `control`, the decoded payloads `sent` and `received`, and `new_weights` and `new_control`. SPEC 14.10.5, 14.10.9.",
+    "custom-updates.json": "A round of the same model, among this many `contributors`: the peer's `previous_weight` and `weight`, its "
+    "`weights`, `control` and `update`, and `new_weights` and `new_control`. SPEC 14.10.6.",
 }
 
 
@@ -136,10 +147,12 @@ def generate_vectors() -> dict[str, bytes]:
         "statistics.json": list(iter_statistics_vectors(kit)),
         "sessions.json": list(iter_session_vectors(kit)),
     }
-    return {name: _encode_file(value) for name, value in content.items()}
+    generated = {name: encode_file(value) for name, value in content.items()}
+    stored = files("protocol.conformance").joinpath("stored_vectors").iterdir()
+    return generated | {file.name: file.read_bytes() for file in stored}
 
 
-def _encode_file(content: object) -> bytes:
+def encode_file(content: object) -> bytes:
     plain = msgspec.to_builtins(content, builtin_types=(bytes,), enc_hook=methodcaller("tolist"))
     text = json.dumps(plain, indent=1, ensure_ascii=False, default=bytes.hex)
     return text.encode() + b"\n"
