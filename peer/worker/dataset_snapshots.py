@@ -547,7 +547,7 @@ def _unpack_indices(packed: PackedArray) -> Indices:
 
 
 def _read_by_rules(read: Reader[T], settings: ReadSettings) -> tuple[T, Cells]:
-    """Call `read`, and tell it through the mapping if the rules of release 0.8.0 apply."""
+    """Call `read`, and tell it through the mapping if the rules of version 0.8 apply."""
     if settings.get("is_legacy"):
         settings = {**settings, "map": {**(settings.get("map") or {}), LEGACY_KEY: "yes"}}
     return read(settings)

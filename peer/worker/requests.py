@@ -49,7 +49,7 @@ class SnapshotSettings(TypedDict, total=False):
     keep_outliers: bool
     """True for rows that were released before tasks with secure aggregation clipped outliers."""
     is_legacy: bool
-    """True for rows that were released as 0.8.0 read them, if the present rules differ."""
+    """True for rows that were released as version 0.8 read them, if the present rules differ."""
 
 
 class ReadSettings(SnapshotSettings, total=False):

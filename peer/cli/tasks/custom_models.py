@@ -114,7 +114,7 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
     from protocol.custom_models.messages import CUSTOM
     from protocol.custom_models.task_definition import open_custom_task
 
-    from ...core.custom_models.training_run import describe_missing_devices, get_missing_key
+    from ...core.custom_models.training_run import describe_missing_devices
     from ...home.atomic_files import write_atomic
     from ...home.store import read_saved
 
@@ -153,7 +153,8 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
             "round": completed,
             "protocol": task.protocol,
         }
-        missing = json.loads(saved.values.get(CUSTOM, {}).get(get_missing_key(task_id), b"[]"))
+        stored = saved.values.get(CUSTOM, {}).get(f"missing/{task_id.hex()}", b"")
+        missing = stored.decode().splitlines()
         if missing:
             facts["missing_devices"] = missing
             out.print_info(f"{out.bad('warning')}: {describe_missing_devices(missing)}")

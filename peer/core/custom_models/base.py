@@ -9,7 +9,6 @@ changes; `advance` makes all decisions.
 from __future__ import annotations
 
 import hashlib
-import json
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
@@ -41,7 +40,7 @@ from ..persisted_records import StoreValue
 from .checkpoints import Checkpoint, StoreCheckpoint
 from .model_transfers import Transfers
 from .peer_messaging import Channel
-from .training_run import CustomRun, DeviceShare, get_missing_key
+from .training_run import CustomRun, DeviceShare
 
 MIN_TURN_S: Final = 0.03
 """Minimum seconds between turns. A round takes up to nine messages per link, of which four are
@@ -543,7 +542,8 @@ class RoundProtocol(ABC):
         if missing == self.run.missing:
             return []
         self.run.missing = missing
-        return [StoreValue(CUSTOM, get_missing_key(self.run.task_id), json.dumps(missing).encode())]
+        key = f"missing/{self.run.task_id.hex()}"
+        return [StoreValue(CUSTOM, key, "\n".join(missing).encode())]
 
     def save_if_best(self, progress: Progress) -> list[Action]:
         """Save the current weights as the best checkpoint if the training history `progress`

@@ -4,7 +4,6 @@ when such a task exists.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection
 from typing import TYPE_CHECKING, cast
 
@@ -32,7 +31,7 @@ from ..protocol_extension import Extension, NodeContext
 if TYPE_CHECKING:
     from .app_protocol import AppProtocol
     from .base import RoundProtocol
-    from .training_run import CustomRun, get_missing_key
+    from .training_run import CustomRun
 
 
 class CustomModels(Extension):
@@ -61,7 +60,7 @@ class CustomModels(Extension):
             run.gossip_record = values.get(run.gossip_key)
             run.checkpoint = saved.checkpoints.get(task)
             run.cluster = values.get(f"cluster/{task.hex()}", b"").decode()
-            run.missing = tuple(json.loads(values.get(get_missing_key(task), b"[]")))
+            run.missing = tuple(values.get(f"missing/{task.hex()}", b"").decode().splitlines())
             run.releases = int(values.get(f"releases/{task.hex()}", b"0"))
 
     def get_protocol(self, run: CustomRun) -> RoundProtocol:

@@ -281,11 +281,6 @@ class CustomRun:
         return TaskState("running", self.protocol.find_wait())
 
 
-def get_missing_key(task_id: bytes) -> str:
-    """Return the key of the stored value that holds `CustomRun.missing` as a JSON list."""
-    return f"missing/{task_id.hex()}"
-
-
 def describe_missing_devices(names: Sequence[str]) -> str:
     """Return the warning about the participants that a model lacks, with the remedy."""
     return (

@@ -28,8 +28,8 @@ never start with a space.
 KIND_KEY_SUFFIX: Final = ": readings"
 """Suffix of the key that says whether a series is a level, an amount, a total or an angle."""
 
-LEGACY_KEY: Final = "(read as 0.8.0)"
-"""A key that the store of snapshots adds to a mapping while it reads rows that release 0.8.0 or an
+LEGACY_KEY: Final = "(legacy reading)"
+"""A key that the store of snapshots adds to a mapping while it reads rows that version 0.8 or an
 earlier one has released. They must keep their values, because a change would need an approval.
 """
 

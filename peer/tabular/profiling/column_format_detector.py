@@ -162,7 +162,7 @@ class FormatDetector:
     is_declared_number: bool = False
     """True if the column is read as numbers however many of its cells are invalid."""
     is_legacy: bool = False
-    """True to let any single cell decide a format, as release 0.8.0 did."""
+    """True to let any single cell decide a format, as version 0.8 did."""
     is_text: bool = False
     codes: CellExamples = field(default_factory=CellExamples)
     """The cells that have the form of a code, such as 007."""

@@ -462,7 +462,7 @@ class ReleaseHistory:
             unused_ids = self.identify_file_rows(view, unused, ids)
             exposed.append(self._add_rows(_build_file_table(view, unused), unused_ids))
         exposed.append(self._add_rows(RowTable.from_cells(view.cells), ids))
-        # The forms of releases up to 0.8.0 lacked `isolable`, and their approvals are replayed too.
+        # The forms of versions up to 0.8 lacked `isolable`, and their approvals are replayed too.
         named = replace(change.counts, isolable=0)
         self.blocks.approve(np.concatenate(exposed), named.smallest_group)
 

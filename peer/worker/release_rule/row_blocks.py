@@ -25,7 +25,7 @@ SET_ASIDE: Final = -2
 """The block number of a row that a task with several targets has summed apart. It stays protected,
 but it hides no other row.
 
-Every negative number is treated alike. Releases up to 0.8.0 stored -1 for the rows of approved
+Every negative number is treated alike. Versions up to 0.8 stored -1 for the rows of approved
 corrections, without their groups.
 """
 

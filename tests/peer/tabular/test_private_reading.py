@@ -266,7 +266,7 @@ def test_one_cell_does_not_change_how_other_rows_are_read(tmp_path, rare_cell):
         for name, each in (("whole", rows), ("part", rows[1:]))
     ]
     mapping = {}
-    if rare_cell in (("level", "1,5"), ("seen", "01/13/2024")):
+    if rare_cell == ("seen", "01/13/2024"):
         with pytest.raises(DataError, match="With differential privacy, you must state") as refusal:
             load_split(make_private_task(), {"source": sources[0]})
         suggestion = refusal.value.next.split("   ")[0].split()[-1]
@@ -276,6 +276,15 @@ def test_one_cell_does_not_change_how_other_rows_are_read(tmp_path, rare_cell):
         for source in sources
     )
     assert count_changed_rows(whole, part) == 1
+
+
+def test_cells_that_would_decide_a_separator_need_the_owners_statement(tmp_path):
+    rows = make_rows(np.random.default_rng(1), ("level", "1,5"))
+    for index in range(1, 10):
+        rows[index]["level"] = f"{index},5"
+    source = write_source(tmp_path / "whole", rows, "csv")
+    with pytest.raises(DataError, match="With differential privacy, you must state"):
+        load_split(make_private_task(), {"source": source})
 
 
 def remove_first(rows, unit):
