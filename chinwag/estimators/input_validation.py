@@ -128,7 +128,7 @@ class InputValidationMixin:
         """Validate and encode rows for prediction. Missing values are accepted if the model family
         allows them in training.
         """
-        from ..networks import TaskNetwork  # That module imports this one.
+        from .daemon_backend import TaskNetwork  # That module imports this one.
 
         check_is_fitted(self, "model_")
         features = self._encode_for_predict(X)
