@@ -20,6 +20,7 @@ from protocol.model_registry import KINDS, ModelKind
 from ..caller_warnings import warn_caller
 from ..dataframe_encoding import FrameReader, _to_cells, build_frame_reader, find_non_numeric_column
 from . import task_from_arrays as inmemory
+from .daemon_backend import TaskNetwork
 from .parameter_checks import check_parameters, get_model_kind
 from .site_simulation import pop_site_column
 from .sklearn_model_wrapper import describe_estimator
@@ -128,8 +129,6 @@ class InputValidationMixin:
         """Validate and encode rows for prediction. Missing values are accepted if the model family
         allows them in training.
         """
-        from .daemon_backend import TaskNetwork  # That module imports this one.
-
         check_is_fitted(self, "model_")
         features = self._encode_for_predict(X)
         # Only the devices' own files are clipped in training. A simulation uses X as it is.
