@@ -58,10 +58,10 @@ class CheckOptions(SharedOptions):
     "--level",
     "levels",
     type=click.Choice(LEVEL_NAMES),
+    metavar="LEVEL",
     multiple=True,
     default=("secure",),
-    show_default=True,
-    help="Level to claim; repeatable. Both secure and training include open, which includes member.",
+    help="Level to claim; repeatable: member, open, secure (default) or training. The last two include open.",
 )
 @click.option(
     "--extensions",

@@ -108,14 +108,16 @@ def test_conformance_io_is_confined_to_listed_modules() -> None:
         if find_violations(path.read_text(encoding="utf-8"))
     }
     connections = {"broker.py", "transports.py", "runner.py", "cases/dialing.py", "cases/tls.py"}
+    connections |= {"forwarded_streams.py", "cases/discovery.py"}
     processes = {
         "managed_runs.py",
         "supervision.py",
         "targets.py",
         "live_network.py",
         "cases/beside_daemons.py",
+        "cases/training_outcome.py",
     }
-    inputs = {"case.py", "sample_tables.py"}
+    inputs = {"case.py", "sample_tables.py", "vectors.py", "cases/forwarding.py"}
     assert found == connections | processes | inputs
 
 

@@ -13,7 +13,7 @@ import numpy as np
 
 from protocol.backward_compat import LATER_CARDS
 from protocol.cards.task_notices import NOTICES
-from protocol.cards.tasks import Task, open_task
+from protocol.cards.tasks import open_built_in_task
 from protocol.messages import TaskCard
 from protocol.signed_envelopes import card_id
 
@@ -80,9 +80,7 @@ class LiveTask:
                 self.get_status(daemon)
             with self.observe() as wire:
                 message = wire.expect_matching(is_card, "the target to forward it")
-            card = open_task(message.card)[1]
-            assert isinstance(card, Task)
-            self.card = card
+            self.card = open_built_in_task(message.card)
 
         wait_until(check, "the task's card")
 
