@@ -77,6 +77,8 @@ def test_wheel_contains_all_modules_and_data_files(wheel: Path) -> None:
     expected |= {
         path.relative_to(ROOT).as_posix() for path in (ROOT / "protocol/spec").glob("*.md")
     }
+    vectors = ROOT / "protocol/conformance/stored_vectors"
+    expected |= {path.relative_to(ROOT).as_posix() for path in vectors.iterdir()}
     expected |= {
         "protocol/SPEC.md",
         "protocol/moved.toml",

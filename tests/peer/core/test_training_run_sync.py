@@ -117,7 +117,7 @@ def test_departed_device_is_forgotten_while_the_old_model_is_served(departure, s
     network.run(1.0)
     assert network.get_weights(0).run.number == 1
     assert network.predict_centres() == [0, 1, 2]
-    assert "departed" in network.get_coverage()["summary"]
+    assert "withdrawn rows" in network.get_coverage()["summary"]
     assert len(network.get_coverage()["devices"]) == 3
     network.run(15.0)
     assert network.get_weights(0).run.number == 1

@@ -272,7 +272,8 @@ def test_traffic_is_logged_and_contains_no_private_values(split_table):
     table.write(
         1,
         ward=np.where(np.arange(400) < 8, "isolation", "general"),
-        dose=np.where(is_outlier, 1e4, table.X[:, 0]),
+        # Without the offset, the outlier would be a gross error, which is clipped first.
+        dose=1000.0 + np.where(is_outlier, 1e4, table.X[:, 0]),
     )
     table.train(OPEN)
     table.predict(slice(5))
