@@ -41,7 +41,7 @@ class CheckOptions(SharedOptions):
     """The options of `chinwag conformance check`."""
 
     peer: str | None
-    levels: tuple[str, ...]
+    level: str
     has_extensions: bool
     stops_early: bool
     jobs: int
@@ -56,12 +56,10 @@ class CheckOptions(SharedOptions):
 )
 @click.option(
     "--level",
-    "levels",
-    type=click.Choice(LEVEL_NAMES),
+    type=click.Choice((*LEVEL_NAMES, "all")),
     metavar="LEVEL",
-    multiple=True,
-    default=("secure",),
-    help="Level to claim; repeatable: member, open, secure (default) or training. The last two include open.",
+    default="secure",
+    help="Level to claim: member, open, secure (default), training or all. Secure and training each include open.",
 )
 @click.option(
     "--extensions",
@@ -136,8 +134,10 @@ def _list_claimed_levels(options: CheckOptions) -> list[str]:
     """Return the names of the claimed levels and of those that they include, in their order."""
     from protocol.conformance.levels import LEVELS
 
-    claimed = {name for level in LEVELS if level.name in options.levels for name in level.names}
-    return [name for name in LEVEL_NAMES if name in claimed]
+    if options.level == "all":
+        return list(LEVEL_NAMES)
+    [claimed] = [level for level in LEVELS if level.name == options.level]
+    return [name for name in LEVEL_NAMES if name in claimed.names]
 
 
 def _select_stages(options: CheckOptions) -> dict[str, list[Case]]:
@@ -161,8 +161,7 @@ def _select_stages(options: CheckOptions) -> dict[str, list[Case]]:
             stages[stage].append(case)
             unused -= matching
     if unused:
-        claim = " or ".join(options.levels)
-        sentence = f"No case of the level {claim} matches {', '.join(sorted(unused))}."
+        sentence = f"No case of the level {options.level} matches {', '.join(sorted(unused))}."
         raise ControlError(sentence, "chinwag conformance check --extensions --dry-run", Exit.USAGE)
     return {name: selected for name, selected in stages.items() if selected}
 

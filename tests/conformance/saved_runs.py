@@ -29,8 +29,7 @@ def check_all_levels(folder, target, *options):
     """
     report = folder / "report.json"
     arguments = [
-        "--level=secure",
-        "--level=training",
+        "--level=all",
         "--strict",
         "--extensions",
         "--timeout",

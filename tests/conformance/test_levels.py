@@ -55,7 +55,7 @@ def test_secure_and_training_do_not_need_each_other(missing, other):
     [
         ([], ["member", "open", "secure"]),
         (["--level=training"], ["member", "open", "training"]),
-        (["--level=training", "--level=secure"], ["member", "open", "secure", "training"]),
+        (["--level=all"], ["member", "open", "secure", "training"]),
         (["--level=member", "--extensions"], ["member", "training", "extensions"]),
     ],
 )
