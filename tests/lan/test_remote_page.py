@@ -39,7 +39,7 @@ def test_remote_page_requires_password_and_local_api_stays_private(
     here, there = lan(2).hosts
     device = Device(here, tmp_path / "home")
     device.chinwag("init", "--name", "pi")
-    [settings] = re.findall(r"```toml\n\[control\]\n(.*?)```", MANUAL, re.DOTALL)
+    [settings] = re.findall(r"`\[control\]`.*?```toml\n(.*?)```", MANUAL, re.DOTALL)
     [command] = re.findall(r"^openssl req .*$", MANUAL, re.MULTILINE)
     config = device.home / "config.toml"
     config.write_text(
