@@ -48,7 +48,8 @@ def describe_suspect_cells(
     sentences += [cell.describe(participation.task.name) for cell in cells]
     fields: list[SuspectCellFields] = []
     for cell in cells:
-        key, value = cell.confirmation
+        value = f"{cell.value:.13g}"
+        key = f"{cell.column}:{value}"
         fields.append(
             {"location": cell.location, "column": cell.column, "key": key, "value": value}
         )

@@ -269,8 +269,8 @@ class SourceSize(ResponseModel, frozen=True):
 
 
 class SuspectCell(ResponseModel, frozen=True):
-    """A cell of this device that is probably an error. To confirm all values of its column, accept
-    the task with `key` mapped to `value`.
+    """A cell of this device that is probably an error. To confirm it, accept the task with `key`
+    mapped to `value`. To confirm all values of its column, map "COLUMN: outliers" to "keep".
     """
 
     location: str
