@@ -245,7 +245,8 @@ def test_owners_declare_a_cluster_and_the_author_revises_the_task(clinics):
     clinics.audit("revision")
     clinics.expect_replacement(card)
     page.get_by_role("button", name="Replace the task").click()
-    window.wait_for_text("This device is in the cluster “north”")
+    # At the width of a phone, Home has this line in a fold.
+    page.get_by_text("This device is in the cluster “north”").wait_for(state="attached")
     clinics.wait(
         1,
         "/tasks",
