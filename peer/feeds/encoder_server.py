@@ -93,6 +93,7 @@ class EncoderServer:
                 lambda: self._load(request.settings.embedding),
                 time_limit_s=UPDATE_SLICE_S,
                 encoded=request.encoded,
+                is_in_use=True,
             )
         except OutOfTimeError:
             return Answer()

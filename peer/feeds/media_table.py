@@ -33,7 +33,7 @@ from ..media.groups import Fingerprint, Member, assign_groups, parse_time
 from ..media.limits import UnreadableError, open_example, stamp_file
 from ..media.losses import describe_indistinct, describe_losses
 from ..tabular.io.label_text import fold_separators
-from ..worker.media_split import BURST_PREFIX, FOLDER_COLUMN
+from ..worker.media_split import BURST_PREFIX, FOLDER_COLUMN, TAUGHT_COLUMN
 from .encoder_requests import EncodedContent
 from .media_sources import compute_stamp, list_source
 from .storage import Feed, FeedState, MediaSettings
@@ -51,6 +51,7 @@ CREATE TABLE IF NOT EXISTS files (path BLOB PRIMARY KEY, stamp TEXT, hash BLOB);
 CREATE TABLE IF NOT EXISTS vectors (hash BLOB UNIQUE, vector BLOB, problem TEXT);
 CREATE TABLE IF NOT EXISTS prints (hash BLOB UNIQUE, taken_at REAL, camera TEXT, sketch BLOB);
 CREATE TABLE IF NOT EXISTS groups (hash BLOB UNIQUE, first_hash BLOB);
+CREATE TABLE IF NOT EXISTS taught (hash BLOB UNIQUE);
 """
 
 STORED_TYPE: Final = "<i2"
@@ -111,12 +112,14 @@ class MediaTable:
         *,
         time_limit_s: float = math.inf,
         encoded: Mapping[bytes, EncodedContent] | None = None,
+        is_in_use: bool = False,
     ) -> MediaUpdate:
         """Encode the new examples and write the table.
 
         `load_encoder` is called only if `encoded` lacks the hash of any. `on_progress` receives the
         numbers of encoded and of new examples. Raises OutOfTimeError once hashing or encoding has
-        taken `time_limit_s`.
+        taken `time_limit_s`. If a task already reads the table (`is_in_use`), new examples from the
+        page are marked as taught.
         """
         stamp = compute_stamp(self._settings)
         listing = self._list_examples()
@@ -125,6 +128,10 @@ class MediaTable:
             self._drop_training_copies(copies, listing.skipped)
             known = {key for (key,) in database.execute("SELECT hash FROM vectors")}
             new = [key for key in copies if key not in known]
+            if is_in_use and known:
+                taught = [[key] for key in new if all(map(self._taught.holds, copies[key]))]
+                with database:
+                    database.executemany("INSERT OR IGNORE INTO taught VALUES (?)", taught)
             new = _store_encoded(database, new, encoded or {})
             changed: list[Skipped] = []
             if new:
@@ -133,7 +140,8 @@ class MediaTable:
                 listing.skipped.extend(changed)
             rows = self._collect_rows(database, copies, listing.skipped)
             groups = self._group_rows(database, rows)
-            self._write_table(rows, groups)
+            marked = {key for (key,) in database.execute("SELECT hash FROM taught")}
+            self._write_table(rows, groups, marked)
             self._forget_deleted(database, listing, known - copies.keys())
         state = FeedState(rows=len(rows), updated_at=time.time(), stamp=stamp)
         state.warning = self._describe_losses(rows)
@@ -270,7 +278,9 @@ class MediaTable:
                 else:
                     changed.append(Skipped(example.name, "changed while it was being read"))
                 on_progress(done, len(new))
-                if done < len(new) and time.monotonic() > deadline:
+                # Stopping within a batch would discard vectors that are already computed.
+                can_stop = done < len(new) and done % encoder.batch_size == 0
+                if can_stop and time.monotonic() > deadline:
                     raise OutOfTimeError
         return changed
 
@@ -325,11 +335,15 @@ class MediaTable:
             groups = dict(database.execute("SELECT * FROM groups").fetchall())
         return [groups[row.key] for row in rows]
 
-    def _write_table(self, rows: list[_Row], groups: list[bytes] | None) -> None:
+    def _write_table(
+        self, rows: list[_Row], groups: list[bytes] | None, taught: set[bytes]
+    ) -> None:
         settings = self._settings
         units = range(-VECTOR_UNITS, VECTOR_UNITS + 1)
         cells = np.array([f"{value / VECTOR_UNITS:.4f}," for value in units], dtype=object)
         names = [*settings.embedding.name_columns(len(rows[0].vector)), settings.target]
+        if taught:
+            names.append(TAUGHT_COLUMN)
         if groups is not None:
             names += self.name_group_columns()
         temporary = self._feed.folder / f"{secrets.token_hex(4)}{TEMPORARY_SUFFIX}"
@@ -337,6 +351,8 @@ class MediaTable:
             table.write(format_lines([names]))
             for index, row in enumerate(rows):
                 others = [row.label]
+                if taught:
+                    others.append("yes" if row.key in taught else "no")
                 if groups is not None:
                     others += [self._identify_subfolder(row.example), f"g{groups[index][:8].hex()}"]
                 table.write(
@@ -370,7 +386,7 @@ class MediaTable:
         current = {os.fsencode(content) for content in contents if isinstance(content, Path)}
         gone = [row for row in database.execute("SELECT path FROM files") if row[0] not in current]
         database.executemany("DELETE FROM files WHERE path = ?", gone)
-        for table in ("vectors", "prints", "groups"):
+        for table in ("vectors", "prints", "groups", "taught"):
             database.executemany(f"DELETE FROM {table} WHERE hash = ?", [[key] for key in deleted])
 
 

@@ -43,7 +43,7 @@ from ..tabular.train_test_split_keys import (
 )
 from .free_memory import release_free_memory
 from .live_logs import limit_to_newest_part
-from .media_split import Labels, Mask, find_burst_column, select_bursts
+from .media_split import TAUGHT_COLUMN, Labels, Mask, find_burst_column, mark_taught, select_bursts
 from .requests import ReadSettings
 
 KEY_BITS: Final = 48
@@ -161,6 +161,8 @@ def load_split(
             is_test = _select_by_hash(
                 path, plan, hashed, columns, rows.y if task.is_classification else None, fraction
             )
+        if TAUGHT_COLUMN in table.names:
+            is_test &= ~mark_taught(table, is_kept)
         # With the training rows first, both parts are slices, and the table is in memory only once.
         rows = rows.take(np.argsort(is_test, kind="stable"))
         n_train = np.count_nonzero(~is_test)

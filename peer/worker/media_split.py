@@ -14,7 +14,9 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import Task
 
 from ..learning.embeddings import find_embedding
+from ..learning.errors import DataError
 from ..learning.holdout import Hashes
+from ..tabular.io.table import Table
 
 Labels = NDArray[Any] | None
 Mask = NDArray[np.bool_]
@@ -24,12 +26,30 @@ BURST_PREFIX: Final = "burst in "
 
 FOLDER_COLUMN: Final = "folder"
 
+TAUGHT_COLUMN: Final = "taught in the page"
+"""Says "yes" for the examples that an owner has taught to a running task. A table without any
+lacks the column.
+"""
+
 
 def find_burst_column(task: Task, names: Sequence[str]) -> str | None:
     """Return the column that groups the examples of a table of vectors, or None."""
     if not names[-1].startswith(BURST_PREFIX) or find_embedding(task) is None:
         return None
     return names[-1]
+
+
+def mark_taught(table: Table, is_kept: Mask) -> Mask:
+    """Return a mask of the kept rows that an owner has taught, which are never held out.
+
+    Owners teach mostly what the model got wrong. Holding such an example out would lower the score,
+    and the model would not learn it.
+    """
+    index = table.names.index(TAUGHT_COLUMN)
+    cells = [cell for block in table.blocks() for cell in block.columns[index]]
+    if len(cells) != len(is_kept):
+        raise DataError(f"{table.source.label} changed while it was read.", "try again")
+    return np.array([cell == "yes" for cell in cells])[is_kept]
 
 
 def select_bursts(bursts: Hashes, labels: Labels, select: Callable[[Hashes, Labels], Mask]) -> Mask:

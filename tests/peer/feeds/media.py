@@ -28,6 +28,7 @@ class NumberEncoder:
     """Reads an example that consists of three integers as its vector, and counts its calls."""
 
     width = 3
+    batch_size = 1
 
     def __init__(self):
         self.n_encoded = 0

@@ -100,6 +100,18 @@ def test_updates_without_time_still_make_progress(tmp_path, photos):
     assert table.update(lambda: encoder, time_limit_s=-1.0).state.rows == encoder.n_encoded == 3
 
 
+def test_update_without_time_keeps_its_whole_batch(tmp_path, photos):
+    _, _, table = create_table(tmp_path, photos)
+    table.update(NumberEncoder)
+    write_files(photos, {f"owl/new-{k}.jpg": f"{k} 1 1" for k in range(6)})
+    encoder = NumberEncoder()
+    encoder.batch_size = 4
+    while not encoder.n_encoded:
+        with pytest.raises(OutOfTimeError):
+            table.update(lambda: encoder, time_limit_s=-1.0)
+    assert encoder.n_encoded == 4
+
+
 def test_unusable_files_are_named_and_sidecars_ignored(tmp_path, photos, monkeypatch):
     monkeypatch.setitem(limits.MAX_FILE_BYTES, "image", 100)
     ignored = ["owl/a.xmp", "owl/a.txt", "owl/._a.jpg", ".cache/x.jpg", "owl/@eaDir/a.jpg"]

@@ -2,6 +2,7 @@
 
 import asyncio
 
+import numpy as np
 import pytest
 
 from peer.cli import main
@@ -90,10 +91,14 @@ def test_two_new_classes_keep_the_score_and_make_one_request(tmp_path, capsys):
             await share_birds(tmp_path, daemons)
             for label, sign in (("jay", 1), ("tit", -1)):
                 for k in range(12):
-                    # These examples are too unlike each other to be held out as one burst.
                     content = f"{-400 * k} {-4400 + 400 * k} {sign * 5000}"
                     query = {"label": label, "propose": "true", "defer": "true"}
                     await send(north, "/media/birds/examples", content, **query)
+                if label == "tit":
+                    # Only the examples of a folder are held out. These are too unlike for a burst.
+                    vectors = np.random.default_rng(0).integers(-5000, 0, (60, 3))
+                    files = {f"tit/{k}.jpg": " ".join(map(str, v)) for k, v in enumerate(vectors)}
+                    write_files(tmp_path / "photos-0", files)
                 await post(north, "/media/birds/learn")
                 [task] = (await until(north, is_offered_and_scored))["tasks"]
             assert task["assessment"]["test_rows"] < task["test_rows"]
@@ -117,7 +122,7 @@ def test_two_new_classes_keep_the_score_and_make_one_request(tmp_path, capsys):
 
             await run_command("task", "classes", "birds", "--rename", "jay", "tit")
             classes = await list_classes(north)
-            assert (classes["jay"], classes["tit"]) == ((0, "withdrawn"), (23, "shared"))
+            assert (classes["jay"], classes["tit"]) == ((0, "withdrawn"), (83, "shared"))
 
     with encoding_numbers():
         asyncio.run(run())

@@ -203,6 +203,31 @@ def test_answered_examples_are_taught_without_being_encoded_again(tmp_path):
         asyncio.run(run(encoder))
 
 
+@pytest.mark.slow
+def test_taught_corrections_are_all_trained_on_and_leave_the_test_examples_alone(tmp_path):
+    # These owls look like wrens. A fifth of them would be held out if they were ordinary examples.
+    corrections = np.random.default_rng(0).integers([0, 3000, 0], [2000, 6000, 5000], (30, 3))
+
+    async def count_rows(daemon):
+        [task] = (await get(daemon, "/status"))["tasks"]
+        return task["rows"], task["test_rows"]
+
+    async def run():
+        async with serving(make_home(tmp_path / "phone", ONE)) as daemon:
+            await upload(daemon, UPLOAD, OWLS | WRENS)
+            await create_task(daemon, {"upload": UPLOAD})
+            n_train, n_test = await count_rows(daemon)
+            for vector in corrections:
+                content = " ".join(map(str, vector))
+                await send(daemon, "/media/birds/examples", content, label="owl", defer="true")
+            await post(daemon, "/media/birds/learn")
+            await until(daemon, lambda status: status["tasks"][0]["rows"] > n_train)
+            assert n_test > 0
+            assert await count_rows(daemon) == (n_train + len(corrections), n_test)
+
+    asyncio.run(run())
+
+
 def test_example_that_is_taught_again_takes_its_new_label(tmp_path):
     examples = TaughtExamples.of_upload(tmp_path, UPLOAD)
     for label in ("owl", "wren"):
