@@ -5,36 +5,17 @@ import io
 import wave
 from concurrent.futures import ThreadPoolExecutor
 
-import numpy as np
 import pytest
 from PIL import Image
 
 from scenarios.testbed.devices import provision_network, until
 
 from .browsers import audit_page
-from .tiny_encoder import write_tiny_encoder
+from .tiny_encoder import COLOURS, paint, write_tiny_encoder
 
 PHONE = {"viewport": {"width": 320, "height": 640}, "has_touch": True, "is_mobile": True}
-COLOURS = {
-    "red": (210, 40, 40),
-    "green": (40, 210, 40),
-    "blue": (40, 40, 210),
-    "white": (210, 210, 210),
-}
 OWN_CLASSES = (("red", "green"), ("red", "blue"), ("green", "blue"))
 HEIC = {"name": "IMG_7.HEIC", "mimeType": "image/heic", "buffer": b"\0\0\0\x18ftypheic" + bytes(64)}
-
-rng = np.random.default_rng(0)
-
-
-def paint(folder, colour, count):
-    """Write grainy pictures of one colour, and return their paths."""
-    folder.mkdir(parents=True)
-    paths = [folder / f"{number}.png" for number in range(count)]
-    for path in paths:
-        pixels = rng.normal(COLOURS[colour], 30, (16, 16, 3))
-        Image.fromarray(pixels.clip(0, 255).astype(np.uint8)).save(path)
-    return paths
 
 
 @pytest.fixture(scope="module")

@@ -3,6 +3,7 @@
 import json
 
 import numpy as np
+from PIL import Image
 from safetensors.numpy import save_file
 
 WIDTH = 40  # A task with at most 32 values per vector cannot mark inputs as unfamiliar.
@@ -16,6 +17,25 @@ CONFIG = {
     "layer_norm_eps": 1e-6,
 }
 PREPROCESSOR = {"size": {"shortest_edge": 256}, "image_mean": [0.5] * 3, "image_std": [0.25] * 3}
+
+COLOURS = {
+    "red": (210, 40, 40),
+    "green": (40, 210, 40),
+    "blue": (40, 40, 210),
+    "white": (210, 210, 210),
+}
+
+grain = np.random.default_rng(0)
+
+
+def paint(folder, colour, count):
+    """Write grainy pictures of one colour, and return their paths."""
+    folder.mkdir(parents=True)
+    paths = [folder / f"{number}.png" for number in range(count)]
+    for path in paths:
+        pixels = grain.normal(COLOURS[colour], 30, (16, 16, 3))
+        Image.fromarray(pixels.clip(0, 255).astype(np.uint8)).save(path)
+    return paths
 
 
 def write_tiny_encoder(folder):

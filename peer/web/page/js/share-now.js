@@ -33,7 +33,7 @@ function describeSum({ waiting = [], fewest_waiting: fewest }, approval, noun) {
 	const subject = waiting.length === 1 ? `${pluralize(count, noun)} of ${waiting[0]}` : `as few as ${pluralize(count, noun)}`;
 	return [
 		!waiting.length && "Your latest changes are not in the shared model yet.",
-		count && `The others would see ${subject} as one sum, without those kept for testing.`,
+		count && `The others would see ${subject} as one sum.`,
 		count && count < FEW_EXAMPLES && "A sum of so few says much about each, so consider adding more first.",
 	]
 		.filter(Boolean)

@@ -1,0 +1,126 @@
+"""Type the commands of the README's quick starts on three real devices."""
+
+import csv
+import re
+import shlex
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+
+from peer.client import subprocesses
+from peer.media.encoder_files import DEFAULT_ENCODERS
+from scenarios.testbed.devices import Device, until
+from tests.lan.tutorial_reader import CODE_BLOCK, INVITE_LINK, PATIENCE_S
+from tests.page.tiny_encoder import COLOURS, paint, write_tiny_encoder
+
+README = (Path(__file__).parents[2] / "README.md").read_text("utf-8")
+QUICK_START = README.partition("## Quick start")[2].partition("\n## ")[0]
+PHOTOS, METERS, PYTHON = (code for _, code in CODE_BLOCK.findall(QUICK_START))
+
+
+class Owners:
+    """The owners of three new devices, each with a working folder of its own."""
+
+    def __init__(self, lan, folder):
+        self.folders = [folder / f"owner-{number}" for number in range(3)]
+        self.devices = []
+        for host, own_folder in zip(lan(3).hosts, self.folders, strict=True):
+            own_folder.mkdir()
+            self.devices.append(Device(host, own_folder / "home"))
+        self._link = "LINK"
+
+    def follow(self, block):
+        """Type each line on the devices that its comment names. Return the last output of each."""
+        outputs = []
+        for line in block.splitlines():
+            command, _, comment = line.partition("# ")
+            numbers = {"first": [0], "the": [1, 2], "any": [2]}[comment.split()[0]]
+            words = shlex.split(command.replace("LINK", self._link))
+            with ThreadPoolExecutor() as pool:
+                *_, output = pool.map(self._type, numbers, [words] * len(numbers))
+            self._link = next(iter(INVITE_LINK.findall(output)), self._link)
+            outputs.append(output)
+        return outputs
+
+    def _type(self, number, words):
+        device = self.devices[number]
+        if words[1:3] == ["task", "accept"]:
+            until(lambda: words[3] in self._list_tasks(device), device.read_log_tail)
+        if words[1] == "predict":
+            self.wait_for_joint_model(number, words[-1])
+        consent = ["--yes"] if words[1] == "task" or "--mine" in words else []
+        return self.run_python(number, "-m", *words, *consent)
+
+    def run_python(self, number, *arguments):
+        device = self.devices[number]
+        result = device.host.run(
+            [sys.executable, *arguments],
+            cwd=self.folders[number],
+            env=subprocesses.environment() | {"CHINWAG_HOME": str(device.home)},
+            timeout=PATIENCE_S,
+        )
+        assert result.returncode == 0, result.stderr
+        return result.stdout or result.stderr
+
+    def wait_for_joint_model(self, number, name):
+        device = self.devices[number]
+        until(lambda: self._list_tasks(device)[name]["peers"] == 3, device.status, PATIENCE_S)
+
+    def _list_tasks(self, device):
+        return {task["name"]: task for task in device.status()["tasks"]}
+
+
+def cache_tiny_encoder(cache):
+    """Store the tiny encoder under the name of the default one, as a download would."""
+    repository = cache / f"models--{DEFAULT_ENCODERS['image'].replace('/', '--')}"
+    (repository / "snapshots").mkdir(parents=True)
+    (repository / "refs").mkdir()
+    (repository / "refs/main").write_text("tiny")
+    write_tiny_encoder(repository / "snapshots/tiny")
+
+
+def test_photos_table_and_estimators(lan, tmp_path, monkeypatch):
+    cache_tiny_encoder(tmp_path / "hub")
+    monkeypatch.setenv("HF_HUB_CACHE", str(tmp_path / "hub"))
+    owners = Owners(lan, tmp_path)
+    rng = np.random.default_rng(0)
+    kinds = list(COLOURS)[:3]
+    for number, folder in enumerate(owners.folders):
+        for kind in kinds:
+            paint(folder / "new" / kind, kind, 2)
+            if kind != kinds[number]:
+                paint(folder / "photos" / kind, kind, 15)
+        pumps = pd.DataFrame(rng.normal(size=(200, 2)), columns=["vibration", "noise"])
+        pumps["fault"] = np.where(pumps["vibration"] > 0, "worn", "fine")
+        pumps.to_csv(folder / "pumps.csv", index=False)
+
+    *_, predictions, phone = owners.follow(PHOTOS)
+    rows = list(csv.DictReader(predictions.splitlines()))
+    assert [row["prediction"] for row in rows] == [Path(row["file"]).parent.name for row in rows]
+    assert len(rows) == 6
+    assert f"https://{owners.devices[2].host.address}" in phone
+
+    table = [line for line in PHOTOS.splitlines() if line.startswith("chinwag task")]
+    table = "\n".join(table).replace("birds --data photos/", "faults --data pumps.csv")
+    owners.follow(table.replace("pumps.csv", "pumps.csv --target fault", 1))
+    script = re.sub(r"^(GossipClassifier.*\))\s+#.*", r"print(\1.score(X, y))", PYTHON, flags=re.M)
+    scores = list(map(float, owners.run_python(0, "-c", script).split()))
+    assert len(scores) == 2
+    assert min(scores) > 0.9
+
+
+def test_forecast_of_own_meters(lan, tmp_path):
+    owners = Owners(lan, tmp_path)
+    times = pd.date_range(end=pd.Timestamp.now().floor("h"), periods=24 * 28, freq="h")
+    rng = np.random.default_rng(0)
+    for folder in owners.folders:
+        kwh = 0.5 + 0.3 * np.sin(2 * np.pi * times.hour / 24) + rng.normal(0, 0.02, len(times))
+        pd.DataFrame({"time": times, "kwh": kwh.round(3)}).to_csv(folder / "meter.csv", index=False)
+
+    *_, created = owners.follow(METERS)
+    assert "Next 24 hours: about 12 kWh" in created
+    owners.wait_for_joint_model(2, "load")
+    owners.follow("chinwag doctor  # any device")
