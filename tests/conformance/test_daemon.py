@@ -9,12 +9,14 @@ from pathlib import Path
 
 import pytest
 
+from peer.cli.conformance_daemon import OwnDaemon, create_daemon
 from peer.client import subprocesses
 from peer.home.mqtt_settings import parse_broker_url, save_brokers
 from protocol.conformance.broker import BrokerConnector
-from protocol.conformance.case import PROFILES, Role
+from protocol.conformance.case import PROFILES, Case, Role
 from protocol.conformance.cases import cases
 from protocol.conformance.fixtures import Kit
+from protocol.conformance.managed_runs import ManagedRun
 from protocol.conformance.runner import CaseOutcome, run, select_cases
 
 from ..peer.relay.mosquitto import Mosquitto
@@ -23,6 +25,9 @@ from .target import Daemon, make_target_home
 
 RELAYED_SECTIONS = ("3.3", "5.2")
 """Listener sections that are also run through the relay: the handshake and exchange proposals."""
+
+COSTLY_STEP = 5
+"""The gate runs one in so many of the cases that take several seconds."""
 
 
 def prepare_kit(folder: Path) -> Kit:
@@ -49,6 +54,24 @@ def test_daemon_reaches_every_level_and_has_every_extension(tmp_path: Path) -> N
     assert list_failures(outcomes) == []
 
 
+def is_costly(case: Case) -> bool:
+    """Return True if a case starts a process or waits for a timeout."""
+    starts_process = case.profile == "restart" or case.role in (Role.JOINER, Role.PARTICIPANT)
+    return starts_process or case.is_slow
+
+
+@pytest.mark.timeout(900)
+def test_daemon_passes_the_quick_cases_and_a_sample_of_the_others(tmp_path: Path) -> None:
+    direct = [case for case in cases() if case.role is not Role.RELAYED]
+    sample = {case.id for case in list(filter(is_costly, direct))[::COSTLY_STEP]}
+    selected = [case for case in direct if case.id in sample or not is_costly(case)]
+    managed = ManagedRun(OwnDaemon(), create_daemon, tmp_path, 20.0, jobs=3, is_strict=True)
+    outcomes = list(managed.run(selected))
+    save_run(outcomes, "Python", "sample")
+    assert len(outcomes) == len(selected) > 1200
+    assert list_failures(outcomes) == []
+
+
 def test_first_group_aggregate_is_not_taken_for_the_whole_total(tmp_path: Path) -> None:
     """Run alone, this case meets a daemon that does not know yet that the network is split."""
     arguments = ["conformance", "check", "--extensions", "--only", "5.10.3/5"]
@@ -68,7 +91,7 @@ def test_daemon_conforms_through_relay(tmp_path: Path) -> None:
             kit.invites, kit.owner = daemon.invite, daemon.owner
             outcomes = list(
                 run(
-                    select_cases(cases(), PROFILES, Role.RELAYED),
+                    select_cases(cases(), PROFILES, Case, Role.RELAYED),
                     kit,
                     connector,
                     timeout_s=5.0,
@@ -77,7 +100,7 @@ def test_daemon_conforms_through_relay(tmp_path: Path) -> None:
             )
             others = list(
                 run(
-                    select_cases(cases(), PROFILES, Role.LISTENER, RELAYED_SECTIONS),
+                    select_cases(cases(), PROFILES, Case, Role.LISTENER, RELAYED_SECTIONS),
                     kit,
                     connector,
                     timeout_s=5.0,
