@@ -211,7 +211,8 @@ class VerticalTask:
             One row per input row, with the index of a pandas input. The columns are `prediction`
             (and `probability` for a classifier) or the principal components, and `used`, which is
             "joint" or "local". Integer and boolean class labels have those types. With
-            `probabilities`, there is also a column `probability_CLASS` for each class.
+            `probabilities`, there is also a column `probability_CLASS` for each class. If a partner
+            has repeated outdated scores, the column `scored_on` has their dates.
         """
         pandas = import_module("pandas")
         if data is None:  # The daemon would request the scores of the whole training table.

@@ -37,7 +37,8 @@ def derive_vertical_record(card: VerticalCard, position: int, lead: str) -> Disc
 
     products = f"{lead} learns cross-tabulations of your columns with each other and with all other columns, and may add new rows later."
     scores = (
-        f"If you allow predictions, {lead} receives a rounded score for each row that it asks about. To test the model, it also receives "
+        f"If you allow predictions, {lead} receives a rounded score for each row that it asks about. A changed row is scored again, within "
+        f"the same limits, which shows how it has changed. To test the model, {lead} also receives "
         f"scores for up to {MAX_EVALUATION_ROWS:,} held-out rows per batch, without asking and outside the quota. "
         "Scores are withheld if they would reveal the values of a column, unless you allow that too."
     )

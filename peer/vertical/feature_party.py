@@ -5,27 +5,31 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
 from shlex import quote
-from typing import Any, Final
+from typing import Any
 
 import numpy as np
 from msgspec import Struct
+from msgspec.structs import replace
 
-from protocol.vertical import MAX_FEATURES, VerticalRequest
+from protocol.vertical import CURRENT_DAY, MAX_FEATURES, VerticalRequest
 from protocol.wire import WireError
 
 from ..core.vertical.stored_state import VerticalTask
 from ..core.vertical.task_builder import check_width
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.io.file_validation import source_version
+from ..text.formatting import plural
 from . import privacy_checks, psi
 from .bfv import Multiplier, compute_scale
 from .features import encode_features
 from .party import Party
 from .protocol_generators import (
+    DAY_S,
     WITHHELD_LEVEL,
     Progress,
     StepError,
@@ -36,10 +40,26 @@ from .protocol_generators import (
 )
 from .table_loader import KeyedTable, load_table
 
-DAY_S: Final = 86_400
 
-Answers = dict[str, tuple[int, bytes]]
-"""The log of answered rows: the UTC day and the score levels, keyed by "batch:identifier"."""
+class Answer(Struct, frozen=True, array_like=True):
+    """The latest score of one row, as rounded `levels`, and the UTC `day` on which it was computed.
+
+    `table_version` identifies the latest file for which the score is known to hold, and
+    `earlier_days` has an entry for each score that it replaces. Release 0.8.0 stored neither.
+    """
+
+    day: int
+    levels: bytes
+    table_version: float = 0.0
+    earlier_days: tuple[int, ...] = ()
+
+    @property
+    def days(self) -> tuple[int, ...]:
+        return (*self.earlier_days, self.day)
+
+
+Answers = dict[str, Answer]
+"""The log of answered rows, keyed by "batch:identifier"."""
 
 
 class PartialModel(Struct, frozen=True):
@@ -63,7 +83,8 @@ class Partner(Party):
         super().__init__(root, task)
         self._key = psi.BlindingKey()
         self._table = KeyedTable([], {})
-        self._table_version: object = None
+        self._table_version = task.table, -1.0
+        """The settings and the `source_version` with which the table was loaded."""
         self._identifiers: dict[bytes, str] = {}
         """The identifier behind each token."""
         self._tokens: bytes | None = None
@@ -113,7 +134,8 @@ class Partner(Party):
                 quantized = privacy_checks.quantize_scores(scores, model.grid)
                 return _encode_scores(model, quantized.tobytes())
             case "score":
-                return self._score(batch, self._look_up(self._strip_session(payload)))
+                identifiers = self._look_up(self._strip_session(payload))
+                return self._score(batch, identifiers, appends_days=bool(number))
             case _:
                 return self.run_shared_step(request.step, batch, number, payload)
         return b""
@@ -259,60 +281,117 @@ class Partner(Party):
             )
         return self._determined_columns[batch]
 
-    def _score(self, batch: int, identifiers: list[str]) -> bytes:
+    def _score(self, batch: int, identifiers: list[str], *, appends_days: bool) -> bytes:
         """Return this party's quantized contribution to the predictions for the identified rows, as
         far as its owner's consent allows.
 
         A row that was scored before gets the stored answer, which reveals nothing new and does not
-        count toward the daily quota.
+        count toward the daily quota. An outdated answer is renewed like a first one. If that is
+        not allowed, it is repeated, and `appends_days` adds its date to the reply (SPEC 15.6).
         """
         self._check_prediction_grant()
         self._check_determined_columns(batch)
-        model, today = self.files.read(f"weights-{batch}", PartialModel), int(self.now // DAY_S)
+        model = self.files.read(f"weights-{batch}", PartialModel)
         answers = self.files.read("answers", Answers) if "answers" in self.files else {}
-        new = [identifier for identifier in identifiers if f"{batch}:{identifier}" not in answers]
-        if self.task.terms.predictions != "ask":
-            remaining = int(self.task.terms.predictions.removesuffix("/day")) - sum(
-                day >= today for day, _ in answers.values()
-            )
-            new = new[: max(remaining, 0)]
-        elif new:
-            self._check_approval(batch, new)
-        if new:
-            scores = (
-                encode_features(self.read_encoding().features, self._table.select(new), len(new))
-                @ model.weights
-            )
-            for identifier, levels in zip(
-                new, privacy_checks.quantize_scores(scores, model.grid), strict=True
-            ):
-                answers[f"{batch}:{identifier}"] = today, levels.tobytes()
+        keys = {identifier: f"{batch}:{identifier}" for identifier in self._table.identifiers}
+        stored = {identifier: answers[key] for identifier, key in keys.items() if key in answers}
+        outdated = self._find_outdated(model, stored, identifiers)
+        due = [identifier for identifier in identifiers if identifier not in stored]
+        if self.task.renews_scores:
+            due += outdated
+        allowance = self._count_allowance(batch, due, stored, answers)
+        if due and allowance > 0:
+            fresh = self._compute_answers(model, due, stored, allowance)
+            answers |= {keys[identifier]: answer for identifier, answer in fresh.items()}
             self.files.write("answers", answers)
+            outdated = {key: answer for key, answer in outdated.items() if key not in fresh}
         self.report["answered_rows"] = len(answers)
-        withheld = today, bytes([WITHHELD_LEVEL]) * self.card.outputs
-        encoded = [answers.get(f"{batch}:{identifier}", withheld)[1] for identifier in identifiers]
-        return _encode_scores(model, b"".join(encoded))
+        self.report["note"] = self._advise_renewal(len(outdated)) if outdated else None
+        withheld = Answer(0, bytes([WITHHELD_LEVEL]) * self.card.outputs)
+        payload = b"".join(answers.get(keys[key], withheld).levels for key in identifiers)
+        if appends_days:
+            days = [outdated[key].day if key in outdated else CURRENT_DAY for key in identifiers]
+            payload += np.array(days, "<u2").tobytes()
+        return _encode_scores(model, payload)
 
-    def _check_approval(self, batch: int, identifiers: list[str]) -> None:
-        """Raise StepError unless the device owner has approved another party's request for
-        predictions on exactly these rows.
+    def _compute_levels(self, model: PartialModel, identifiers: list[str]) -> dict[str, bytes]:
+        """Return the quantized score of each identified row of the current table."""
+        columns = self._table.select(identifiers)
+        rows = encode_features(self.read_encoding().features, columns, len(identifiers))
+        levels = privacy_checks.quantize_scores(rows @ model.weights, model.grid)
+        return {key: row.tobytes() for key, row in zip(identifiers, levels, strict=True)}
 
-        An unapproved request is reported to the owner for a decision.
+    def _find_outdated(
+        self, model: PartialModel, stored: Mapping[str, Answer], identifiers: list[str]
+    ) -> dict[str, Answer]:
+        """Return the stored answers for `identifiers` that predate the table, provided that it has
+        changed the score of any answered row.
+
+        Marking only the changed rows would tell the lead which they are, outside the quota.
         """
-        digest = f"{batch}:{psi.hash_intersection(identifiers).hex()}"
-        if digest != self.task.approved_request:
-            examples = sorted(identifiers)[:5]
-            if self.card.join.kind == "time":
-                examples = [
-                    f"{datetime.fromtimestamp(int(start), UTC):%Y-%m-%d %H:%M} UTC"
-                    for start in examples
-                ]
-            self.report["request"] = {
-                "digest": digest,
-                "rows": len(identifiers),
-                "examples": examples,
-            }
+        _, version = self._table_version
+        earlier = [key for key, answer in stored.items() if answer.table_version != version]
+        current = self._compute_levels(model, earlier)
+        if all(stored[key].levels == levels for key, levels in current.items()):
+            return {}
+        return {key: stored[key] for key in identifiers if key in current}
+
+    def _compute_answers(
+        self, model: PartialModel, due: list[str], stored: Mapping[str, Answer], allowance: int
+    ) -> dict[str, Answer]:
+        """Score the rows `due` in order, until `allowance` of them have got a new score."""
+        _, version = self._table_version
+        answers = {}
+        for identifier, levels in self._compute_levels(model, due).items():
+            if allowance == 0:
+                break
+            previous = stored.get(identifier)
+            if previous is not None and previous.levels == levels:
+                answers[identifier] = replace(previous, table_version=version)
+            else:
+                earlier_days = () if previous is None else previous.days
+                answers[identifier] = Answer(int(self.now // DAY_S), levels, version, earlier_days)
+                allowance -= 1
+        return answers
+
+    def _count_allowance(
+        self, batch: int, due: list[str], stored: Mapping[str, Answer], answers: Answers
+    ) -> int:
+        """Return the number of new scores that the owner's quota or approval allows.
+
+        An approval covers exactly the rows `due`. An unapproved request is reported to the owner
+        for a decision, and raises StepError unless every row has a stored answer.
+        """
+        if self.task.terms.predictions != "ask":
+            today = self.now // DAY_S
+            used = sum(day >= today for answer in answers.values() for day in answer.days)
+            return int(self.task.terms.predictions.removesuffix("/day")) - used
+        # The digest names the answers that are replaced, so an approval renews them only once.
+        named = [f"{key}\0{stored[key].table_version}" if key in stored else key for key in due]
+        digest = f"{batch}:{psi.hash_intersection(named).hex()}"
+        if not due or digest == self.task.approved_request:
+            return len(due)
+        examples = sorted(due)[:5]
+        if self.card.join.kind == "time":
+            examples = [
+                f"{datetime.fromtimestamp(int(start), UTC):%Y-%m-%d %H:%M} UTC"
+                for start in examples
+            ]
+        self.report["request"] = {"digest": digest, "rows": len(due), "examples": examples}
+        if any(identifier not in stored for identifier in due):
             raise StepError("needs-approval")
+        return 0
+
+    def _advise_renewal(self, count: int) -> str:
+        """Tell the owner how the lead can get current scores in place of `count` outdated ones."""
+        name = quote(self.card.name)
+        if not self.task.renews_scores:
+            remedy = f"accept that changed rows are scored again: chinwag task accept {name}"
+        elif self.task.terms.predictions == "ask":
+            remedy = f"approve the request: chinwag task answer {name}"
+        else:
+            remedy = f"wait until midnight UTC, or raise the quota: chinwag task accept {name} --predictions N/day"
+        return f"The last prediction repeated {plural(count, 'score')} from before this table changed. To allow a renewal, {remedy}"
 
 
 def _encode_scores(model: PartialModel, levels: bytes) -> bytes:

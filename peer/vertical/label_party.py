@@ -23,20 +23,22 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from protocol.tensors import Arrays
-from protocol.vertical import MAX_FEATURES, count_blocks
+from protocol.vertical import CURRENT_DAY, MAX_FEATURES, count_blocks
 from protocol.wire import WireError
 
 from ..core.vertical.jobs import RunEnded
 from ..core.vertical.stored_state import TableSettings, VerticalTask
 from ..core.vertical.task_builder import check_width
 from ..learning.stats.sufficient_statistics import Floats
+from ..text.formatting import plural
 from ..text.user_messages import UserMessage
 from . import models, privacy_checks, psi
-from .bfv import compute_scale, to_signed
+from .bfv import Integers, compute_scale, to_signed
 from .features import Ramp, encode_features
 from .models import LinearModel
 from .party import Party, Snapshot
 from .protocol_generators import (
+    DAY_S,
     WITHHELD_LEVEL,
     Call,
     Progress,
@@ -501,7 +503,8 @@ class Lead(Party):
         where a party contributes no score.
 
         In the result, `outputs` holds each row's class probabilities, value or principal
-        components, and `is_joint` is False for fallback rows.
+        components, and `is_joint` is False for fallback rows. `scored_on` is the UTC day of a row's
+        oldest outdated score, or `CURRENT_DAY`.
         """
         model, encoding = self.files.read("model", JointModel), self.read_encoding().features
         table = load_prediction_rows(settings, self.card.join)
@@ -510,9 +513,10 @@ class Lead(Party):
         )
         notes, remedy = list(table.notes), None
         try:
-            partial = yield from self._collect_scores(model.batch, table.identifiers, notes)
+            partial, days = yield from self._collect_scores(model.batch, table.identifiers, notes)
         except StepError as error:
             partial = np.full((len(features), self.card.outputs), np.nan)
+            days = {}
             notes = [*notes, error.message]
             remedy = error.remedy
         is_joint = np.isfinite(partial.sum(axis=1))
@@ -527,14 +531,21 @@ class Lead(Party):
         outputs = np.where(is_joint[:, None], joint, alone)
         if self.card.model == "ridge" and isinstance(target := encoding[0], Ramp):
             outputs = target.low + (target.high - target.low) * outputs
-        arrays = {"outputs": outputs, "is_joint": is_joint.astype(np.float64)}
+        scored_on = np.where(
+            is_joint, [days.get(key, CURRENT_DAY) for key in table.identifiers], CURRENT_DAY
+        )
+        arrays = {
+            "outputs": outputs,
+            "is_joint": is_joint.astype(np.float64),
+            "scored_on": scored_on.astype(np.float64),
+        }
         return arrays, RunEnded(next=remedy, notes=notes)
 
     def _collect_scores(
         self, batch: int, identifiers: Sequence[str], notes: list[str]
-    ) -> Steps[Floats]:
+    ) -> Steps[tuple[Floats, dict[str, int]]]:
         """Request the other parties' contributions to the linear model's score for each identified
-        row, and return their sum.
+        row. Return their sum, and the day of the oldest outdated one by identifier.
 
         A row is NaN if any party's contribution is missing. The reasons are appended to `notes`.
         """
@@ -545,18 +556,40 @@ class Lead(Party):
             notes.append(f"Identifiers that are empty or unknown to a partner: {unknown:,}.")
         # The order of the file could reveal a ranking.
         totals, shared = np.zeros((len(shared), self.card.outputs)), sorted(shared)
+        days = np.full(len(shared), CURRENT_DAY)
+        size = (16 + len(shared)) * self.card.outputs
         for party, (session, tokens) in zip(self._partners, found, strict=True):
-            reply = yield from self._call(
-                party, "score", batch, payload=session + b"".join(tokens[key] for key in shared)
-            )
-            totals += (scores := self._decode_scores(reply, len(shared)))
+            payload = session + b"".join(tokens[key] for key in shared)
+            reply = yield from self._call(party, "score", batch, 1, payload)
+            totals += (scores := self._decode_scores(reply[:size], len(shared)))
+            days = np.minimum(days, self._decode_days(party, reply[size:], len(shared), notes))
             if np.isnan(scores).any():
                 notes.append(
                     f"The daily quota of {self.names[party]} is used up; it is renewed at midnight UTC."
                 )
         by_identifier = dict(zip(shared, totals, strict=True))
         missing = np.full(self.card.outputs, np.nan)
-        return np.array([by_identifier.get(identifier, missing) for identifier in identifiers])
+        sums = np.array([by_identifier.get(identifier, missing) for identifier in identifiers])
+        return sums, dict(zip(shared, days.tolist(), strict=True))
+
+    def _decode_days(self, party: int, payload: bytes, rows: int, notes: list[str]) -> Integers:
+        """Decode the dates of a partner's scores, and tell the owner in `notes` how to renew those
+        that are outdated.
+        """
+        peer = self.names[party]
+        if rows and not payload:
+            notes.append(
+                f"Until Chinwag is updated there, {peer} repeats its first score for a row even if the row has changed."
+            )
+            return np.full(rows, CURRENT_DAY)
+        days = decode_matrix(payload, "<u2", rows, 1).ravel().astype(np.int64)
+        if count := np.count_nonzero(days != CURRENT_DAY):
+            age = plural(max(int(self.now // DAY_S - days.min()), 0), "day")
+            notes.append(
+                f"The table of {peer} has changed, and it repeated earlier scores for {plural(int(count), 'row')} (see scored_on; "
+                f"the oldest is {age} old). To renew them, ask its owner to follow the task's status there, and predict again."
+            )
+        return days
 
 
 def _score_locally(model: LinearModel, features: Floats) -> Floats:

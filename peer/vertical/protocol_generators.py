@@ -12,6 +12,8 @@ from numpy.typing import NDArray
 
 from protocol.wire import WireError
 
+DAY_S: Final = 86_400
+
 WITHHELD_LEVEL: Final = 255
 """The level that replaces a score beyond the partner's quota."""
 

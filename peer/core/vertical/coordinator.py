@@ -192,6 +192,7 @@ class VerticalCoordinator(Extension):
         """
         task.decision = "accepted"
         task.terms = terms
+        task.renews_scores = True
         task.table = table or task.table
         task.error = None
         task.is_training_due = task.is_lead

@@ -65,7 +65,7 @@ class RunProgressed(JobResult, frozen=True):
 
 
 class RunEnded(JobResult, frozen=True):
-    """The outcome of a run. A prediction also returns the arrays `outputs` and `is_joint`."""
+    """The outcome of a run. A prediction also returns the arrays of `Lead.predict`."""
 
     status: str = "ok"
     error: str | None = None

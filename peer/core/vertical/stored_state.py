@@ -89,6 +89,10 @@ class VerticalTask(Struct, dict=True):
     """The latest failure and its remedy."""
     remedy_details: dict[str, Any] | None = None
     """The fields of the remedy, if it is a `UserMessage`."""
+    renews_scores: bool = False
+    """True if the owner has accepted that changed rows are scored again. The consent text of
+    release 0.8.0 did not say so.
+    """
 
     @cached_property
     def card(self) -> VerticalCard:

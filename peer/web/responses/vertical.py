@@ -118,8 +118,9 @@ class VerticalStatus(ResponseModel, frozen=True):
 class JointPredictions(ResponseModel, frozen=True):
     """The predictions of a vertical federated model, with one row per input row.
 
-    The last column, `used`, is "joint", or "local" if only this device's features were available.
-    `notes` explain such fallbacks.
+    The column `used` is "joint", or "local" if only this device's features were available. If a
+    partner has repeated scores that predate a change to its table, a further column, `scored_on`,
+    has their dates. `notes` explain both.
     """
 
     columns: list[str]

@@ -8,6 +8,7 @@ import asyncio
 import secrets
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
+from datetime import date, timedelta
 from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
@@ -20,7 +21,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from protocol.membership.identity import PeerId
-from protocol.vertical import MAX_PARTIES, VERTICAL, JoinRule, TableOffer
+from protocol.vertical import CURRENT_DAY, MAX_PARTIES, VERTICAL, JoinRule, TableOffer
 from protocol.wire import WireError
 
 from ...core.events import ExtensionCommand
@@ -443,6 +444,11 @@ class VerticalApi:
         columns, rows = await asyncio.to_thread(
             _tabulate, task, outputs, result.arrays["is_joint"].tolist(), body.probabilities
         )
+        days = result.arrays["scored_on"]
+        if (days != CURRENT_DAY).any():
+            columns.append("scored_on")
+            for row, day in zip(rows, days.tolist(), strict=True):
+                row.append("" if day == CURRENT_DAY else str(date(1970, 1, 1) + timedelta(day)))
         joint_rows = int(result.arrays["is_joint"].sum())
         return JointPredictions(
             columns=columns,

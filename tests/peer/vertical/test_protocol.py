@@ -20,7 +20,7 @@ from peer.vertical.label_party import JointModel
 from peer.vertical.storage import RecordFolder
 from protocol.frames import FrameReader, encode_frame, message_frame
 from protocol.messages import CHUNK_TYPE, decode_message
-from protocol.vertical import STEPS, VerticalReply, VerticalRequest
+from protocol.vertical import CURRENT_DAY, STEPS, VerticalReply, VerticalRequest
 from protocol.wire import WireError
 from scenarios.sim.vertical import BY_TEXT
 
@@ -380,7 +380,7 @@ def test_gate_withholds_scores_even_if_the_worker_computes_them(split_table, mon
     table.train(VerticalTerms())
     monkeypatch.setattr(Partner, "_check_prediction_grant", lambda self: None)
     monkeypatch.setattr(
-        Partner, "_score", lambda self, batch, identifiers: bytes(16 + len(identifiers))
+        Partner, "_score", lambda self, batch, identifiers, **_: bytes(16 + len(identifiers))
     )
     assert not table.predict(slice(3)).arrays["is_joint"].any()
 
@@ -421,7 +421,79 @@ def test_quota_and_stored_answers_survive_a_restart(split_table):
         table.predict(slice(5)).arrays["outputs"], first.arrays["outputs"]
     )
     simulation.now += 86_400
-    assert table.predict(slice(7)).arrays["is_joint"].tolist() == [1] * 6 + [0]
+    later = table.predict(slice(7))
+    assert later.arrays["is_joint"].tolist() == [1] * 6 + [0]
+    assert list_outdated(later) == [0, 1, 2], "rows without any score come first"
+    assert "the oldest is 1 day old" in later.outcome.notes[0]
+
+
+def list_outdated(prediction):
+    return np.flatnonzero(prediction.arrays["scored_on"] != CURRENT_DAY).tolist()
+
+
+def change_row(table, row, value):
+    table.X[row, 2:] = value
+    table.write(1)
+
+
+def test_changed_rows_are_scored_again_within_the_quota(split_table):
+    table = split_table(classes=0)
+    partner = table.simulation.partners[0]
+    table.train(VerticalTerms("6/day"))
+    first = table.predict(slice(4)).arrays["outputs"][:, 0]
+    for value, is_renewed in ((19.0, True), (11.0, True), (15.0, False)):
+        change_row(table, 3, value)
+        result = table.predict(slice(4))
+        outputs = result.arrays["outputs"][:, 0]
+        assert outputs[:3].tolist() == first[:3].tolist()
+        assert outputs[3] == pytest.approx(table.X[3].sum(), abs=1.5) or not is_renewed
+        # The lead cannot tell which of the rows has changed.
+        assert list_outdated(result) == ([] if is_renewed else [0, 1, 2, 3])
+    assert outputs[3] == pytest.approx(table.X[3, :2].sum() + 3 * 11.0, abs=1.5)
+    assert "raise the quota" in partner.status["report"]["note"]
+    table.simulation.now += 86_400
+    result = table.predict(slice(4))
+    assert result.arrays["outputs"][3, 0] == pytest.approx(table.X[3].sum(), abs=1.5)
+    assert (result.outcome.notes, partner.status["report"]["note"]) == ([], None)
+
+
+def test_each_renewal_needs_its_own_approval(split_table):
+    table = split_table(classes=0)
+    partner = table.simulation.partners[0]
+    table.train(VerticalTerms("ask"))
+    for value in (15.0, 19.0, 11.0):
+        change_row(table, 0, value)
+        waiting = table.predict(slice(2))
+        assert waiting.arrays["outputs"][0, 0] != pytest.approx(table.X[0].sum(), abs=5) or (
+            not waiting.arrays["is_joint"].any()
+        )
+        assert list_outdated(waiting) == ([] if value == 15.0 else [0, 1])
+        digest = partner.status["report"]["request"]["digest"]
+        table.simulation.command(partner, "approve", digest=digest)
+        outputs = table.predict(slice(2)).arrays["outputs"]
+        assert outputs[0, 0] == pytest.approx(table.X[0].sum(), abs=1.5)
+    change_row(table, 5, 19.0)
+    assert not table.predict(slice(2)).outcome.notes, "no answered row has changed"
+    assert "request" not in partner.status["report"]
+
+
+def test_consent_of_an_earlier_release_renews_no_score(split_table):
+    table = split_table(classes=0)
+    simulation, partner = table.simulation, table.simulation.partners[0]
+    table.train(OPEN)
+    first = table.predict(slice(2)).arrays["outputs"]
+    files = partner.worker._parties[partner.task.id].files
+    files.write("answers", {key: row[:2] for key, row in files.read("answers", dict).items()})
+    partner.task.renews_scores = False
+    assert not table.predict(slice(2)).outcome.notes
+    change_row(table, 0, 20.0)
+    repeated = table.predict(slice(2))
+    np.testing.assert_array_equal(repeated.arrays["outputs"], first)
+    assert list_outdated(repeated) == [0, 1]
+    assert "chinwag task accept" in partner.status["report"]["note"]
+    simulation.train(OPEN)
+    outputs = table.predict(slice(2)).arrays["outputs"]
+    assert outputs[0, 0] == pytest.approx(table.X[0].sum(), abs=1.5)
 
 
 def test_approval_covers_exactly_the_requested_rows(split_table):
