@@ -39,7 +39,13 @@ from peer.drafting.options import TaskOptions, UpdatePolicy
 from peer.drafting.rules import apply_rules
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import kind_of
+from peer.learning.models.base import CohortInfo
+from peer.learning.multi_model_tasks.device_partition import DevicePartition
+from peer.learning.multi_model_tasks.multi_target import admit_targets, select_target
+from peer.learning.secagg.multi_step_algorithm import run_locally
 from peer.learning.training.model_adapters import Adapter, LocalGossipTrainer
+from peer.text.formatting import format_list
+from protocol.cards.multi_model_tasks import list_target_tasks
 from protocol.cards.task_drafts import replace_task
 from protocol.cards.task_record import MAX_EXPECTED, UPDATE_POLICIES
 from protocol.cards.tasks import Task, Thresholds
@@ -216,6 +222,8 @@ class LocalNetwork:
     ) -> TrainingResult:
         task = self._apply_update_policy(task, len(plans))
         _check_peer_count(task, len(plans))
+        if task.extra_targets and self.updates in (None, "batched"):
+            _warn_of_batched_targets(task, [plan.rows for plan in plans if plan.rows is not None])
         if task.has_private_sums:
             task = _include_all_peers(task, len(plans))
         world = World(
@@ -349,6 +357,27 @@ def _check_peer_count(task: Task, peers: int) -> None:
     if task.has_private_sums and not task.quorum <= peers <= most:
         raise ValueError(
             f"{task.model} needs {task.quorum} to {most} peers, not {peers}. {ALTERNATIVES}."
+        )
+
+
+def _warn_of_batched_targets(task: Task, tables: list[Rows]) -> None:
+    """Warn if batched updates, which are the default on real devices, would leave out peers or
+    withhold targets.
+    """
+    cohort = CohortInfo(len(tables), 0, is_protected=True, may_sit_out=True)
+    results = run_locally(
+        [admit_targets(task, rows, cohort, DevicePartition(task.quorum)) for rows in tables]
+    )
+    _, holders = results[0]
+    losses = []
+    for index, each in enumerate(list_target_tasks(task)):
+        n_summed = sum(bool(select_target(task, rows, index)) for rows, _ in results)
+        if holders[index] >= task.quorum and n_summed < holders[index]:
+            losses.append(f"{each.target.name} on {n_summed} of its {holders[index]} peers")
+    if losses:
+        warn_caller(
+            f"Some peers lack a target, so batched updates, the default on real devices, train {format_list(losses)}. Organisations "
+            "should choose per-site updates, which use all rows. Network.local(updates=...) simulates either policy."
         )
 
 

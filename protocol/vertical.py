@@ -31,9 +31,6 @@ widths, and the rows.
 MAX_OUTPUTS: Final = 15
 """Maximum number of scores per row: the classes minus one, or the components."""
 
-CURRENT_DAY: Final = 2**16 - 1
-"""The date of a score that is not outdated. Other dates are UTC days since 1970."""
-
 MAX_EVALUATION_ROWS: Final = 2_000
 """Maximum number of held-out rows that a partner scores per batch. Each score is a disclosure, and
 more rows add little precision.

@@ -57,7 +57,13 @@ from .multi_model_task_builder import add_clusters, find_target_task
 from .multi_target_fit import fit_targets
 from .notebook_display import is_notebook, render_summary, update_progress_line
 from .parameter_checks import check_task_columns, check_task_parameters
-from .site_simulation import build_variants, pop_site_column, score_site, split_sites
+from .site_simulation import (
+    build_variants,
+    pop_site_column,
+    score_site,
+    select_variant,
+    split_sites,
+)
 from .sklearn_model_wrapper import CustomEstimator, fit_custom, make_adapter, unwrap_adapter
 
 PROGRESS_WIDTH = 78
@@ -424,8 +430,9 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         self._store_result(
             fit(card, result.statistics, result.weights, own), card, result, is_own=False
         )
-        if self.personalize:
-            self.model_ = build_variants(self.model_, own).get(self._get_variant())
+        if self.personalize or card.clusters:
+            variants = build_variants(self.model_, own)
+            self.model_ = select_variant(card, variants, self._get_variant())
 
     def _get_variant(self) -> str:
         if self.personalize == "best":
@@ -456,7 +463,9 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         self.site_scores_ = [
             score_site(site, each, splits[site][1]) for site, each in variants.items()
         ]
-        self.site_models_ = {site: each.get(self._get_variant()) for site, each in variants.items()}
+        self.site_models_ = {
+            site: select_variant(card, each, self._get_variant()) for site, each in variants.items()
+        }
 
     def _fit_custom_federated(
         self, network: LearningNetwork, rows: Rows, criteria: StoppingCriteria, *, is_partial: bool

@@ -22,7 +22,7 @@ from ..caller_warnings import warn_caller
 from .backend_interface import NetworkUnavailable, StoppingCriteria, TrainingResult
 from .multi_model_task_builder import add_clusters, add_targets, encode_targets, encode_task_targets
 from .parameter_checks import check_task_columns
-from .site_simulation import SiteSplits, build_variants, score_site, split_sites
+from .site_simulation import SiteSplits, build_variants, score_site, select_variant, split_sites
 
 
 def fit_targets(estimator: Any, network: Any, card: Task | None, X: Any, y: Any) -> None:
@@ -132,5 +132,5 @@ def _select(
             )
         if rows and (labelled := select_target(card, rows, index)):
             variants[index] = build_variants(models[index], labelled)
-            models[index] = variants[index].get(variant)
+            models[index] = select_variant(card, variants[index], variant)
     return [models[index] for index in targets], variants

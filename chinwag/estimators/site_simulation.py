@@ -53,6 +53,15 @@ def build_variants(shared: Model, train: Rows) -> ModelVariants:
     return ModelVariants(shared, train, partial(fit_local_model, shared.task))
 
 
+def select_variant(card: Task, variants: ModelVariants, use: str) -> Model:
+    """Return the variant `use`. As on a daemon, another one replaces the shared model of a task
+    with clusters if that fits badly.
+    """
+    if card.clusters and use == "shared":
+        use = variants.cluster_default
+    return variants.get(use)
+
+
 def score_site(site: str, variants: ModelVariants, test: Rows) -> dict[str, Any]:
     """Score the local, federated, personalized and automatically selected models on one site's test
     rows.

@@ -161,9 +161,11 @@ def load_served_model(home: Path, name: str | None, use: str | None = None) -> S
 
     stored = load_stored_model(home, name)
     serving = stored.table.serving | ({"use": use} if use else {})
-    if serving == TaskTable().serving or not (use or stored.task.has_target):
+    may_replace = bool(stored.task.clusters and stored.table.source) and use is None
+    is_plain = serving == TaskTable().serving and not may_replace
+    if is_plain or not (use or stored.task.has_target):
         return stored
-    servers = open_model_servers(home, stored, serving)
+    servers = open_model_servers(home, stored, serving, may_replace=may_replace)
     served = {
         shared.task.target.name: server.select(shared, options)
         for shared, server, options in servers
@@ -194,13 +196,14 @@ def select_target_model(stored: StoredModel, target: str | None) -> StoredModel:
 
 
 def open_model_servers(
-    home: Path, stored: StoredModel, serving: Mapping[str, Any]
+    home: Path, stored: StoredModel, serving: Mapping[str, Any], *, may_replace: bool = True
 ) -> list[tuple[Model, ModelServer, Mapping[str, Any]]]:
     """Load the local training and test data needed to personalize and evaluate a stored federated
     model.
 
     Return (model, `ModelServer`, prediction settings) for each target column with local labels.
-    Raise DataError if there are no labels.
+    Raise DataError if there are no labels. Unless `may_replace` is true, the shared model of a task
+    with clusters is served however badly it fits.
     """
     from protocol.cards.multi_model_tasks import list_target_tasks
 
@@ -216,7 +219,11 @@ def open_model_servers(
             model.task.target.name
         )
         if (labelled := split.select_target(stored.task, index)).train:
-            server = ModelServer(labelled, partial(fit_local_model, model.task))
+            server = ModelServer(
+                labelled,
+                partial(fit_local_model, model.task),
+                has_clusters=may_replace and bool(stored.task.clusters),
+            )
             server.total = stored.total
             servers.append((model, server, get_target_serving(serving, index)))
     if not servers:

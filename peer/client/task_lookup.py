@@ -51,6 +51,22 @@ def _list_custom_names(saved: Saved) -> list[str]:
     return [definition.name for definition in definitions if definition is not None]
 
 
+def _reject_vertical_task(saved: Saved, name: str | None) -> None:
+    """Raise ControlError if a stored vertical task has this name. None matches any name."""
+    import msgspec
+
+    from ..core.vertical.stored_state import TASKS, VerticalTask
+
+    for value in saved.values.get(TASKS, {}).values():
+        task = msgspec.msgpack.decode(value, type=VerticalTask)
+        if name in (None, task.card.name):
+            raise ControlError(
+                f"{task.card.name} is a vertical task. Its model needs the partners' columns, so it cannot be exported or used by this command.",
+                "chinwag predict FILE",
+                Exit.USAGE,
+            )
+
+
 def _reject_missing_package(saved: Saved, name: str | None) -> None:
     """Raise ControlError if a stored task with this name, or any if it is None, lacks a package."""
     from protocol.cards.tasks import find_missing_package
@@ -99,6 +115,7 @@ def load_saved_task(
         raise ControlError(sentence, "chinwag model export TASK -o model.safetensors", Exit.USAGE)
     if not matches:
         _reject_missing_package(saved, name)
+        _reject_vertical_task(saved, name)
     lineage = TaskLineage(saved)
     matches = {lineage.find_newest(task) for task in matches} & known.keys()
     if len(matches) > 1:

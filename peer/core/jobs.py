@@ -79,10 +79,13 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     is_partly_labelled: bool | None = None
     """None unless the task has several targets."""
     suspect_cells: Sequence[SuspectCell] = ()
+    lacks_target: bool = False
+    """True if the training rows have no labels for one of several targets."""
 
     def to_json(self) -> dict[str, Any]:
         values = super().to_json()
         del values["suspect_cells"]  # The notes describe them.
+        del values["lacks_target"]  # The notes say so, where it matters.
         del values["train_classes"]  # Only the list of classes shows them.
         for name in ("view", "file_problem", "is_partly_labelled"):
             if values[name] is None:

@@ -12,14 +12,26 @@ MIN_SCORE_GAP: Final = 0.02
 ones significant too.
 """
 
+REPLACED_NOTICE: Final = (
+    "Until a cluster fits this device, it serves a model that is fitted to its own rows."
+)
+
 METRIC_NAMES: Final = {"r2": "R²", "auc": "AUC"}
 
 
 def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
     """Return a task's entry in `GET /status`, with the warning and `is_worse_than_local` if they
     apply.
+
+    If another variant has replaced a cluster's model, `serving` names that one instead.
     """
     assessment = status.get("assessment")
+    if assessment and assessment["default"] != "shared" and status["serving"]["use"] == "shared":
+        notice = "; ".join(filter(None, (status["notice"], REPLACED_NOTICE)))
+        return status | {
+            "serving": status["serving"] | {"use": assessment["default"]},
+            "notice": notice,
+        }
     if not assessment or assessment["versus_local"] != "worse":
         return status
     # A device that lacks classes has an easier task alone, and no test rows to show its gain.

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from protocol.cards.multi_model_tasks import get_min_cluster_size
 from protocol.cards.tasks import Task
 from protocol.model_registry import KINDS
 from protocol.wire import WireError
@@ -22,6 +23,7 @@ from protocol.wire import WireError
 from ..core.tasks.summary import check_size
 from ..expressions.errors import StudyError
 from ..expressions.task_definitions import select_task_definitions
+from ..learning.multi_model_tasks.consent_text import warn_of_lacking_targets
 from .network_view import NetworkView
 from .options import NO_CLUSTERS, DraftError, TaskOptions
 from .planning import plan_task
@@ -96,9 +98,24 @@ def build_task(
         # The class in "Settings.depth" means nothing to the author.
         problem = re.sub(r"^[A-Z]\w+\.(?=\w+:)", "", str(error))
         raise DraftError(f"The task cannot be created: {problem.rstrip('.')}.") from None
-    return Draft(
-        request, task, (*resolved.warnings, *range_warnings, *plan.warnings), plan.open_reason
-    )
+    warnings = (*resolved.warnings, *range_warnings, *plan.warnings)
+    return Draft(request, task, (*warnings, *_warn_of_submodels(task, network)), plan.open_reason)
+
+
+def _warn_of_submodels(task: Task, network: NetworkView) -> list[str]:
+    """Return warnings about targets that the update policy may withhold, and about clusters that
+    would only cost traffic.
+    """
+    warnings: list[str] = []
+    if task.extra_targets and task.hides_device_totals:
+        warnings.append(warn_of_lacking_targets(task, "Every device should record every target."))
+    required = 2 * get_min_cluster_size(task)
+    if task.clusters and not task.has_private_sums and len(network.members) + 1 < required:
+        warnings.append(
+            f"Two clusters need {required} devices. Until the network has them, the task trains one model, but its messages are about "
+            f"{4 * task.clusters} times as large as those of a task without clusters."
+        )
+    return warnings
 
 
 def _set_options(schema: NewTask, options: TaskOptions) -> NewTask:

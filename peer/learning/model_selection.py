@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cached_property
+from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -17,13 +18,23 @@ from .encoded_dataset import Rows
 from .fitted_models import Classifier, Model
 from .metrics import find_positive_class
 from .personalization import (
+    STANDARD_ERRORS,
     CrossValidation,
     build_problem,
     choose_candidate,
+    compute_row_losses,
     has_all_classes,
     personalize,
 )
 from .stats.sufficient_statistics import Floats
+
+SHARED_MARGIN: Final = 2.0
+PERSONALIZED_MARGIN: Final = 3.0
+"""Standard errors by which these models must beat the local one on a device that no cluster fits.
+
+Their losses are optimistic, because the shared model has seen the validation rows. The personalized
+model is also the best of many candidates.
+"""
 
 
 class ModelVariants:
@@ -85,14 +96,42 @@ class ModelVariants:
         Near ties favour "shared" (federated), then "personalized", then "local".
         """
         personalized, losses = self._personalized
-        if self._validation.is_possible and has_all_classes(self.shared, self.train):
-            if self._local_losses is None:
-                self._local_losses = self._validation.compute_losses(
-                    lambda rows, _: self._fit_local(rows)
-                )
-            if choose_candidate([losses, self._local_losses]):
-                return "local"
+        has_rival = self._validation.is_possible and has_all_classes(self.shared, self.train)
+        if has_rival and choose_candidate([losses, self._validate_local()]):
+            return "local"
         return "shared" if personalized is self.shared else "personalized"
+
+    @cached_property
+    def cluster_default(self) -> str:
+        """The name of the model that a task with clusters serves unless the owner chooses another.
+
+        A departure can dissolve this device's cluster, whose model must go because it holds the
+        rows of the device that left. The model that takes its place is kept if the own rows improve
+        nothing, or nothing clearly if it is a cluster's. Otherwise the local model is served,
+        unless another is clearly better.
+        """
+        if not self._validation.is_possible:
+            return "shared"
+        personalized, losses = self._personalized
+        shared = compute_row_losses(self.shared, self._validation.rows)
+        local = self._validate_local()
+        margin = SHARED_MARGIN if "cluster" in self.shared.about else STANDARD_ERRORS
+        if not choose_candidate([shared, losses, local], margin):
+            return "shared"
+        is_beaten = choose_candidate([local, losses], PERSONALIZED_MARGIN) or choose_candidate(
+            [local, shared], SHARED_MARGIN
+        )
+        if not is_beaten and has_all_classes(self.shared, self.train, min_rows=1):
+            return "local"
+        return "shared" if personalized is self.shared else "personalized"
+
+    def _validate_local(self) -> Floats:
+        """Return the local model's cross-validation loss for each row."""
+        if self._local_losses is None:
+            self._local_losses = self._validation.compute_losses(
+                lambda rows, _: self._fit_local(rows)
+            )
+        return self._local_losses
 
     @cached_property
     def _validation(self) -> CrossValidation:

@@ -122,16 +122,16 @@ def compute_row_losses(model: Model, rows: Rows) -> Floats:
     return np.asarray(rows.weights * (errors**2).sum(axis=1))
 
 
-def choose_candidate(losses: list[Floats]) -> int:
-    """Return the index of the first candidate model whose mean loss is within `STANDARD_ERRORS`
-    standard errors of the lowest.
+def choose_candidate(losses: list[Floats], margin: float = STANDARD_ERRORS) -> int:
+    """Return the index of the first candidate model whose mean loss is within `margin` standard
+    errors of the lowest.
 
     `losses` holds each candidate's per-row losses, in order of preference.
     """
     lowest = min(losses, key=lambda loss: np.nan_to_num(loss.mean(), nan=np.inf))
     for index, loss in enumerate(losses):
         excess = loss - lowest
-        if excess.mean() <= STANDARD_ERRORS * excess.std() / len(excess) ** 0.5:
+        if excess.mean() <= margin * excess.std() / len(excess) ** 0.5:
             return index
     return 0
 
@@ -145,12 +145,12 @@ def find_seen_classes(
     )
 
 
-def has_all_classes(model: Model, rows: Rows) -> bool:
+def has_all_classes(model: Model, rows: Rows, min_rows: int = MIN_CLASS_ROWS) -> bool:
     """Return True if the rows have enough examples of every class that the model knows, or if it is
     not a classifier.
     """
     return not isinstance(model, Classifier) or bool(
-        (find_seen_classes(model, rows) == model.is_known).all()
+        (find_seen_classes(model, rows, min_rows) == model.is_known).all()
     )
 
 

@@ -25,7 +25,8 @@ class RareClass(TypedDict):
 class Assessment(TypedDict):
     """A model's test scores beside those of its baselines, as JSON values.
 
-    `better` names a variant that is significantly better, if there is one.
+    `better` names a variant that is significantly better, if there is one. `default` names the one
+    that is served unless the owner chooses, which is "shared" except in a task with clusters.
     """
 
     test_rows: int
@@ -37,6 +38,7 @@ class Assessment(TypedDict):
     versus_local: str | None
     baseline_error: float | None
     better: str | None
+    default: str
 
 
 class TargetScore(TypedDict):
@@ -47,6 +49,7 @@ class TargetScore(TypedDict):
     score: float | None
     devices: int
     has_model: bool
+    is_shared: bool
 
 
 class SubmodelReport(TypedDict):

@@ -16,7 +16,7 @@ import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
 
-from protocol.vertical import CURRENT_DAY, MAX_FEATURES, VerticalRequest
+from protocol.vertical import MAX_FEATURES, VerticalRequest
 from protocol.wire import WireError
 
 from ..core.vertical.stored_state import VerticalTask
@@ -29,6 +29,7 @@ from .bfv import Multiplier, compute_scale
 from .features import encode_features
 from .party import Party
 from .protocol_generators import (
+    CURRENT_DAY,
     DAY_S,
     WITHHELD_LEVEL,
     Progress,

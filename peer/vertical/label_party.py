@@ -23,7 +23,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from protocol.tensors import Arrays
-from protocol.vertical import CURRENT_DAY, MAX_FEATURES, count_blocks
+from protocol.vertical import MAX_FEATURES, count_blocks
 from protocol.wire import WireError
 
 from ..core.vertical.jobs import RunEnded
@@ -38,6 +38,7 @@ from .features import Ramp, encode_features
 from .models import LinearModel
 from .party import Party, Snapshot
 from .protocol_generators import (
+    CURRENT_DAY,
     DAY_S,
     WITHHELD_LEVEL,
     Call,
@@ -587,7 +588,7 @@ class Lead(Party):
             age = plural(max(int(self.now // DAY_S - days.min()), 0), "day")
             notes.append(
                 f"The table of {peer} has changed, and it repeated earlier scores for {plural(int(count), 'row')} (see scored_on; "
-                f"the oldest is {age} old). To renew them, ask its owner to follow the task's status there, and predict again."
+                f"the oldest is {age} old). Its owner can allow new scores, as the task's status there explains; then predict again."
             )
         return days
 

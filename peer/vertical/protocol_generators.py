@@ -14,6 +14,9 @@ from protocol.wire import WireError
 
 DAY_S: Final = 86_400
 
+CURRENT_DAY: Final = 2**16 - 1
+"""The date of a score that is not outdated. Other dates are UTC days since 1970."""
+
 WITHHELD_LEVEL: Final = 255
 """The level that replaces a score beyond the partner's quota."""
 

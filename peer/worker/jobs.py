@@ -41,7 +41,12 @@ from ..learning.fitted_models import Model
 from ..learning.local_statistics import compute_statistics, converge_locally
 from ..learning.model_diagnostics import compute_error_metrics, compute_importance
 from ..learning.models import fit
-from ..learning.multi_model_tasks.multi_target import is_partly_labelled, select_target
+from ..learning.multi_model_tasks.consent_text import warn_of_lacking_targets
+from ..learning.multi_model_tasks.multi_target import (
+    is_partly_labelled,
+    list_lacking_targets,
+    select_target,
+)
 from ..learning.multi_model_tasks.submodel_selection import compute_mean_score, select_models
 from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from ..learning.secagg.row_fingerprints import (
@@ -330,6 +335,13 @@ class JobRunner:
         else:
             budget = predict_budget(self._home, source)
         notes += _describe_lacking_rows(task, split)
+        lacking = list_lacking_targets(task, split.train)
+        if lacking and task.hides_device_totals:
+            notes.append(
+                warn_of_lacking_targets(
+                    task, f"This device has no labels for {', '.join(lacking)}."
+                )
+            )
         dataset = TaskDataset(task, split.train, split.test if len(split.test) else split.train)
         arrays = dataset.initial_arrays()
         arrays |= dataset.fit_local_weights(arrays)
@@ -353,6 +365,7 @@ class JobRunner:
             file_problem=None if opened.problem is None else opened.problem.sentence,
             is_partly_labelled=is_partly_labelled(split.rows) if task.extra_targets else None,
             suspect_cells=split.rows.suspect_cells,
+            lacks_target=bool(lacking),
         )
         if task.has_private_sums:
             arrays["version"] = np.array(file_version)
@@ -415,7 +428,9 @@ def _create_predictor(
         labelled = split.select_target(task, index)
         fit_local = partial(fit_local_model, list_target_tasks(task)[index])
         if task.has_target and labelled.train:
-            server = ModelServer(labelled, fit_local, baselines.get(index))
+            server = ModelServer(
+                labelled, fit_local, baselines.get(index), has_clusters=bool(task.clusters)
+            )
         else:
             server = None
         return RowPredictor(

@@ -20,7 +20,7 @@ from .requests import FollowLog
 def follow_log(job: FollowLog, home: str | None) -> dict[str, NDArray[Any]]:
     """Return the array `tail` for a `LivePrediction`, or nothing if the log cannot be followed."""
     card = open_built_in_task(job.card)
-    if card.extra_targets:
+    if card.has_submodels:  # The device's own rows select the model.
         return {}
     _, tail = open_live_log(card, home, job.source, job.mapping)
     if tail is None:

@@ -4,8 +4,6 @@ unused columns.
 
 from __future__ import annotations
 
-import shlex
-
 import numpy as np
 
 from protocol.cards.multi_model_tasks import (
@@ -21,6 +19,8 @@ from ..learning.encoded_dataset import Rows
 from ..learning.evaluation import compute_evaluation
 from ..learning.fitted_models import Model
 from ..learning.model_diagnostics import compute_error_metrics, compute_importance
+from ..learning.multi_model_tasks.consent_text import warn_of_lacking_targets
+from ..learning.multi_model_tasks.gossip_clustering import SEARCH_STEPS
 from ..learning.multi_model_tasks.missing_features import find_observed_columns, list_sources
 from ..learning.multi_model_tasks.multi_target import find_rare_patterns, select_target
 from ..learning.multi_model_tasks.parameter_packing import Submodel
@@ -49,19 +49,24 @@ def score_submodels(
             "score": scores.get(k),
             "devices": overall[k].devices,
             "has_model": k in models,
+            "is_shared": overall[k].parts is not None,
         }
         for k, each in enumerate(list_target_tasks(task))
     ]
     cluster = next(
         (model.about["cluster"] for model in models.values() if "cluster" in model.about), None
     )
-    summary = _describe_cluster(task, cluster, overall, clusters) if task.clusters else []
+    summary = (
+        _describe_cluster(task, statistics, cluster, overall, clusters) if task.clusters else []
+    )
     if task.extra_targets:
         summary += [
             _describe_target(task, target, submodel)
             for target, submodel in zip(targets, overall, strict=True)
         ]
-        summary += _describe_withheld(task, overall, train) if task.has_private_sums else []
+        summary += (
+            _describe_withheld(task, statistics, overall, train) if task.has_private_sums else []
+        )
     if task.optional_columns:
         summary += _describe_columns(task, next(iter(models.values())), statistics, train)
     report: SubmodelReport | None = None
@@ -90,13 +95,19 @@ def evaluate_submodels(task: Task, statistics: Arrays, train: Rows, test: Rows) 
 
 
 def _describe_cluster(
-    task: Task, cluster: str | None, overall: list[Submodel], clusters: list[list[Submodel]]
+    task: Task,
+    statistics: Arrays,
+    cluster: str | None,
+    overall: list[Submodel],
+    clusters: list[list[Submodel]],
 ) -> list[str]:
     size, devices = get_min_cluster_size(task), max(each.devices for each in overall)
     if cluster is None and devices < 2 * size:
         return [
             f"Uses the global model: two clusters need {2 * size} devices, and {devices} take part."
         ]
+    if cluster is None and statistics.get("step", SEARCH_STEPS) < SEARCH_STEPS:
+        return ["Uses the global model while the search for clusters is running."]
     if cluster is None:
         return [
             f"Uses the global model: no useful split into clusters of {size} or more devices was found."
@@ -126,13 +137,15 @@ def _describe_target(task: Task, target: TargetScore, submodel: Submodel) -> str
     return f"{target['name']}: {f'{score}; stays local' if target['has_model'] else 'no model'}, because {reason}."
 
 
-def _describe_withheld(task: Task, overall: list[Submodel], train: Rows) -> list[str]:
-    lines = []
+def _describe_withheld(
+    task: Task, statistics: Arrays, overall: list[Submodel], train: Rows
+) -> list[str]:
+    lines: list[str] = []
+    size = round(1.0 / float(statistics["starter"]))
     if any(each.parts is None and each.devices >= task.quorum for each in overall):
-        command = f"chinwag task revise {shlex.quote(task.name)} --updates immediate"
-        lines.append(
-            f"To train every target together, all owners must accept that exposure. The author asks them with: {command}"
-        )
+        lines.append(warn_of_lacking_targets(task, "A target is withheld."))
+    elif task.hides_device_totals and all(each.devices < size for each in overall):
+        lines.append(warn_of_lacking_targets(task, f"No target is trained by all {size} devices."))
     if withheld := int(find_rare_patterns(train).sum()):
         lines.append(
             f"Rows withheld because fewer than {MIN_PATTERN_ROWS} here are labelled for the same targets: {withheld:,}."

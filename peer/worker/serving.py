@@ -43,15 +43,23 @@ class ModelServer:
     """Selects the federated, personalized or local model for this device's predictions, and scores
     them on its test rows.
 
-    `local` is the model fitted on the local training rows only, if it is already known.
+    `local` is the model fitted on the local training rows only, if it is already known. In a task
+    that `has_clusters`, another variant replaces a shared model that fits this device badly.
     """
 
     def __init__(
-        self, split: DatasetSplit, fit_local: Callable[[Rows], Model], local: Model | None = None
+        self,
+        split: DatasetSplit,
+        fit_local: Callable[[Rows], Model],
+        local: Model | None = None,
+        *,
+        has_clusters: bool = False,
     ) -> None:
+        self._has_clusters = has_clusters
         self.split, self._fit_local, self._local = split, fit_local, local
         self._variants: ModelVariants | None = None
         self._better: str | None = None
+        self._default = "shared"
         self.total: Total | None = None
         """The total of a summed classifier. Set it before asking for a variant of its model."""
 
@@ -59,7 +67,14 @@ class ModelServer:
         """Return the model to predict with: the federated model `shared`, a personalized version or
         the local-only model, as the user's `serving` settings specify.
         """
-        return self._get_variants(shared).get(**serving)
+        use = self._choose_variant(shared, serving["use"])
+        return self._get_variants(shared).get(**{**serving, "use": use})
+
+    def _choose_variant(self, shared: Model, use: str) -> str:
+        variants = self._get_variants(shared)
+        if use == "shared" and self._has_clusters:
+            return variants.cluster_default
+        return variants.best if use == "best" else use
 
     def assess(self, shared: Model, *, is_settled: bool) -> Assessment | None:
         """Score the federated model against the local model and a constant baseline, or return None
@@ -75,6 +90,7 @@ class ModelServer:
         comparison = Comparison(models, train, self.split.test, self.split.test_groups)
         if is_settled:
             self._better = self._find_better(shared, comparison)
+            self._default = self._choose_variant(shared, "shared")
         scored = select_scored_rows(shared, self.split.test)
         if not isinstance(scored, slice):
             groups = None if self.split.test_groups is None else self.split.test_groups[scored]
@@ -116,7 +132,7 @@ class ModelServer:
         It includes diagnostic plot data for the model that is selected for predictions.
         """
         variants = self._get_variants(shared)
-        served = variants.best if serving["use"] == "best" else serving["use"]
+        served = self._choose_variant(shared, serving["use"])
         models = {name: variants.get(**{**serving, "use": name}) for name in VARIANTS}
         comparison = Comparison(models, self.split.train, self.split.test, self.split.test_groups)
         rivals = VARIANTS[::-1] if has_all_classes(shared, self.split.train) else VARIANTS[:0:-1]
@@ -124,6 +140,7 @@ class ModelServer:
         return {
             **self._summarize(comparison, served, ("baseline", *VARIANTS), better),
             "served": served,
+            "default": self._choose_variant(shared, "shared"),
             "suggested_split": self.split.suggested,
             "classes": list(comparison.classes),
             "coefficients": list_coefficients(models[served], self.split.train),
@@ -169,6 +186,7 @@ class ModelServer:
             "versus_local": comparison.judge(subject, "local"),
             "baseline_error": baseline_error,
             "better": better,
+            "default": self._default,
         }
 
 

@@ -44,7 +44,8 @@ class History:
     has_local_rule: bool  # The per-site policy protects the dataset.
     highest: int  # The highest number of a version that the dataset has entered or renounced.
     entered: Set[bytes]  # The ids of the versions that the ledger records.
-    # The ids of the versions that hold rows of this dataset which it cannot reproduce.
+    # The ids of the versions that hold rows of this dataset which it cannot reproduce, and of
+    # those that another scope has reserved.
     closed: Set[bytes]
     corrected: Set[bytes]  # The ids of the versions in which it has replaced its rows.
     released_views: Set[str]

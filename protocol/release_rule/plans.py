@@ -68,6 +68,10 @@ class Terms:
     """The time after which the first aggregate no longer waits for expected devices that are
     offline.
     """
+    may_sit_out: bool = False
+    """True if this device lacks one of several targets, and may therefore add only zeros
+    (SPEC 17.1.4).
+    """
 
     @property
     def is_study(self) -> bool:

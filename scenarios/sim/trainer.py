@@ -25,6 +25,7 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit
 from peer.learning.models.forecast import fit_pooled
+from peer.learning.multi_model_tasks.multi_target import list_lacking_targets
 from peer.learning.multi_model_tasks.submodel_selection import compute_mean_score
 from peer.learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from peer.learning.secagg.table_cell_hashes import Cells
@@ -212,5 +213,6 @@ class SimulatedTrainer:
             alone=alone,
             origin=origin,
             view=view,
+            lacks_target=bool(list_lacking_targets(self.task, rows.train)),
         )
         return request.answer(result, {**own, **local_baseline})

@@ -5,7 +5,7 @@ import pandas as pd
 import pytest
 from sklearn.metrics import r2_score
 
-from chinwag import GossipClassifier, GossipRegressor, Network
+from chinwag import GossipClassifier, GossipRegressor, Network, NetworkWarning
 from chinwag.estimators.multi_model_task_builder import encode_task_targets
 from peer.learning.export.formats import load
 from protocol.cards.multi_model_tasks import draft_submodels
@@ -113,3 +113,11 @@ def test_sites_are_scored_on_held_out_rows_of_each_target_that_they_label():
     assert scores.groupby("target")["site"].sum().tolist() == ["012345", "012"]
     assert scores[["train_rows", "test_rows"]].drop_duplicates().to_numpy().tolist() == [[30, 10]]
     assert scores["shared"].min() > 0.99
+
+
+def test_simulation_warns_of_what_batched_updates_would_leave_out():
+    frame = pd.DataFrame({"a": X[:, 0], "b": X[:, 1], "site": np.arange(240) % 4})
+    y = pd.DataFrame({"days": X[:, 0], "cost": np.where(frame["site"] < 3, X[:, 1], np.nan)})
+    with pytest.warns(NetworkWarning, match="on 3 of its 4 peers"):
+        model = GossipRegressor(network=Network.local(site="site", updates="batched")).fit(frame, y)
+    assert [each.about["peers"] for each in model.target_models_] == [3, 3]

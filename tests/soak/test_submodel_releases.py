@@ -2,10 +2,14 @@
 
 from dataclasses import replace
 
+import numpy as np
 import pytest
 
 from peer.core import events as ev
 from peer.core.release_rule import checked_release
+from peer.core.release_rule.task_adapter import LEFT_OUT_NOTICE
+from peer.learning.secagg.table_cell_hashes import Cells
+from protocol.cards.tasks import Target
 from protocol.release_rule.planner import ReleasePlanner
 from scenarios.upkeep import secagg_test_network
 
@@ -56,3 +60,30 @@ def test_protected_rows_are_divided_into_clusters_only_once(monkeypatch, is_guar
         not is_guarded,
     ]
     assert (network.exposure.find_leak() is None) == is_guarded
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("holders", "is_left_out"), [(3, True), (1, False)])
+def test_no_other_task_sums_the_rows_of_a_device_that_sat_out(monkeypatch, holders, is_left_out):
+    """The totals of the two tasks would differ by the rows of the last device alone."""
+    hash_rows = Cells.from_rows
+
+    def hash_own_targets(task, rows):
+        return hash_rows(task, rows if task.extra_targets else replace(rows, targets=None))
+
+    monkeypatch.setattr(Cells, "from_rows", hash_own_targets)
+    network = secagg_test_network.Consortium(4)
+    last = network.devices[-1]
+    for number, device in enumerate(network.devices):
+        second = device.rows.y * (2.0 if number < holders else np.nan)
+        device.trainer.rows = replace(device.rows, targets=np.column_stack([device.rows.y, second]))
+    several = network.create_task(network.devices, extra_targets=(Target("z", ()),))
+    network.run()
+    network.skip_days(0.0)
+    network.run()
+    status = last.get_status(several)
+    assert status["rows_total"] == (60 if is_left_out else 80)
+    assert (status["notice"] == LEFT_OUT_NOTICE) == is_left_out
+    plain = network.create_task(network.devices)
+    network.run()
+    assert (last.get_status(plain)["peers"] == 4) == (not is_left_out)

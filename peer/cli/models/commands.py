@@ -96,6 +96,10 @@ def use_model(task: str, **choices: Any) -> None:
         return
     table = ServingChoice(**choices).apply(before, description)
     lines = [f"{out.strong(card.name)}: this device serves {describe_serving(table.serving)}."]
+    if card.clusters and table.use == "shared":
+        lines.append(
+            "While no cluster fits this device, a model of its own rows takes its place, except with predict --use shared."
+        )
     served = None
     if (
         table.serving != TaskTable().serving

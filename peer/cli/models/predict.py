@@ -137,9 +137,10 @@ def predict(
     if probabilities and not any(
         model.task.is_classification for model in (loaded.model, *per_target)
     ):
-        raise ControlError(
-            f"A {loaded.task.model} model has no classes.", "leave out --probabilities", Exit.USAGE
-        )
+        message = f"A {loaded.task.model} model has no classes."
+        if per_target:
+            message = f"No target of {loaded.task.name} that has a model on this device has classes; chinwag status lists the targets."
+        raise ControlError(message, "leave out --probabilities", Exit.USAGE)
     chosen_form = form if is_given("form") else None
     predict_source = partial(
         predict_table,

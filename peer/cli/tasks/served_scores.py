@@ -61,7 +61,10 @@ def describe_served_model(task: TaskStatus, scores: ModelReport) -> list[str]:
     """Return lines that name the served model, and say how certain its score is."""
     serving = task.serving or view_response(PLAIN_SERVING)
     model = f"serves the {scores.served} model"
-    if scores.served == "shared" and task.peers == 1 and task.classes:
+    targets = task.submodels.targets if task.submodels else []
+    if targets and targets[0].is_shared is False:
+        model = "serves the local model"
+    elif scores.served == "shared" and task.peers == 1 and task.classes:
         model = "serves the shared model of an earlier revision; the scores are the local model's"
     elif scores.served == "shared" and task.peers == 1:
         model = "serves the local model until there is a shared one"
@@ -71,7 +74,6 @@ def describe_served_model(task: TaskStatus, scores: ModelReport) -> list[str]:
         model += f", with threshold {serving.threshold:g}"
     elif serving.class_weight == "balanced":
         model += ", with balanced class weights"
-    targets = task.submodels.targets if task.submodels else []
     if len(targets) > 1:
         model += f" for {targets[0].name}"
 

@@ -166,15 +166,20 @@ def _list_notices(out: CommandOutput, task: TaskStatus) -> list[str]:
 
 def _describe_rows(task: TaskStatus) -> str:
     facts = []
+    count = task.peers
+    if task.submodels and len(task.submodels.targets) > 1:
+        # The row count is that of the largest shared model, too.
+        shared = [each for each in task.submodels.targets if each.is_shared is not False]
+        count = max((each.devices for each in shared), default=0)
     if task.peers and task.model == "forecast":
         facts.append(
             f"learned from {plural(task.peers, 'device')}, {plural(task.rows_total or 0, 'row')}"
         )
-    elif task.peers:
+    elif count:
         epoch = f"epoch {task.epoch}"
         if not task.is_settled:
             epoch += ", still converging"
-        peers = format_count(task.peers, "peer", is_estimated=task.is_peers_estimated is True)
+        peers = format_count(count, "peer", is_estimated=task.is_peers_estimated is True)
         is_rows_estimated = task.is_rows_estimated is True
         rows = format_count(task.rows_total or 0, "row", is_estimated=is_rows_estimated)
         facts.append(f"made of {peers}, {rows} ({epoch})")

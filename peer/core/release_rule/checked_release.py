@@ -47,6 +47,11 @@ def check_and_record(
             state.terms.scope, permit.view, None, is_correction=is_correction
         )
     else:
+        entered = state.dataset.versions
+        # Only the first entry reserves a version, so a retry sums the same devices.
+        if state.terms.may_sit_out and permit.version and permit.version.id not in entered:
+            earlier = (key for key in state.record.reserved if key in entered)
+            state.record.reserved = (*earlier, permit.version.id)
         state.datasets.add_release(
             state.terms.scope,
             permit.view,
@@ -65,7 +70,7 @@ def _build_history(state: ScopeState, graph: WaiverGraph, offers: OffersByScope)
         has_local_rule=dataset.policy.has_local_rule,
         highest=dataset.record.highest,
         entered=dataset.versions.keys(),
-        closed=dataset.list_unrepeatable() | dataset.carried,
+        closed=dataset.list_closed(state.terms.scope),
         corrected=dataset.list_corrected(),
         released_views={release.view for release in dataset.releases},
         view=state.view,

@@ -192,13 +192,23 @@ class LedgerCoordinator(Extension):
             return None
         return self.state.scopes[scope].refusal
 
-    def complete(self, scope: bytes, number: int) -> None:
-        """Record that a scope's running session has produced the aggregate with this number."""
+    def complete(self, scope: bytes, number: int, *, is_left_out: bool = False) -> None:
+        """Record that a scope's running session has produced the aggregate with this number.
+
+        Unless this device has added only zeros (`is_left_out`), other scopes may now repeat the
+        version.
+        """
         state = self.state.scopes[scope]
         if state.running is not None:
             state.record.number = number
             state.record.members = state.running.contributors
             state.record.view = state.running.view
+            state.record.is_left_out = is_left_out
+        if state.reserved_version is not None and not is_left_out:
+            state.record.reserved = tuple(
+                key for key in state.record.reserved if key != state.reserved_version
+            )
+            state.dataset.revision += 1  # The other scopes' offers are outdated.
         self.abort(scope)
 
     def abort(self, scope: bytes, reason: str | None = None) -> None:

@@ -90,6 +90,12 @@ class ScopeRecord(msgspec.Struct):
     """True if the last release holds deleted or edited rows. This is stored because the rows of a
     task that has ended are not compared again.
     """
+    reserved: tuple[bytes, ...] = ()
+    """The ids of the versions in which this device may have added only zeros. Another scope must
+    not repeat them, because the two totals would differ by this device's rows.
+    """
+    is_left_out: bool = False
+    """True if this device added only zeros to the last aggregate that it completed."""
 
     def approves_correction(self, view: str) -> bool:
         """Return True if the owner accepts that the edits in `view` are exposed, in a version or
@@ -181,15 +187,19 @@ class DatasetLedger:
     def encode(self) -> bytes:
         return msgspec.msgpack.encode(self.record)
 
-    def list_unrepeatable(self) -> set[bytes]:
-        """Return the ids of the versions in which this dataset's rows are not known exactly, as
+    def list_closed(self, scope: bytes) -> set[bytes]:
+        """Return the ids of the versions that a scope must not repeat.
+
+        Another scope has reserved them, or this dataset's rows in them are not known exactly, as
         after a restore from a backup.
         """
-        return {
+        closed = {
             release.version.id
             for release in self.releases
             if release.version is not None and not release.is_repeatable
         }
+        reserved = (record.reserved for key, record in self.record.scopes.items() if key != scope)
+        return closed.union(self.carried, *reserved)
 
     def list_corrected(self) -> set[bytes]:
         return {

@@ -181,6 +181,12 @@ class ScopeState:
         return (self.terms.scope, max(number for _, number in numbers)) not in numbers
 
     @property
+    def reserved_version(self) -> bytes | None:
+        """The id of the running session's version if the scope has reserved it, or else None."""
+        version = None if self.running is None else self.running.version
+        return version.id if version is not None and version.id in self.record.reserved else None
+
+    @property
     def asks_owner(self) -> bool:
         """True if the per-site policy needs the owner's approval. The request of a study outlasts
         the refresh that raised it.
@@ -275,7 +281,7 @@ class ScopeState:
     def _describe_rows(self, offer: Offer, view: str, graph: WaiverGraph) -> Offer:
         """Add to a ready offer how the chosen rows `view` relate to the dataset's versions."""
         comparison = self.comparison
-        inexact = self.dataset.list_unrepeatable() | self.dataset.carried
+        inexact = self.dataset.list_closed(self.terms.scope)
         if self.terms.sums_subsets:
             # A retry could put this device in another subset than before.
             inexact |= self.dataset.list_corrected()

@@ -30,6 +30,8 @@ STALE_BOUND_S: Final = 3600
 clock skew.
 """
 
+LEFT_OUT_NOTICE: Final = "This device receives the models, but its rows are left out of them, so that the others keep a target that it lacks."
+
 NO_LEDGER_STATUS: Final[TaskStatus] = {
     "blocked": None,
     "approval": None,
@@ -111,6 +113,7 @@ class LedgerTasks:
             sums_subsets=task.has_submodels,
             is_called=is_called,
             wake_by=task.wake_deadline if expected else 0.0,
+            may_sit_out=participation.opened is not None and participation.opened.lacks_target,
         )
         consent = self._ledger.context.gate.get_consent(participation)
         state = self._ledger.update(terms, status, participation.view, consent)
@@ -214,7 +217,11 @@ class LedgerTasks:
         coverage = CoverageReporter(
             self._ledger, participation, self.get_tracker(participation), now
         )
-        return {**report, **coverage.describe(status)}
+        status = {**report, **coverage.describe(status)}
+        state = self._ledger.state.scopes.get(participation.task_id)
+        if state is not None and state.record.is_left_out and report["is_included"]:
+            status["notice"] = LEFT_OUT_NOTICE
+        return status
 
     def find_block(self, participation: Participation, now: Seconds) -> Wait | None:
         """Return why a task's next aggregate cannot run, or None if nothing holds it up."""

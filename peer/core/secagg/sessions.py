@@ -274,7 +274,9 @@ class SecAggCoordinator:
         name, records = run.store(output, now)
         if not participation.task.uses_ledger:
             return self._publish(participation, run, name, [*history_records, *records], now)
-        self.ledger.complete(task, run.cohort.number)
+        self.ledger.complete(
+            task, run.cohort.number, is_left_out="local/is_left_out" in output.arrays
+        )
         self._gate.budgets.release(task)
         # The offer that announces the new aggregate must describe the new total, which is stored in
         # the same transaction.
@@ -615,7 +617,13 @@ class SecAggCoordinator:
         is_new = agreed.is_new if permit is None else permit.role == Role.NEW
         notice = SumEntered(participation.task.name, cohort.number, len(cohort.members), is_new)
         run = self._runs[participation.task_id] = TaskRun(
-            self._me, participation, cohort, permit, self._gate.budgets.get_spent(agreed.task)
+            self._me,
+            participation,
+            cohort,
+            permit,
+            self._gate.budgets.get_spent(agreed.task),
+            may_sit_out=permit is not None
+            and self.ledger.state.scopes[agreed.task].reserved_version is not None,
         )
         self._interrupted_at.pop(participation.task_id, None)
         contribution = Persist(part.begin_contribution(cohort, agreed.basis))

@@ -66,6 +66,8 @@ class TaskRun:
         cohort: Cohort,
         permit: Permit | None,
         spent: float,
+        *,
+        may_sit_out: bool = False,
     ) -> None:
         assert isinstance(participation.statistics, SecureStatistics)
         self._me = me
@@ -74,6 +76,7 @@ class TaskRun:
         self._permit = permit
         self._carry = permit.carry if permit is not None else None
         self._spent = spent
+        self._may_sit_out = may_sit_out
         self._session = cohort.digest(participation.task_id)
         self._steps: Counter[str] = Counter()
         self._origins: dict[PeerId, int] = {}
@@ -239,7 +242,9 @@ class TaskRun:
 
     def _build_plan(self) -> TrainingPlan:
         is_protected = self._permit is None or bool(self._permit.protected)
-        cohort = CohortInfo(self.roster.devices, self.roster.position, is_protected)
+        cohort = CohortInfo(
+            self.roster.devices, self.roster.position, is_protected, may_sit_out=self._may_sit_out
+        )
         return TrainingPlan(cohort, bytes(self._me), self._spent)
 
     def _create_jobs(self, session: bytes, plan: TrainingPlan) -> StepJobs:

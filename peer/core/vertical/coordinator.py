@@ -36,12 +36,8 @@ from ..persisted_records import KeepGrant, Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
 from .jobs import AdvanceRun, CloseParty, StartPrediction, StartTraining
 from .message_routing import FinishedRun, Run, RunTable, get_consent
-from .stored_state import LocalOffer, TableSettings, VerticalTask, VerticalTerms
+from .stored_state import OFFERS, TASKS, LocalOffer, TableSettings, VerticalTask, VerticalTerms
 from .task_summary import describe_task
-
-TASKS: Final = "vertical-tasks"
-OFFERS: Final = "vertical-offers"
-"""Namespaces in the store."""
 
 MAX_TASKS_PER_LEAD: Final = 64
 """Maximum number of unanswered cards that a partner stores from one lead."""

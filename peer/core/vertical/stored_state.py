@@ -15,6 +15,10 @@ from protocol.wire import decode
 
 from ..events import TaskId
 
+TASKS: Final = "vertical-tasks"
+OFFERS: Final = "vertical-offers"
+"""Namespaces in the store."""
+
 SCORE_BITS: Final = 5
 """The precision of a partner's score for one row and model output."""
 

@@ -49,6 +49,10 @@ class CohortInfo(NamedTuple):
     """The number of devices in this device's group, or None if the task has no groups."""
     may_cluster: bool = True
     """False if this device's group must stay out of the sums over clusters."""
+    may_sit_out: bool = False
+    """True if this device may add zeros to every sum, because the release rule lets no other task
+    sum the same snapshots (SPEC 17.1.4).
+    """
 
 
 class Kind(ABC):

@@ -21,11 +21,12 @@ class DevicePartition:
 
     A `min_size` of 1 disables the check. The minimum also applies to the holders of each
     combination of labelled targets, and `row_kinds` flags the combinations that occur in this
-    device's rows.
+    device's rows. A device that `is_left_out` adds no rows to any sum, and is not counted.
     """
 
     min_size: int
     row_kinds: tuple[bool, ...] = ()
+    is_left_out: bool = False
     _own: int = 0
     _parts: int = 1
 
@@ -40,7 +41,8 @@ class DevicePartition:
         if self.min_size == 1:
             return True
         flags = np.zeros((self._parts, 2, 1 + len(self.row_kinds)), dtype=np.int64)
-        flags[self._own, int(is_member)] = [True, *self.row_kinds]
+        if not self.is_left_out:
+            flags[self._own, int(is_member)] = [True, *self.row_kinds]
         counts, objections = yield from sum_within_group(
             sum_arrays([flags, flags * (not approves)])
         )
@@ -48,6 +50,7 @@ class DevicePartition:
         if (is_divided & (counts < self.min_size) & (objections > 0)).any():
             return False
         is_occupied = counts[..., 0].ravel() != 0
-        self._own = int(is_occupied[: 2 * self._own + is_member].sum())
+        if not self.is_left_out:
+            self._own = int(is_occupied[: 2 * self._own + is_member].sum())
         self._parts = max(int(is_occupied.sum()), self._own + 1)
         return True

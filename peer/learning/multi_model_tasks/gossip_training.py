@@ -92,6 +92,9 @@ def advance(task: Task, statistics: Arrays) -> dict[str, Floats] | None:
         return None
     step = float(statistics["step"])
     population = np.array([1.0, statistics["rows"]]) * (estimate_peer_count(statistics) or 1.0)
+    if not KINDS[task.model].is_trained and round(population[0]) < 2 * get_min_cluster_size(task):
+        # No split is possible, and each step of a search would cost an epoch of large messages.
+        return None
     is_last = (
         step
         >= gossip_clustering.SEARCH_STEPS * bool(task.clusters)

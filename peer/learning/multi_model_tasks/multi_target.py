@@ -89,17 +89,32 @@ def find_rare_patterns(rows: Rows) -> NDArray[np.bool_]:
     return np.asarray(counts[patterns.ravel()] < MIN_PATTERN_ROWS)
 
 
+def list_lacking_targets(task: Task, rows: Rows) -> list[str]:
+    """Return the names of the targets for which this device can contribute no labels."""
+    if rows.targets is None:
+        return []
+    labels = _find_labels(rows)[~find_rare_patterns(rows)]
+    return [
+        each.target.name for k, each in enumerate(list_target_tasks(task)) if not labels[:, k].any()
+    ]
+
+
 def admit_targets(
     task: Task, rows: Rows, cohort: CohortInfo, partition: DevicePartition
 ) -> Algorithm[tuple[Rows, list[int]]]:
     """Remove the labels and rows that could be exposed by subtracting one target's secure sum from
     another's.
 
-    Return the remaining rows and the number of devices that had labels for each target.
+    Return the remaining rows and the number of devices that had labels for each target. If this
+    device sits out, no rows remain, and `partition` records that.
     """
     rows = rows.take(np.flatnonzero(~find_rare_patterns(rows)))
-    holders = yield from count_devices([bool(column.any()) for column in _find_labels(rows).T])
+    is_labelled = [bool(column.any()) for column in _find_labels(rows).T]
+    holders = yield from count_devices(is_labelled)
     if cohort.is_protected:
+        if cohort.may_sit_out and _must_sit_out(is_labelled, holders, cohort.size, task.quorum):
+            partition.is_left_out = True
+            rows = rows.take(np.arange(0))
         # A target that stays local must not make rows look rare, and withholding rows may change
         # who holds a target.
         rows = yield from _remove_exposing_targets(rows, replace(partition))
@@ -113,6 +128,22 @@ def admit_targets(
         )
         partition.row_kinds = tuple(is_held[is_common].tolist())
     return rows, holders
+
+
+def _must_sit_out(is_labelled: list[bool], holders: list[int], size: int, quorum: int) -> bool:
+    """Return True if this device is among the few whose lack of a target would withhold it from
+    all, and a quorum of devices is sure to remain without them.
+
+    Each device decides for itself from the counts `holders`, so the others need not know this rule.
+    """
+    n_left_out = 0  # This is an upper bound, because one device may lack several targets.
+    for index in sorted(range(len(holders)), key=lambda k: -holders[k]):
+        n_lacking = size - holders[index]
+        if n_lacking - n_left_out < quorum <= holders[index] - n_left_out:
+            if not is_labelled[index]:
+                return True
+            n_left_out += n_lacking
+    return False
 
 
 def _find_labels(rows: Rows) -> NDArray[np.bool_]:

@@ -24,14 +24,21 @@ from .parameter_packing import Submodel, flatten_parts
 def train_submodels(task: Task, rows: Rows, cohort: CohortInfo) -> Algorithm[TrainedParts]:
     """Train a model for each target and cluster by secure aggregation, and return all their arrays
     under the key "statistics".
+
+    The key "local" is no part of the model. It tells the core whether this device sat out.
     """
+    partition = DevicePartition(task.quorum if cohort.is_protected else 1)
     # `gather` names every sum after that part.
-    [statistics] = yield from gather([_train(task, rows, cohort)])
+    [statistics] = yield from gather([_train(task, rows, cohort, partition)])
+    if partition.is_left_out:
+        return {"statistics": statistics, "local": {"is_left_out": np.ones(())}}
     return {"statistics": statistics}
 
 
-def _train(task: Task, rows: Rows, cohort: CohortInfo) -> Algorithm[dict[str, Floats]]:
-    partition, summed = DevicePartition(task.quorum if cohort.is_protected else 1), {}
+def _train(
+    task: Task, rows: Rows, cohort: CohortInfo, partition: DevicePartition
+) -> Algorithm[dict[str, Floats]]:
+    summed = {}
     holders: list[int] = []
     if task.extra_targets and cohort.size > 1:
         rows, holders = yield from admit_targets(task, rows, cohort, partition)

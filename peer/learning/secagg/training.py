@@ -91,7 +91,8 @@ def train(
             return (yield from _train_from_statistics(task, rows, cohort, committed))
         parts = yield from algorithm
         for part, arrays in parts.items():
-            validate(task, part, arrays)
+            if part != "local":
+                validate(task, part, arrays)
         return parts
     except (BadTensor, NothingLearned, StateRefused) as error:
         raise StepFailed(str(error)) from None

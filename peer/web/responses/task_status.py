@@ -79,6 +79,8 @@ class Assessment(ResponseModel, frozen=True):
     `versus_baseline` and `versus_local` rate the assessed model as "better", "worse" or "unclear"
     against a constant predictor and a locally trained model. `better` names a variant that clearly
     beats it, and `baseline_error` is the median absolute error of always predicting the mean.
+    `default` names the variant that is served unless the owner chooses. It is "shared", except on
+    a device that none of a task's clusters fits.
     """
 
     test_rows: int
@@ -90,6 +92,7 @@ class Assessment(ResponseModel, frozen=True):
     versus_local: str
     baseline_error: Number
     better: str | None
+    default: str
 
 
 class Serving(ResponseModel, frozen=True):
@@ -231,7 +234,7 @@ class SnapshotStatus(ResponseModel, frozen=True):
 
 class TargetScore(ResponseModel, frozen=True):
     """A target's score on this device's test rows, and the number of devices that have labels for
-    it.
+    it. A model that is not `is_shared` was fitted on this device's rows alone.
     """
 
     name: str
@@ -239,6 +242,7 @@ class TargetScore(ResponseModel, frozen=True):
     score: Number
     devices: int
     has_model: bool
+    is_shared: bool
 
 
 class Submodels(ResponseModel, frozen=True):

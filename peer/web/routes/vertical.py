@@ -21,7 +21,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from protocol.membership.identity import PeerId
-from protocol.vertical import CURRENT_DAY, MAX_PARTIES, VERTICAL, JoinRule, TableOffer
+from protocol.vertical import MAX_PARTIES, VERTICAL, JoinRule, TableOffer
 from protocol.wire import WireError
 
 from ...core.events import ExtensionCommand
@@ -33,6 +33,7 @@ from ...core.vertical.task_summary import OFFER_DISCLOSURE
 from ...learning.errors import DataError, describe_os_error
 from ...local_api.api_client import ControlError, Exit
 from ...text.user_messages import UserMessage, add_hint, get_plain_text, suggest_options
+from ...vertical.protocol_generators import CURRENT_DAY
 from ...vertical.table_copies import copy_if_uploaded, delete_unused_copies
 from ..auth import NotFound
 from ..requests import RequestModel

@@ -7,7 +7,7 @@ from peer.daemon.serving_warning import add_serving_warning
 
 def make_status(shared=0.11, verdict="worse", use="shared", **fields):
     scores = {"shared": {"auc": {"value": shared}}, "local": {"auc": {"value": 0.99}}}
-    assessment = {"metric": "auc", "versus_local": verdict, "scores": scores}
+    assessment = {"metric": "auc", "versus_local": verdict, "scores": scores, "default": "shared"}
     status = {"name": "my pumps", "warning": "Earlier.", "serving": {"use": use}}
     return status | {"assessment": assessment} | fields
 

@@ -17,10 +17,11 @@ from peer.vertical.feature_party import Partner
 from peer.vertical.identifiers import split_holdout
 from peer.vertical.jobs import VerticalWorker
 from peer.vertical.label_party import JointModel
+from peer.vertical.protocol_generators import CURRENT_DAY
 from peer.vertical.storage import RecordFolder
 from protocol.frames import FrameReader, encode_frame, message_frame
 from protocol.messages import CHUNK_TYPE, decode_message
-from protocol.vertical import CURRENT_DAY, STEPS, VerticalReply, VerticalRequest
+from protocol.vertical import STEPS, VerticalReply, VerticalRequest
 from protocol.wire import WireError
 from scenarios.sim.vertical import BY_TEXT
 

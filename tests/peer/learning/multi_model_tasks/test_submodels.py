@@ -72,13 +72,17 @@ def pool(sites):
     )
 
 
-def train_cohort(task, sites):
+def train_cohort(task, sites, may_sit_out=False):
     if not task.has_private_sums:
         validate(task, "statistics", statistics := train_in_process(task, sites))
         return statistics
     results = run_locally(
         [
-            train(task, site, CohortInfo(len(sites), k, task.updates == "batched"))
+            train(
+                task,
+                site,
+                CohortInfo(len(sites), k, task.updates == "batched", may_sit_out=may_sit_out),
+            )
             for k, site in enumerate(sites)
         ]
     )
@@ -156,6 +160,16 @@ def test_open_search_is_repeated_when_devices_join():
     assert given["chosen"].any(axis=1).all(), "the clusters in use are kept during the search"
 
 
+def test_open_search_runs_only_with_enough_devices_and_says_so():
+    task = make_task(privacy="open", **AUTO)
+    sites = [draw_site(task, k) for k in range(3)]
+    statistics = train_cohort(task, sites)
+    assert statistics["step"] == 0
+    grown = statistics | {"starter": np.array(1 / 4)}
+    assert kind_of(task).next_step(task, grown)["step"] == 1
+    assert "search for clusters is running" in summarize(task, grown, sites[0])
+
+
 def test_retry_with_reordered_rows_sums_the_same_subsets(summed_rows):
     task = make_task(**AUTO)
     sites = [draw_site(task, k, k % 2) for k in range(6)]
@@ -209,9 +223,32 @@ def test_only_waived_devices_can_be_singled_out(summed_rows, case, updates):
         sites[0].targets[:10, 2] = np.nan
     statistics = train_cohort(task, sites)
     assert (count_hiding_devices(summed_rows) >= 3) == (updates == "batched")
-    assert ("--updates immediate" in summarize(task, statistics, sites[5])) == (
+    assert ("--updates per-site" in summarize(task, statistics, sites[5])) == (
         updates == "batched" and lacking == 1
     )
+
+
+@pytest.mark.parametrize("fields", [{}, {"optional_columns": True, **AUTO}])
+@pytest.mark.parametrize(
+    ("held", "devices"),
+    [
+        ("111 111 111 110", [3, 3, 3]),
+        ("111 111 111 100", [3, 3, 3]),
+        ("111 111 111 111 011 101", [4, 4, 4]),
+        ("111 111 111 111 110 110 100", [4, 4, 4]),
+        ("111 111 111 110 110 110", [6, 6, 3]),
+        ("111 111 111 111 111 111 011", [6, 6, 6]),
+        ("111 111 110", [3, 3, 0]),
+        ("111 111 101 110", [3, 3, 0]),
+    ],
+)
+def test_few_devices_that_lack_a_target_sit_out(summed_rows, held, devices, fields):
+    task = replace(make_task(extra_targets=EXTRA, **fields), updates="batched")
+    flags = [[flag == "1" for flag in each] for each in held.split()]
+    sites = [label_site(task, k, each, sign=(-1) ** k) for k, each in enumerate(flags)]
+    overall = group_submodels(task, train_cohort(task, sites, may_sit_out=True))[0]
+    assert [each.devices if each.parts else 0 for each in overall] == devices
+    assert count_hiding_devices(summed_rows) >= 3
 
 
 @pytest.mark.parametrize(("approving", "is_used"), [({}, False), ({0, 1, 2}, False), ({3}, True)])
