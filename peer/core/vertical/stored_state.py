@@ -15,6 +15,10 @@ from protocol.wire import decode
 
 from ..events import TaskId
 
+TASKS: Final = "vertical-tasks"
+OFFERS: Final = "vertical-offers"
+"""Namespaces in the store."""
+
 SCORE_BITS: Final = 5
 """The precision of a partner's score for one row and model output."""
 
@@ -89,6 +93,10 @@ class VerticalTask(Struct, dict=True):
     """The latest failure and its remedy."""
     remedy_details: dict[str, Any] | None = None
     """The fields of the remedy, if it is a `UserMessage`."""
+    renews_scores: bool = False
+    """True if the owner has accepted that changed rows are scored again. The consent text of
+    release 0.8.0 did not say so.
+    """
 
     @cached_property
     def card(self) -> VerticalCard:

@@ -8,6 +8,7 @@ import asyncio
 import secrets
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
+from datetime import date, timedelta
 from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
@@ -32,6 +33,7 @@ from ...core.vertical.task_summary import OFFER_DISCLOSURE
 from ...learning.errors import DataError, describe_os_error
 from ...local_api.api_client import ControlError, Exit
 from ...text.user_messages import UserMessage, add_hint, get_plain_text, suggest_options
+from ...vertical.protocol_generators import CURRENT_DAY
 from ...vertical.table_copies import copy_if_uploaded, delete_unused_copies
 from ..auth import NotFound
 from ..requests import RequestModel
@@ -443,6 +445,11 @@ class VerticalApi:
         columns, rows = await asyncio.to_thread(
             _tabulate, task, outputs, result.arrays["is_joint"].tolist(), body.probabilities
         )
+        days = result.arrays["scored_on"]
+        if (days != CURRENT_DAY).any():
+            columns.append("scored_on")
+            for row, day in zip(rows, days.tolist(), strict=True):
+                row.append("" if day == CURRENT_DAY else str(date(1970, 1, 1) + timedelta(day)))
         joint_rows = int(result.arrays["is_joint"].sum())
         return JointPredictions(
             columns=columns,
