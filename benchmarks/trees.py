@@ -31,7 +31,6 @@ from peer.local_api.api_client import ControlError
 from peer.tabular.loader import read_rows
 from peer.worker.jobs import fit_local_model
 from protocol.cards.task_drafts import replace_task
-from protocol.cards.task_requirements import DIFFERENTIAL_PRIVACY
 from protocol.cards.tasks import Settings, Task
 from protocol.cards.tree_settings import count_outputs
 from protocol.secagg.masking import hash_arrays
@@ -182,12 +181,12 @@ def measure_private(names: Sequence[str], splits: int) -> Lines:
         else:
             target = replace(task.target, low=float(rows.y.min()), high=float(rows.y.max()))
         card = partial(
-            replace,
+            replace_task,
             task,
             columns=columns,
             target=target,
             updates="batched",
-            needs=(*(task.needs or ()), DIFFERENTIAL_PRIVACY),
+            has_adaptive_clipping=True,
         )
         for seed in range(splits):
             shares, test = table.split(seed, DEVICES)

@@ -59,6 +59,7 @@ FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = (
     "record-offers",
     "paced-gossip",
     "media-2",
+    "adaptive-clipping",
 )
 """The later capabilities. The position of each is its bit, so new ones are appended and none is
 removed.

@@ -12,6 +12,7 @@ from typing import Any, TypedDict
 
 import numpy as np
 
+from peer.learning.differential_privacy.adaptive_clipping import describe_clipped_tail
 from peer.learning.differential_privacy.training import train_privately_alone
 from peer.learning.encoded_dataset import Rows
 from peer.learning.secagg.multi_step_algorithm import StepFailed
@@ -88,7 +89,7 @@ def clip_to_ranges(task: Task, rows: Rows) -> Rows:
     """Clip the features and a numeric target to the task's declared ranges, as a device does when
     it reads its file.
 
-    Warn about each column in which many values are clipped.
+    Warn about each column in which many values are clipped, and about a long tail of the target.
     """
     bounds, target = get_clipping_bounds(task), task.target
     X = rows.X if bounds is None else np.clip(rows.X, *bounds)
@@ -100,6 +101,8 @@ def clip_to_ranges(task: Task, rows: Rows) -> Rows:
     for name, values, low, high in [*columns, (target.name, rows.y, target.low, target.high)]:
         if message := describe_heavy_clipping(name, values, low, high):
             warn_caller(f"{message} Give `ranges` in the units of the data.", UserWarning)
+    for message in describe_clipped_tail(task, y):
+        warn_caller(message, UserWarning)
     return replace(rows, X=X, y=y)
 
 

@@ -98,6 +98,7 @@ _KNOWN_TASK_FIELDS: Final = frozenset(
         "amends",
         "min_version",
         "prunes_clusters",
+        "has_adaptive_clipping",
         "wait_for_absent",
         "forecast",
     }

@@ -12,6 +12,7 @@ from protocol.backward_compat import LATER_CARDS
 from protocol.capabilities import Greeting, pack_capabilities
 from protocol.cards.task_record import PER_SITE
 from protocol.cards.task_requirements import (
+    ADAPTIVE_CLIPPING,
     AUTO_BINS,
     DEFINITIONS,
     FORECASTS,
@@ -456,6 +457,7 @@ class ConnectionManager:
             SITE_VALIDATION,
             DEFINITIONS,
             FORECASTS,
+            ADAPTIVE_CLIPPING,
             *self.extension_capabilities,
         )
         return Hello(

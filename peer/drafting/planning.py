@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from protocol.cards.compatible_revisions import DEFAULT_NEEDS
 from protocol.cards.task_record import DEFAULT_COLLUDERS, MAX_EXPECTED, PER_SITE
 from protocol.cards.task_requirements import (
+    ADAPTIVE_CLIPPING,
     AUTO_BINS,
     DERIVED_COLUMNS,
     DIFFERENTIAL_PRIVACY,
@@ -27,6 +28,7 @@ from protocol.secagg.cohort import MAX_COHORT_SIZE
 from protocol.stored_statistics import MAX_CONTRIBUTORS, may_store_statistics
 from protocol.versions import parse_version
 
+from ..learning.embeddings import parse_embedding
 from ..text.formatting import join_names
 from ..text.user_messages import UserMessage
 from .network_view import EarlierTask, Member, NetworkView
@@ -267,6 +269,8 @@ def _plan_secure_task(
     )
     request, absence_warnings = _keep_absent_devices(request, current)
     warnings += absence_warnings
+    request, clipping_warnings = _choose_clipping(request, current)
+    warnings += clipping_warnings
     if options.is_interactive:
         request = _propose_auto_bins(request, current)
     able = _list_able_members(request, current)
@@ -335,6 +339,22 @@ def _keep_absent_devices(request: NewTask, members: Sequence[Member]) -> tuple[N
         return replace(request, wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S), []
     return request, [
         f"Updates of this task can omit devices that are offline, because Chinwag is too old on {_join(lacking)}."
+    ]
+
+
+def _choose_clipping(request: NewTask, members: Sequence[Member]) -> tuple[NewTask, list[str]]:
+    """Give a task with noise adaptive clipping, or warn of the members that lack it.
+
+    A task on vectors leaves those members out, because they would spend their budget on estimating
+    hundreds of ranges, and fail.
+    """
+    if request.epsilon is None:
+        return request, []
+    lacking = [member for member in members if not member.supports(ADAPTIVE_CLIPPING)]
+    if not lacking or parse_embedding([column.name for column in request.columns]):
+        return replace(request, has_adaptive_clipping=True), []
+    return request, [
+        f"This task will underestimate rare risks and long tails, because Chinwag is too old on {_join(lacking)}."
     ]
 
 

@@ -146,6 +146,7 @@ class NewTask(RequestModel, frozen=True):
     is_validated: bool | None = None
     definitions: TaskDefinitions | None = None
     forecast: NewForecast | None = None
+    has_adaptive_clipping: bool | None = None
 
     @property
     def has_submodels(self) -> bool:

@@ -18,6 +18,7 @@ from protocol.cards.task_record import list_derived_names
 from protocol.cards.tasks import DEFAULT_MAX_ROWS, Column, Task
 
 from ..learning.contradicting_rows import note_contradiction
+from ..learning.differential_privacy.adaptive_clipping import describe_clipped_tail
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.errors import DataError
 from ..text.user_messages import add_hint
@@ -381,7 +382,8 @@ def _apply_secagg_limits(task: Task, table: Table, rows: Rows, *, allow_missing:
     if task.does != "estimates":
         return rows
     target = Column(task.target.name, is_gappy=False, low=task.target.low, high=task.target.high)
-    return replace(rows, notes=(*rows.notes, *clip_to_range(task, target, rows.y)))
+    notes = clip_to_range(task, target, rows.y)
+    return replace(rows, notes=(*rows.notes, *notes, *describe_clipped_tail(task, rows.y)))
 
 
 def read_to_predict(

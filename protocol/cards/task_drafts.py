@@ -14,6 +14,7 @@ from ..model_registry import KINDS
 from ..secagg.attendance import ABSENT_DEVICES
 from .task_requirements import (
     ABILITIES,
+    ADAPTIVE_CLIPPING,
     AUTO_BINS,
     DEFINITIONS,
     DERIVED_COLUMNS,
@@ -50,6 +51,7 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
         DERIVED_COLUMNS: any(column.source is not None for column in fields["columns"]),
         LEDGER: fields.get("updates") is not None,
         DIFFERENTIAL_PRIVACY: fields.get("epsilon") is not None,
+        ADAPTIVE_CLIPPING: fields.get("has_adaptive_clipping"),
         MIN_VERSION: fields.get("min_version") is not None,
         SUBMODELS: has_submodels,
         SUBMODEL_OPTIONS: has_submodels and (fields.get("is_evaluated") or has_extensible_targets),
@@ -116,7 +118,12 @@ def draft_private_task(task: Task, epsilon: float) -> Task:
     """
     thresholds = replace(task.thresholds, min_peers=max(task.thresholds.min_peers, task.quorum))
     return replace_task(
-        task, epsilon=epsilon, privacy="sums", updates="batched", thresholds=thresholds
+        task,
+        epsilon=epsilon,
+        has_adaptive_clipping=True,
+        privacy="sums",
+        updates="batched",
+        thresholds=thresholds,
     )
 
 

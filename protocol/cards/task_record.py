@@ -125,6 +125,9 @@ class TaskRecord(Structure):
     package : str, optional
         The Python distribution that provides the model, unless it is built in. It follows from
         `model` when a `Task` is constructed.
+    has_adaptive_clipping : bool, optional
+        Whether the clipping norms of a task with an `epsilon` follow the noisy estimates
+        (SPEC 16.1.4). Otherwise they are fixed, as in release 0.8.0.
     """
 
     name: str = wire(Text(64))
@@ -164,6 +167,7 @@ class TaskRecord(Structure):
     forecast: Forecast | None = optional(Nested(Forecast))
     definitions: TaskDefinitions | None = optional(Nested(TaskDefinitions))
     package: str | None = optional(Text(64))
+    has_adaptive_clipping: bool | None = optional(Bool())
 
     @property
     def may_have_groups(self) -> bool:

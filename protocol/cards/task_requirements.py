@@ -46,6 +46,10 @@ DIFFERENTIAL_PRIVACY: Final = "differential-privacy"
 """The capability to train a task with an `epsilon` (SPEC 16)."""
 
 
+ADAPTIVE_CLIPPING: Final = "adaptive-clipping"
+"""The capability to train a task with `has_adaptive_clipping` (SPEC 16.1.4)."""
+
+
 LEDGER: Final = "ledger"
 """The capability to run secure aggregation with a per-dataset ledger and without value ranges."""
 
@@ -67,6 +71,7 @@ ABILITIES: Final[tuple[str, ...]] = (
     SITE_VALIDATION,
     FORECASTS,
     DEFINITIONS,
+    ADAPTIVE_CLIPPING,
 )
 """Optional capabilities that a task can require.
 

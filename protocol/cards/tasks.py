@@ -37,6 +37,7 @@ from .task_fields import Target as Target
 from .task_fields import Thresholds as Thresholds
 from .task_record import DEFAULT_STRATEGY, UPDATE_POLICIES, TaskRecord
 from .task_requirements import (
+    ADAPTIVE_CLIPPING,
     DEFINITIONS,
     DERIVED_COLUMNS,
     DIFFERENTIAL_PRIVACY,
@@ -207,6 +208,8 @@ class Task(TaskRecord):
             raise OutOfBounds("a forecast with secure aggregation needs an update policy")
 
     def _check_epsilon(self) -> None:
+        if self.has_adaptive_clipping and ADAPTIVE_CLIPPING not in (self.needs or ()):
+            raise OutOfBounds(f"a task with adaptive clipping must require {ADAPTIVE_CLIPPING}")
         if self.epsilon is None:
             return
         if not self.uses_ledger or DIFFERENTIAL_PRIVACY not in (self.needs or ()):

@@ -138,8 +138,16 @@ def draft_card(
     if options.model is None and suggest_tree_model(request):
         out.print_info(*recommend_trees([draft.task.model]))
     if draft.task.epsilon is not None:
-        from ...learning.differential_privacy.error_forecast import describe_expected_error
+        from ...learning.differential_privacy.error_forecast import (
+            describe_expected_error,
+            describe_row_shortage,
+        )
 
+        if shortage := describe_row_shortage(draft.task, table.profile.rows):
+            if options.is_interactive:
+                raise ControlError(shortage, "add --range COLUMN=LOW:HIGH", Exit.USAGE)
+            # The other devices may have more rows, and such scripts must keep working.
+            warnings.append(shortage)
         out.print_info(*describe_expected_error(draft.task, table.profile.rows))
     out.print_info(*_describe_unused_columns(draft.task, table))
     summary = view_response(describe(bytes(32), draft.task) | {"author": "", "created": None})

@@ -11,6 +11,7 @@ import numpy as np
 from protocol.cards.tasks import Task
 
 from ...privacy.accounting import epsilon_to_rho
+from .adaptive_clipping import count_clipped_targets
 from .feature_scaling import BIN_THRESHOLD, MEANS_FRACTION, list_declared_ranges
 from .noisy_sums import Allowance
 from .training import RANGES_FRACTION, SCALES_FRACTION
@@ -20,26 +21,57 @@ def describe_expected_error(task: Task, rows_per_device: int) -> list[str]:
     """Return messages that tell the user how much differential privacy noise to expect in a task,
     assuming `rows_per_device` rows each.
     """
-    assert task.epsilon is not None
-    devices = max(len(task.expected or ()), task.thresholds.min_peers, task.quorum)
-    ranges = list_declared_ranges(task)
-    allowance, advice = Allowance(epsilon_to_rho(task.epsilon), devices, task.colluders), []
-    if undeclared := int(np.isnan(ranges).any(axis=1).sum()):
-        needed = BIN_THRESHOLD * allowance.take(RANGES_FRACTION).deviation * math.sqrt(undeclared)
-        advice = [
+    allowance = _assume_allowance(task)
+    n_rows = allowance.devices * rows_per_device
+    advice = []
+    if needed := _count_needed_rows(task):
+        advice.append(
             f"Undeclared ranges cost {RANGES_FRACTION:.0%} of the budget. Training fails unless each such column has about "
-            f"{math.ceil(needed):,} or more values of similar magnitude on all devices together."
-        ]
+            f"{needed:,} or more values of similar magnitude on all devices together."
+        )
         allowance = allowance.take(1 - RANGES_FRACTION)
+    if task.does == "estimates":
+        advice.append(
+            f"Up to about {count_clipped_targets(task, n_rows):,} extreme values of {task.target.name} are clipped. If it has a "
+            "long tail, as costs do, the predictions will be too low."
+        )
     # This mirrors `estimate_scales`, which maps each range to an interval of length 2.
     error = (
         allowance.take(SCALES_FRACTION * MEANS_FRACTION).deviation
-        * math.sqrt(1.25 * len(ranges))
+        * math.sqrt(1.25 * len(list_declared_ranges(task)))
         / 2
     )
-    percent = min(100 * error / max(devices * rows_per_device, 1), 50.0)
-    assumption = f"With {devices} devices of {rows_per_device:,} rows"
+    percent = min(100 * error / max(n_rows, 1), 50.0)
+    assumption = f"With {allowance.devices} devices of {rows_per_device:,} rows"
     return [
         f"{assumption}, noise shifts a column's mean by roughly {percent:.2g}% of its range.",
         *advice,
     ]
+
+
+def describe_row_shortage(task: Task, rows_per_device: int) -> str | None:
+    """Return the reason why a task would spend budget and then fail if every device had
+    `rows_per_device` rows, or None if it can work.
+    """
+    devices = _assume_allowance(task).devices
+    needed = _count_needed_rows(task)
+    if devices * rows_per_device >= needed:
+        return None
+    return (
+        f"With {devices} devices of {rows_per_device:,} rows, training would spend budget and then fail, because estimating "
+        f"the ranges needs {needed:,} rows. Declare the range of every numeric column, or raise epsilon."
+    )
+
+
+def _assume_allowance(task: Task) -> Allowance:
+    """Return the task's whole budget among the devices that it waits for."""
+    assert task.epsilon is not None
+    devices = max(len(task.expected or ()), task.thresholds.min_peers, task.quorum)
+    return Allowance(epsilon_to_rho(task.epsilon), devices, task.colluders)
+
+
+def _count_needed_rows(task: Task) -> int:
+    """Return the number of rows from which undeclared ranges can be estimated, or 0 without any."""
+    undeclared = np.isnan(list_declared_ranges(task)).any(axis=1).sum()
+    deviation = _assume_allowance(task).take(RANGES_FRACTION).deviation
+    return math.ceil(BIN_THRESHOLD * deviation * math.sqrt(undeclared))

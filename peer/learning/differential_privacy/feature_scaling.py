@@ -13,6 +13,7 @@ import numpy as np
 
 from protocol.cards.tasks import Column, Task
 
+from ..embeddings import find_embedding
 from ..secagg.multi_step_algorithm import Algorithm, StepFailed
 from ..stats.sufficient_statistics import MAX_YEAR_OFFSET, Floats
 from .noisy_sums import Allowance
@@ -26,6 +27,11 @@ four from 1e-6 to 7e13.
 BIN_THRESHOLD: Final = 4.5
 """The number of noise deviations that an occupied bin must exceed. An empty bin does so with
 probability 3e-6.
+"""
+
+VECTOR_RANGE: Final = 2.0
+"""The range of each value of an encoder's vector, in multiples of their root mean square. That is
+public, because the vectors have length 1.
 """
 
 MEANS_FRACTION: Final = 0.75
@@ -59,7 +65,12 @@ def list_declared_ranges(task: Task) -> Floats:
     Undeclared ends are NaN.
     """
     target = [(task.target.low, task.target.high)] if task.does == "estimates" else []
-    return np.array([*map(_get_range, task.columns), *target], dtype=float)
+    ranges = np.array([*map(_get_range, task.columns), *target], dtype=float)
+    if task.has_adaptive_clipping and find_embedding(task) is not None:
+        features = ranges[: len(task.columns)]
+        limit = VECTOR_RANGE / np.sqrt(len(features))
+        features[np.isnan(features).any(axis=1)] = (-limit, limit)
+    return ranges
 
 
 def _get_range(column: Column) -> tuple[float | None, float | None]:

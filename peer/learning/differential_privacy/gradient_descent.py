@@ -11,18 +11,28 @@ from typing import Final
 import numpy as np
 
 from protocol.cards.tasks import Task
+from protocol.model_registry import KINDS
 from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
 from ..learners.layers import standardize
+from ..learners.losses import LogLoss, count_unit, softmax, target_scale
 from ..models import learner_of
 from ..secagg.multi_step_algorithm import Algorithm
 from ..stats.pooled_moments import compute_scaling
 from ..stats.sufficient_statistics import Floats
+from .adaptive_clipping import compute_headroom
 from .noisy_sums import Allowance, multiply_rowwise
 
 STEPS: Final = 40
+MAX_STEPS: Final = 200
+"""The steps grow with the clipping norm up to this number, which bounds the time and the traffic."""
+
 MOMENTUM: Final = 0.8
+
+CALIBRATION_STEPS: Final = 2
+CALIBRATION_FRACTION: Final = 0.06
+"""The fraction of the budget that corrects the intercept of a model of probabilities."""
 
 CLASSIFICATION_CLIP: Final = 2.0
 REGRESSION_CLIP: Final = 6.0
@@ -46,6 +56,16 @@ def descend(
     """
     learner = learner_of(task)
     clip = CLASSIFICATION_CLIP if task.is_classification else REGRESSION_CLIP
+    headroom = compute_headroom(task, n_rows, allowance)
+    clip *= headroom
+    if task.has_adaptive_clipping and KINDS[task.model].is_count:
+        # A count is divided by its mean instead of its spread.
+        clip *= max(target_scale(statistics)[1] / count_unit(statistics), 1.0)
+    steps = min(round(STEPS * headroom), MAX_STEPS)
+    calibration = None
+    if task.has_adaptive_clipping and isinstance(learner.loss, LogLoss):
+        calibration = allowance.take(CALIBRATION_FRACTION)
+        allowance = allowance.take(1 - CALIBRATION_FRACTION)
     x = standardize(compute_scaling(task, statistics), rows.X)
     target = learner.loss.target(task, statistics, rows.y)
     weights, rates = learner.initial(task), learner.rates(task)
@@ -59,10 +79,39 @@ def descend(
             parts += [multiply_rowwise(inputs, errors), errors]
         return np.hstack(parts) / clip
 
-    for _ in range(STEPS):
-        total = yield from allowance.take(1 / STEPS).sum_rows(len(rows), contribute)
+    for _ in range(steps):
+        total = yield from allowance.take(1 / steps).sum_rows(len(rows), contribute)
         for name, gradient in zip(velocity, np.split(total * (clip / n_rows), ends), strict=True):
             penalty = task.alpha * name.startswith("coef") * weights[name]
             velocity[name] = MOMENTUM * velocity[name] + gradient.reshape(penalty.shape) + penalty
             weights[name] = weights[name] - damping * rates[name] * velocity[name]
+    if calibration is not None:
+        intercept = list(weights)[-1]
+        outputs = learner.outputs(weights, x)
+        shift = yield from _calibrate_intercept(outputs, target, calibration)
+        weights[intercept] = weights[intercept] + shift
     return weights
+
+
+def _calibrate_intercept(
+    outputs: Floats, target: Floats, allowance: Allowance
+) -> Algorithm[Floats]:
+    """Return the shift of the logits at which each class is predicted as often as it occurs.
+
+    Clipping shortens mostly the gradients of a rare class, which lowers its probability. Residuals
+    without the inputs are bounded, so these Newton steps need no clipping.
+    """
+    shift = np.zeros(outputs.shape[1])
+    share = allowance.take(1 / CALIBRATION_STEPS)
+
+    def contribute(rows: slice) -> Floats:
+        probabilities = softmax(outputs[rows] + shift)
+        # Twice the diagonal of the Hessian bounds the Hessian, and is exact for two classes.
+        curvatures = 2 * probabilities * (1 - probabilities)
+        return np.hstack([target[rows] - probabilities, curvatures]) / np.sqrt(2.0)
+
+    for _ in range(CALIBRATION_STEPS):
+        total = yield from share.sum_rows(len(outputs), contribute)
+        residuals, curvatures = np.split(total, 2)
+        shift += residuals / (np.maximum(curvatures, 0.0) + 2 * share.deviation)
+    return shift

@@ -16,6 +16,7 @@ from protocol.cards.tasks import Task
 from ..encoded_dataset import Rows
 from ..secagg.multi_step_algorithm import Algorithm
 from ..stats.sufficient_statistics import Floats, unpack_triangle
+from .adaptive_clipping import compute_headroom
 from .feature_scaling import ColumnScales
 from .noisy_sums import Allowance, multiply_rowwise
 
@@ -44,6 +45,8 @@ def estimate_moments(
     is_per_class = task.model in PER_CLASS_MODELS
     # Clipping shrinks variances, which predictions tolerate and transformers do not.
     radius = np.sqrt(d + 4.0) * (0.65 if task.has_target else 2.0)
+    # The second moments grow with the square of the radius.
+    radius *= np.sqrt(compute_headroom(task, scales.rows, allowance))
     left, right = np.triu_indices(d)
     weight = PRODUCT_WEIGHTS[task.does]
     symmetry = weight * np.where(left == right, 1.0, np.sqrt(2.0))

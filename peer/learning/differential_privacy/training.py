@@ -29,6 +29,7 @@ from ..models.base import CohortInfo, TrainedParts
 from ..secagg.multi_step_algorithm import Algorithm, Step, StepFailed
 from ..stats.standardization import compute_column_moments
 from ..stats.sufficient_statistics import MOMENTS, Floats, one_hot
+from .adaptive_clipping import TAIL_FRACTION, estimate_tail_factor
 from .feature_scaling import estimate_ranges, estimate_scales, list_declared_ranges
 from .gradient_descent import descend
 from .moments import estimate_moments, synthesize_rows
@@ -62,6 +63,10 @@ def train_privately(
         return (yield from algorithm)
     scales = yield from estimate_scales(values, ranges, allowance.take(SCALES_FRACTION))
     allowance, n_classes = allowance.take(1 - SCALES_FRACTION), len(task.target.classes) or 1
+    if task.has_adaptive_clipping and task.does == "estimates":
+        target = scales.standardize(values)[:, -1]
+        scales.spread[-1] *= yield from estimate_tail_factor(target, allowance.take(TAIL_FRACTION))
+        allowance = allowance.take(1 - TAIL_FRACTION)
 
     if not KINDS[task.model].is_trained:
         membership = (

@@ -19,6 +19,11 @@ from protocol.cards.tree_settings import count_outputs, resolve_tree_settings
 from protocol.secagg.masking import hash_arrays
 
 from ...privacy.mechanism import UNIT, clip_rows
+from ..differential_privacy.adaptive_clipping import (
+    TAIL_FRACTION,
+    compute_headroom,
+    estimate_tail_factor,
+)
 from ..differential_privacy.feature_scaling import estimate_scales
 from ..differential_privacy.noisy_sums import Allowance
 from ..encoded_dataset import Rows
@@ -77,6 +82,13 @@ def boost_privately(
         np.minimum(mean + THRESHOLD_SPREADS * spread, ranges[:, 1]),
     ]
     offset, scale = (0.0, 1.0) if task.is_classification else (float(mean[-1]), float(spread[-1]))
+    if task.has_adaptive_clipping and not task.is_classification:
+        tail_allowance = allowance.take((1.0 - SCALES_FRACTION) * TAIL_FRACTION)
+        factor = yield from estimate_tail_factor((rows.y - offset) / scale, tail_allowance)
+        allowance = allowance.take(1.0 - TAIL_FRACTION)
+        # Leaves have far fewer rows than a linear model, so their bound grows more slowly.
+        headroom = compute_headroom(task, totals.moments[0, 0], allowance)
+        scale *= max(factor, math.sqrt(headroom))
     values = [feature.extract(rows.X)[:, 0] for feature in features]
     margins = np.zeros((len(rows), outputs))
     splits: list[Split] = []

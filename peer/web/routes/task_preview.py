@@ -142,7 +142,7 @@ def routes(daemon: Daemon) -> list[Route]:
             members=msgspec.convert(status["members"], list[Member]),
             update_policies=describe_update_policies(task.quorum),
             recommendation=Recommendation(trees, f"{TREE_ADVICE}.") if trees else None,
-            forecast=await _forecast(daemon, task),
+            forecast=await _forecast(daemon, task, is_interactive=params.is_interactive),
         )
 
     async def define(request: Request, params: DefinitionsRequest) -> Mapping[str, Any]:
@@ -212,16 +212,21 @@ async def _describe_target(daemon: Daemon, name: str) -> NewTarget:
     return msgspec.convert(profile["card"]["target"], NewTarget)
 
 
-async def _forecast(daemon: Daemon, task: Task) -> NoiseForecast | None:
+async def _forecast(daemon: Daemon, task: Task, *, is_interactive: bool) -> NoiseForecast | None:
     """Estimate a task's error from differential privacy noise, and check that the privacy budget
     covers the task.
 
     Return None if the task is not differentially private or this device has no default data file.
+    Raises ControlError if an interactive author's task has too few rows to work.
     """
+    from ...learning.differential_privacy.error_forecast import describe_row_shortage
+
     if task.epsilon is None or (profile := (await daemon.data_file.get_profile())["data"]) is None:
         return None
     if profile["dataset"] is None:
         profile = await daemon.data_file.profile_with_target(profile["target"])
+    if is_interactive and (shortage := describe_row_shortage(task, profile["rows"])):
+        raise ControlError(shortage, None, Exit.SCHEMA)
     return forecast_noise(
         task,
         daemon.node.budgets,
