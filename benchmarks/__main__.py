@@ -42,6 +42,7 @@ BENCHMARKS: dict[str, Callable[[], list[Row]]] = {
     "mlp": mlp.measure,
     "reading": csv_reader.measure,
     "private_models": private_models.measure,
+    "private_levels": private_models.measure_levels,
     "floods": floods.measure,
     "sums": secagg.measure,
     "groups": secagg_groups.measure,

@@ -269,8 +269,9 @@ def _plan_secure_task(
     )
     request, absence_warnings = _keep_absent_devices(request, current)
     warnings += absence_warnings
-    request, clipping_warnings = _choose_clipping(request, current)
-    warnings += clipping_warnings
+    if request.epsilon is not None:
+        request, clipping_warnings = _choose_clipping(request, current)
+        warnings += clipping_warnings
     if options.is_interactive:
         request = _propose_auto_bins(request, current)
     able = _list_able_members(request, current)
@@ -348,8 +349,6 @@ def _choose_clipping(request: NewTask, members: Sequence[Member]) -> tuple[NewTa
     A task on vectors leaves those members out, because they would spend their budget on estimating
     hundreds of ranges, and fail.
     """
-    if request.epsilon is None:
-        return request, []
     lacking = [member for member in members if not member.supports(ADAPTIVE_CLIPPING)]
     if not lacking or parse_embedding([column.name for column in request.columns]):
         return replace(request, has_adaptive_clipping=True), []

@@ -31,7 +31,7 @@ TAIL_EDGES: Final = 2.0 ** np.arange(2, 13)
 """The bin edges of the histogram of the tail, in spreads from the mean."""
 
 TAIL_SPREADS: Final = 3.0
-"""The distance from the mean, in spreads, to which the far end of the tail is scaled."""
+"""The distance from the mean, in spreads, that the usual bounds roughly cover."""
 
 MAX_CLIPPED_FRACTION: Final = 0.05
 """The fraction of the targets that the narrowest bound clips at each end, roughly."""
@@ -53,8 +53,8 @@ def compute_headroom(task: Task, n_rows: float, allowance: Allowance) -> float:
 
 
 def estimate_tail_factor(target: Floats, allowance: Allowance) -> Algorithm[float]:
-    """Return the factor, at least 1, by which to widen the spread of a standardized target so that
-    its tail is not clipped.
+    """Return the factor, at least 1, by which to widen the bound on a standardized target so that
+    it covers the tail.
 
     Rows below the mean count negatively, because clipping a symmetric tail does not shift the
     predictions.
@@ -70,25 +70,17 @@ def estimate_tail_factor(target: Floats, allowance: Allowance) -> Algorithm[floa
     return float(TAIL_EDGES[1:][is_occupied].max(initial=TAIL_SPREADS)) / TAIL_SPREADS
 
 
-def count_clipped_targets(task: Task, n_rows: int) -> int:
-    """Return roughly how many of the most extreme among `n_rows` numeric targets training clips."""
-    assert task.epsilon is not None
-    count = MAX_CLIPPED_FRACTION * n_rows
-    if task.has_adaptive_clipping:
-        rho = epsilon_to_rho(task.epsilon) * TAIL_FRACTION
-        # The bound cuts into the last occupied bin, and the bins beyond it are hidden by the noise.
-        hidden = 3 * BIN_THRESHOLD * Allowance(rho, task.quorum, task.colluders).deviation
-        count = min(count, hidden)
-    return int(count)
-
-
 def describe_clipped_tail(task: Task, y: Floats) -> list[str]:
     """Return a warning if clipping the tail of the numeric targets `y` changes their total
     noticeably. It depends on the rows, so it is only for their owner.
     """
     if task.epsilon is None or task.does != "estimates" or not len(y):
         return []
-    count = count_clipped_targets(task, len(y))
+    count = int(MAX_CLIPPED_FRACTION * len(y))
+    if task.has_adaptive_clipping:
+        allowance = Allowance(epsilon_to_rho(task.epsilon), task.quorum).take(TAIL_FRACTION)
+        # The noise hides the farthest bins, and the norm cuts into the last one that it shows.
+        count = min(count, int(3 * BIN_THRESHOLD * allowance.deviation))
     ordered = np.sort(y)
     loss = abs(np.sum(y - np.clip(y, ordered[count], ordered[-1 - count])))
     total = np.abs(y).sum()

@@ -11,7 +11,6 @@ import numpy as np
 from protocol.cards.tasks import Task
 
 from ...privacy.accounting import epsilon_to_rho
-from .adaptive_clipping import count_clipped_targets
 from .feature_scaling import BIN_THRESHOLD, MEANS_FRACTION, list_declared_ranges
 from .noisy_sums import Allowance
 from .training import RANGES_FRACTION, SCALES_FRACTION
@@ -22,7 +21,6 @@ def describe_expected_error(task: Task, rows_per_device: int) -> list[str]:
     assuming `rows_per_device` rows each.
     """
     allowance = _assume_allowance(task)
-    n_rows = allowance.devices * rows_per_device
     advice = []
     if needed := _count_needed_rows(task):
         advice.append(
@@ -32,8 +30,8 @@ def describe_expected_error(task: Task, rows_per_device: int) -> list[str]:
         allowance = allowance.take(1 - RANGES_FRACTION)
     if task.does == "estimates":
         advice.append(
-            f"Up to about {count_clipped_targets(task, n_rows):,} extreme values of {task.target.name} are clipped. If it has a "
-            "long tail, as costs do, the predictions will be too low."
+            f"The most extreme values of {task.target.name} are clipped. If it has a long tail, as costs do, the predictions "
+            "will be too low, unless the rows are many or epsilon is large."
         )
     # This mirrors `estimate_scales`, which maps each range to an interval of length 2.
     error = (
@@ -41,7 +39,7 @@ def describe_expected_error(task: Task, rows_per_device: int) -> list[str]:
         * math.sqrt(1.25 * len(list_declared_ranges(task)))
         / 2
     )
-    percent = min(100 * error / max(n_rows, 1), 50.0)
+    percent = min(100 * error / max(allowance.devices * rows_per_device, 1), 50.0)
     assumption = f"With {allowance.devices} devices of {rows_per_device:,} rows"
     return [
         f"{assumption}, noise shifts a column's mean by roughly {percent:.2g}% of its range.",

@@ -1,7 +1,7 @@
 """Differentially private full-batch gradient descent with per-row clipping and momentum.
 
-The number of steps is fixed, because a line search or a stopping test would spend budget on the
-loss.
+The number of steps is fixed in advance, because a line search or a stopping test would spend
+budget on the loss.
 """
 
 from __future__ import annotations
@@ -11,12 +11,11 @@ from typing import Final
 import numpy as np
 
 from protocol.cards.tasks import Task
-from protocol.model_registry import KINDS
 from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
 from ..learners.layers import standardize
-from ..learners.losses import LogLoss, count_unit, softmax, target_scale
+from ..learners.losses import LogLoss, Poisson, count_unit, softmax, target_scale
 from ..models import learner_of
 from ..secagg.multi_step_algorithm import Algorithm
 from ..stats.pooled_moments import compute_scaling
@@ -26,7 +25,7 @@ from .noisy_sums import Allowance, multiply_rowwise
 
 STEPS: Final = 40
 MAX_STEPS: Final = 200
-"""The steps grow with the clipping norm up to this number, which bounds the time and the traffic."""
+"""The steps grow with the clipping norm up to this number, which bounds time and traffic."""
 
 MOMENTUM: Final = 0.8
 
@@ -47,24 +46,25 @@ smaller steps accumulate less noise.
 
 
 def descend(
-    task: Task, rows: Rows, statistics: Arrays, n_rows: float, allowance: Allowance
+    task: Task, rows: Rows, statistics: Arrays, n_rows: float, tail: float, allowance: Allowance
 ) -> Algorithm[dict[str, Floats]]:
     """Train a model by differentially private gradient descent over all devices, and return its
     weights.
 
     Inputs are standardized with the noisy `statistics`, and `n_rows` is the noisy total row count.
+    The factor `tail` widens the clipping norm for a target with a long tail.
     """
     learner = learner_of(task)
     clip = CLASSIFICATION_CLIP if task.is_classification else REGRESSION_CLIP
     headroom = compute_headroom(task, n_rows, allowance)
-    clip *= headroom
-    if task.has_adaptive_clipping and KINDS[task.model].is_count:
+    clip *= max(headroom, tail)
+    if task.has_adaptive_clipping and isinstance(learner.loss, Poisson):
         # A count is divided by its mean instead of its spread.
         clip *= max(target_scale(statistics)[1] / count_unit(statistics), 1.0)
     steps = min(round(STEPS * headroom), MAX_STEPS)
-    calibration = None
-    if task.has_adaptive_clipping and isinstance(learner.loss, LogLoss):
-        calibration = allowance.take(CALIBRATION_FRACTION)
+    is_calibrated = task.has_adaptive_clipping and isinstance(learner.loss, LogLoss)
+    calibration = allowance.take(CALIBRATION_FRACTION)
+    if is_calibrated:
         allowance = allowance.take(1 - CALIBRATION_FRACTION)
     x = standardize(compute_scaling(task, statistics), rows.X)
     target = learner.loss.target(task, statistics, rows.y)
@@ -79,17 +79,18 @@ def descend(
             parts += [multiply_rowwise(inputs, errors), errors]
         return np.hstack(parts) / clip
 
-    for _ in range(steps):
+    for step in range(steps):
+        # Half of the added steps anneal the rate, which averages out their noise.
+        decay = min((steps - step) / (1 + (steps - STEPS) / 2), 1.0)
         total = yield from allowance.take(1 / steps).sum_rows(len(rows), contribute)
         for name, gradient in zip(velocity, np.split(total * (clip / n_rows), ends), strict=True):
             penalty = task.alpha * name.startswith("coef") * weights[name]
             velocity[name] = MOMENTUM * velocity[name] + gradient.reshape(penalty.shape) + penalty
-            weights[name] = weights[name] - damping * rates[name] * velocity[name]
-    if calibration is not None:
+            weights[name] = weights[name] - damping * decay * rates[name] * velocity[name]
+    if is_calibrated:
         intercept = list(weights)[-1]
         outputs = learner.outputs(weights, x)
-        shift = yield from _calibrate_intercept(outputs, target, calibration)
-        weights[intercept] = weights[intercept] + shift
+        weights[intercept] += yield from _calibrate_intercept(outputs, target, calibration)
     return weights
 
 

@@ -4,7 +4,8 @@
               rows
     ranges    a log-scale histogram, only if some ranges are undeclared
     scales    the mean and the spread of each column
-    model     one sum of moments, or one sum per gradient step
+    tail      a histogram of a numeric target, only with adaptive clipping
+    model     one sum of moments, or one sum per gradient step and per correction of the intercept
 
 Every row has weight 1, whatever `Rows.weight` says, since weights can depend on other rows.
 """
@@ -63,15 +64,17 @@ def train_privately(
         return (yield from algorithm)
     scales = yield from estimate_scales(values, ranges, allowance.take(SCALES_FRACTION))
     allowance, n_classes = allowance.take(1 - SCALES_FRACTION), len(task.target.classes) or 1
+    tail = 1.0
     if task.has_adaptive_clipping and task.does == "estimates":
         target = scales.standardize(values)[:, -1]
-        scales.spread[-1] *= yield from estimate_tail_factor(target, allowance.take(TAIL_FRACTION))
+        tail = yield from estimate_tail_factor(target, allowance.take(TAIL_FRACTION))
         allowance = allowance.take(1 - TAIL_FRACTION)
 
     if not KINDS[task.model].is_trained:
         membership = (
             one_hot(rows.y, n_classes) if task.is_classification else np.ones((len(rows), 1))
         )
+        scales.spread[-1] *= tail
         synthetic = yield from estimate_moments(task, values, membership, scales, allowance)
         return {"statistics": _summarize(task, synthetic, cohort)}
     # Gradient descent needs only the scales, so no budget goes to class counts or correlations.
@@ -82,7 +85,7 @@ def train_privately(
     statistics = _summarize(task, synthetic, cohort)
     return {
         "statistics": statistics,
-        "weights": (yield from descend(task, rows, statistics, scales.rows, allowance)),
+        "weights": (yield from descend(task, rows, statistics, scales.rows, tail, allowance)),
     }
 
 
