@@ -90,3 +90,9 @@ def test_unusable_parameters_are_refused(parameters, message):
 def test_local_adjustments_warn_that_they_are_not_private(parameters):
     with pytest.warns(UserWarning, match="not differentially private"):
         GossipClassifier(epsilon=10, **parameters).fit(X, y)
+
+
+def test_long_tail_of_the_target_gives_a_warning():
+    costs = np.random.default_rng(0).lognormal(4, 1.5, len(X))
+    with pytest.warns(UserWarning, match="long tail"):
+        GossipRegressor(epsilon=3).fit(X, costs)

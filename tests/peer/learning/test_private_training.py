@@ -1,6 +1,7 @@
 """Tests of training under differential privacy: utility, cost and an empirical audit."""
 
 import re
+from dataclasses import replace
 from random import Random
 
 import numpy as np
@@ -8,8 +9,12 @@ import pytest
 from scipy.stats import beta
 
 from benchmarks.private_models import fit_privately, make_task
-from peer.learning.differential_privacy.error_forecast import describe_expected_error
+from peer.learning.differential_privacy.error_forecast import (
+    describe_expected_error,
+    describe_row_shortage,
+)
 from peer.learning.differential_privacy.training import train_privately
+from peer.learning.embeddings import Embedding
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import learner_of
 from peer.learning.models.base import CohortInfo
@@ -17,8 +22,10 @@ from peer.learning.secagg.multi_step_algorithm import StepFailed
 from peer.privacy.accounting import DELTA, epsilon_to_rho
 from peer.privacy.mechanism import GaussianMechanism
 from peer.worker.dataset_split import load_split
-from protocol.cards.tasks import PRIVATE_MODELS, Target
+from protocol.cards.task_drafts import replace_task
+from protocol.cards.tasks import PRIVATE_MODELS, Column, Target
 from protocol.model_registry import KINDS
+from protocol.wire import OutOfBounds
 
 UNDECLARED = [(None, None)] * 3
 
@@ -151,3 +158,64 @@ def test_forecast_matches_the_error_of_the_means(monkeypatch):
     [sentence] = describe_expected_error(task, 200)
     assert float(re.search(r"([\d.]+)%", sentence)[1]) == pytest.approx(fitted.fill.std(), rel=0.2)
     assert "Undeclared ranges cost 25%" in describe_expected_error(make_problem("lda")[0], 200)[1]
+
+
+def make_costs(model, epsilon):
+    """Return a task and 3,000 rows, of which 8% cost about twenty times as much as the others."""
+    random = np.random.default_rng(0)
+    X = random.normal(size=(3000, 1))
+    y = random.lognormal(4 + 0.4 * X[:, 0] + 3 * (random.random(3000) < 0.08), 0.5)
+    return make_task(model, epsilon, [(-4.0, 4.0)], Target("y", ())), Rows(X, y)
+
+
+def test_rare_risk_keeps_its_level_unless_the_card_has_fixed_norms():
+    random = np.random.default_rng(0)
+    X = random.normal(size=(5000, 1))
+    y = (random.logistic(size=5000) < 1.5 * X[:, 0] - 4).astype(np.int64)
+    task = make_task("logistic", 3.0, [(-4.0, 4.0)], Target("y", ("no", "yes")))
+    ratios = []
+    for card in (task, replace_task(task, has_adaptive_clipping=None)):
+        fitted, _ = fit_privately(card, Rows(X, y), seed=0, devices=3)
+        ratios.append(fitted.predict_proba(X)[:, 1].mean() / y.mean())
+    assert ratios[0] == pytest.approx(1.0, abs=0.15)
+    assert ratios[1] < 0.6
+
+
+@pytest.mark.parametrize("model", ["ridge", "linear-sgd", "poisson", "boosted-regressor"])
+def test_long_tail_keeps_its_total(model):
+    task, rows = make_costs(model, 10.0)
+    fitted, _ = fit_privately(task, rows, seed=0, devices=3)
+    assert fitted.predict(rows.X).mean() == pytest.approx(rows.y.mean(), rel=0.1)
+
+
+@pytest.mark.parametrize(("epsilon", "is_warned"), [(1.0, True), (100.0, False)])
+def test_owner_is_warned_of_a_tail_that_the_noise_hides(tmp_path, epsilon, is_warned):
+    task, rows = make_costs("ridge", epsilon)
+    source = tmp_path / "costs.csv"
+    np.savetxt(source, np.c_[rows.X, rows.y], "%.2f", ",", header="x0,y", comments="")
+    notes = load_split(task, {"source": str(source)}).rows.notes
+    assert any("long tail" in note for note in notes) == is_warned
+
+
+def test_vectors_need_no_declared_ranges():
+    y = np.arange(300) % 2
+    X = np.random.default_rng(0).normal(size=(300, 64)) + y[:, None] - 0.5
+    rows = Rows(X / np.linalg.norm(X, axis=1, keepdims=True), y)
+    names = Embedding("text", "some/encoder", "0" * 16).name_columns(64)
+    task = replace(make_problem("lda")[0], columns=tuple(Column(name, False) for name in names))
+    assert describe_row_shortage(task, 1) is None
+    assert fit_privately(task, rows, seed=0, devices=3)[0].score(rows) > 0.9
+
+
+def test_row_shortage_is_foreseen():
+    task, rows = make_problem("lda", n_rows=18)
+    assert describe_row_shortage(task, 6) is not None
+    assert describe_row_shortage(task, 600) is None
+    with pytest.raises(StepFailed):
+        fit_privately(task, rows, seed=0, devices=3)
+
+
+def test_adaptive_clipping_must_exclude_peers_that_would_ignore_it():
+    task, _ = make_problem("lda")
+    with pytest.raises(OutOfBounds):
+        replace(task, needs=task.needs[:-1])
