@@ -4,7 +4,8 @@
               rows
     ranges    a log-scale histogram, only if some ranges are undeclared
     scales    the mean and the spread of each column
-    model     one sum of moments, or one sum per gradient step
+    tail      a histogram of a numeric target, only with adaptive clipping
+    model     one sum of moments, or one sum per gradient step and per correction of the intercept
 
 Every row has weight 1, whatever `Rows.weight` says, since weights can depend on other rows.
 """
@@ -29,6 +30,7 @@ from ..models.base import CohortInfo, TrainedParts
 from ..secagg.multi_step_algorithm import Algorithm, Step, StepFailed
 from ..stats.standardization import compute_column_moments
 from ..stats.sufficient_statistics import MOMENTS, Floats, one_hot
+from .adaptive_clipping import TAIL_FRACTION, estimate_tail_factor
 from .feature_scaling import estimate_ranges, estimate_scales, list_declared_ranges
 from .gradient_descent import descend
 from .moments import estimate_moments, synthesize_rows
@@ -62,11 +64,17 @@ def train_privately(
         return (yield from algorithm)
     scales = yield from estimate_scales(values, ranges, allowance.take(SCALES_FRACTION))
     allowance, n_classes = allowance.take(1 - SCALES_FRACTION), len(task.target.classes) or 1
+    tail = 1.0
+    if task.has_adaptive_clipping and task.does == "estimates":
+        target = scales.standardize(values)[:, -1]
+        tail = yield from estimate_tail_factor(target, allowance.take(TAIL_FRACTION))
+        allowance = allowance.take(1 - TAIL_FRACTION)
 
     if not KINDS[task.model].is_trained:
         membership = (
             one_hot(rows.y, n_classes) if task.is_classification else np.ones((len(rows), 1))
         )
+        scales.spread[-1] *= tail
         synthetic = yield from estimate_moments(task, values, membership, scales, allowance)
         return {"statistics": _summarize(task, synthetic, cohort)}
     # Gradient descent needs only the scales, so no budget goes to class counts or correlations.
@@ -77,7 +85,7 @@ def train_privately(
     statistics = _summarize(task, synthetic, cohort)
     return {
         "statistics": statistics,
-        "weights": (yield from descend(task, rows, statistics, scales.rows, allowance)),
+        "weights": (yield from descend(task, rows, statistics, scales.rows, tail, allowance)),
     }
 
 
