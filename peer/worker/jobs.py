@@ -191,7 +191,8 @@ class TaskDataset:
                 return {}, scores
             return evaluate_submodels(self.task, statistics, self.train, self.test), scores
         model = fit(self.task, statistics, weights)
-        now = model.score(self.test.take(select_scored_rows(model, self.test)))
+        scored = self.test.take(select_scored_rows(model, self.test))
+        now = model.score(scored) if len(scored) else None
         detail = compute_error_metrics(model, self.test)
         importance = None
         # The columns of an embedding have no meaning of their own.

@@ -93,6 +93,8 @@ class ModelServer:
             self._default = self._choose_variant(shared, "shared")
         scored = select_scored_rows(shared, self.split.test)
         if not isinstance(scored, slice):
+            if not len(scored):
+                return None
             groups = None if self.split.test_groups is None else self.split.test_groups[scored]
             comparison = Comparison(models, train, self.split.test.take(scored), groups)
         return self._summarize(comparison, "shared", ("baseline", "local", "shared"), self._better)
@@ -199,7 +201,7 @@ def select_scored_rows(shared: Model, test: Rows) -> NDArray[np.intp] | slice:
     if not isinstance(shared, Classifier) or find_embedding(shared.task) is None:
         return slice(None)
     is_known = shared.is_known[test.y]
-    if is_known.all() or not is_known.any():
+    if is_known.all():
         return slice(None)
     return np.flatnonzero(is_known)
 
