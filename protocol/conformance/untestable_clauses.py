@@ -20,6 +20,7 @@ UNTESTABLE: Final[Mapping[str, str]] = {
     "13.10.1": "the kit cannot accept a study for the owner: tests/chinwag/test_study_untidy_rows.py",
     "13.4.3": "noise and charges are hidden by the masks: tests/peer/core/studies/test_coordinator.py",
     "14.10.9": "the kit cannot run a training script on the target: tests/peer/core/custom_models/test_gossip_pace.py",
+    "17.1.4": "sitting out is optional, so no case can require it: tests/soak/test_submodel_releases.py",
     "18.2.2": "the kit cannot pin a release key for the owner: tests/peer/software_updates/test_bundles.py",
     "21.1.2": "the kit's target holds an authority already: tests/fuzz/membership.py",
 }

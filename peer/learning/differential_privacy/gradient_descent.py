@@ -109,7 +109,9 @@ def _calibrate_intercept(
         probabilities = softmax(outputs[rows] + shift)
         # Twice the diagonal of the Hessian bounds the Hessian, and is exact for two classes.
         curvatures = 2 * probabilities * (1 - probabilities)
-        return np.hstack([target[rows] - probabilities, curvatures]) / np.sqrt(2.0)
+        contributions: Floats = np.hstack([target[rows] - probabilities, curvatures])
+        contributions /= np.sqrt(2.0)
+        return contributions
 
     for _ in range(CALIBRATION_STEPS):
         total = yield from share.sum_rows(len(outputs), contribute)

@@ -63,6 +63,7 @@ OTHER_TASK_FIELDS = {
     "about",
     "columns",
     "target",
+    "has_adaptive_clipping",  # Its sums are part of what `epsilon` covers.
     "alpha",
     "protocol",
     "encoding",

@@ -571,3 +571,21 @@ def test_malformed_payloads_are_refused_and_leave_the_model_usable(split_table):
         "interrupted",
     }
     assert table.predict(slice(3)).arrays["is_joint"].all()
+
+
+@pytest.mark.slow
+def test_damaged_dates_of_scores_never_crash_the_lead(split_table, monkeypatch):
+    table = split_table(classes=0)
+    table.train(OPEN)
+    score = Partner._score
+    random = np.random.default_rng(0)
+    for size in (0, 1, 5, 6, 6, 6, 7, 64):
+
+        def append_noise(self, batch, identifiers, size=size, **_):
+            return score(self, batch, identifiers, appends_days=False) + random.bytes(size)
+
+        monkeypatch.setattr(Partner, "_score", append_noise)
+        result = table.predict(slice(3))
+        assert result.outcome.notes or result.outcome.error
+        # Release 0.8.0 sends no dates, and three rows have six bytes of them.
+        assert bool(result.arrays) == (size in (0, 6))
