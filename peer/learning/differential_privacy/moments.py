@@ -46,7 +46,11 @@ def estimate_moments(
     # Clipping shrinks variances, which predictions tolerate and transformers do not.
     radius = np.sqrt(d + 4.0) * (0.65 if task.has_target else 2.0)
     # The second moments grow with the square of the radius.
-    radius *= np.sqrt(compute_headroom(task, scales.rows, allowance))
+    headroom = compute_headroom(task, scales.rows, allowance)
+    radius *= np.sqrt(headroom)
+    if task.is_classification:
+        # Clipped rows make the classes look more distinct, which exaggerates a rare risk.
+        radius *= min(headroom, 2.0)
     left, right = np.triu_indices(d)
     weight = PRODUCT_WEIGHTS[task.does]
     symmetry = weight * np.where(left == right, 1.0, np.sqrt(2.0))

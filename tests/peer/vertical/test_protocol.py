@@ -573,7 +573,6 @@ def test_malformed_payloads_are_refused_and_leave_the_model_usable(split_table):
     assert table.predict(slice(3)).arrays["is_joint"].all()
 
 
-@pytest.mark.slow
 def test_damaged_dates_of_scores_never_crash_the_lead(split_table, monkeypatch):
     table = split_table(classes=0)
     table.train(OPEN)
