@@ -35,7 +35,10 @@ def forecast_noise(
     The estimate assumes that every device has as many rows as this one. `dataset` is the id of the
     local file's budget, and `holdout` is the fraction of its `n_rows` rows set aside for testing.
     """
-    from ..learning.differential_privacy.error_forecast import describe_expected_error
+    from ..learning.differential_privacy.error_forecast import (
+        describe_expected_error,
+        describe_row_shortage,
+    )
 
     assert task.epsilon is not None
     rows = round(n_rows * (1 - holdout))
@@ -57,4 +60,6 @@ def forecast_noise(
     except BudgetExceeded as error:
         shortfall = str(error)
     errors = describe_expected_error(task, rows) if rows else []
+    if rows and (shortage := describe_row_shortage(task, rows)):
+        errors.insert(0, shortage)
     return NoiseForecast(errors=errors, budget=budget, shortfall=shortfall)

@@ -11,7 +11,7 @@ from PIL import Image
 from scenarios.testbed.devices import provision_network, until
 
 from .browsers import audit_page
-from .tiny_encoder import COLOURS, paint, write_tiny_encoder
+from .tiny_encoder import paint, write_tiny_encoder
 
 PHONE = {"viewport": {"width": 320, "height": 640}, "has_touch": True, "is_mobile": True}
 OWN_CLASSES = (("red", "green"), ("red", "blue"), ("green", "blue"))
@@ -101,8 +101,32 @@ def test_class_taught_on_a_phone_reaches_a_third_device_and_is_renamed(group, ph
     phone.wait_for_text("The others now know white")
     until(lambda: predict(third, unseen) == "white", third.read_log_tail)
     listed = third.chinwag("task", "classes", "colours", "--json").json["classes"]
-    assert {each["label"] for each in listed} == set(COLOURS)
+    assert {each["label"] for each in listed} == {"red", "green", "blue", "white"}
     phone.check()
+
+
+@pytest.fixture
+def sleeper(group):
+    """Stop the third device for one test."""
+    group[2].stop()
+    yield group[2]
+    group[2].start()
+
+
+def test_waiting_class_names_the_device_that_is_offline(phone, sleeper, tmp_path):
+    page = phone.page
+    page.get_by_role("link", name="Try it", exact=True).click()
+    page.get_by_label("Choose pictures").set_input_files(paint(tmp_path / "new", "yellow", 5))
+    page.locator(".answer h1").wait_for()
+    page.get_by_label("Name of the new class").fill("yellow")
+    tap(phone, "Teach the ticked pictures")
+    tap(phone, "Add the class")
+    tap(phone, "Share now")
+    tap(phone, "Accept")
+    phone.wait_for_text(f"waits for {sleeper.host.name}")
+    page.reload()
+    phone.wait_for_text(f"waits for {sleeper.host.name}")
+    look(phone, "offline")
 
 
 def test_unreadable_picture_is_refused_by_name_before_its_upload(phone):

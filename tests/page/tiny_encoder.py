@@ -23,6 +23,7 @@ COLOURS = {
     "green": (40, 210, 40),
     "blue": (40, 40, 210),
     "white": (210, 210, 210),
+    "yellow": (210, 210, 40),
 }
 
 grain = np.random.default_rng(0)

@@ -86,7 +86,7 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
             return
     if not candidates:
         raise ControlError(
-            f"No update of {task} is waiting for this device's approval.",
+            f"No update of {task} is waiting for this device's approval. If one is being summed, try again when it has ended.",
             "chinwag status",
             Exit.REFUSED,
         )

@@ -206,8 +206,9 @@ def _describe_publication(card: dict[str, Any], *, has_observed_ranges: bool) ->
         )
         parts.append("its definitions")
     categories = sorted(texts)
-    if card["target"]["classes"]:
-        parts.append(f"its classes ({format_list(card['target']['classes'])})")
+    targets = [card["target"], *(card.get("extra_targets") or ())]
+    if classes := [label for target in targets for label in target.get("classes", ())]:
+        parts.append(f"its classes ({format_list(classes)})")
     if categories:
         parts.append(f"these categories: {', '.join(categories)}")
     published = f"Every member sees {join_names(parts)}"

@@ -5,6 +5,7 @@ budget.
 from __future__ import annotations
 
 import math
+from typing import Final
 
 import numpy as np
 
@@ -15,6 +16,9 @@ from .feature_scaling import BIN_THRESHOLD, MEANS_FRACTION, list_declared_ranges
 from .noisy_sums import Allowance
 from .training import RANGES_FRACTION, SCALES_FRACTION
 
+FULLEST_BIN_SHARE: Final = 1 / 3
+"""The assumed share of a column's values in its fullest bin. Each bin spans a factor of two."""
+
 
 def describe_expected_error(task: Task, rows_per_device: int) -> list[str]:
     """Return messages that tell the user how much differential privacy noise to expect in a task,
@@ -24,8 +28,8 @@ def describe_expected_error(task: Task, rows_per_device: int) -> list[str]:
     advice = []
     if needed := _count_needed_rows(task):
         advice.append(
-            f"Undeclared ranges cost {RANGES_FRACTION:.0%} of the budget. Training fails unless each such column has about "
-            f"{needed:,} or more values of similar magnitude on all devices together."
+            f"Undeclared ranges cost {RANGES_FRACTION:.0%} of the budget. Training will probably fail unless all devices together "
+            f"have about {needed:,} or more values in each such column."
         )
         allowance = allowance.take(1 - RANGES_FRACTION)
     if task.does == "estimates":
@@ -56,8 +60,8 @@ def describe_row_shortage(task: Task, rows_per_device: int) -> str | None:
     if devices * rows_per_device >= needed:
         return None
     return (
-        f"With {devices} devices of {rows_per_device:,} rows, training would spend budget and then fail, because estimating "
-        f"the ranges needs {needed:,} rows. Declare the range of every numeric column, or raise epsilon."
+        f"With {devices} devices of {rows_per_device:,} rows, training would probably spend budget and then fail, because "
+        f"estimating the ranges needs about {needed:,} rows. Declare the range of every numeric column, or raise epsilon."
     )
 
 
@@ -72,4 +76,4 @@ def _count_needed_rows(task: Task) -> int:
     """Return the number of rows from which undeclared ranges can be estimated, or 0 without any."""
     undeclared = np.isnan(list_declared_ranges(task)).any(axis=1).sum()
     deviation = _assume_allowance(task).take(RANGES_FRACTION).deviation
-    return math.ceil(BIN_THRESHOLD * deviation * math.sqrt(undeclared))
+    return math.ceil(BIN_THRESHOLD * deviation * math.sqrt(undeclared) / FULLEST_BIN_SHARE)

@@ -99,7 +99,8 @@ def estimate_ranges(task: Task, values: Floats, allowance: Allowance) -> Algorit
         if not occupied.size:
             name = task.columns[column].name if column < len(task.columns) else task.target.name
             raise StepFailed(
-                f"too few rows to estimate the range of {name} privately; declare its range or raise epsilon"
+                f"too few rows to estimate the range of {name} privately, and the budget for that is spent; "
+                "declare its range with --range, or raise epsilon"
             )
         low, high = EDGES[occupied[0]], EDGES[occupied[-1] + 1]
         # A column of mostly zeros is probably an indicator whose ones were hidden by the noise.

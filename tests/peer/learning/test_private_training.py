@@ -210,6 +210,7 @@ def test_vectors_need_no_declared_ranges():
 def test_row_shortage_is_foreseen():
     task, rows = make_problem("lda", n_rows=18)
     assert describe_row_shortage(task, 6) is not None
+    assert describe_row_shortage(task, 25) is not None, "the values spread over several bins"
     assert describe_row_shortage(task, 600) is None
     with pytest.raises(StepFailed):
         fit_privately(task, rows, seed=0, devices=3)

@@ -89,12 +89,15 @@ export function renderTeaching(card, classes, medium, items, onTaught) {
 		});
 	let confirmation = isSeveral ? "Yes, these are right" : `Yes, it is ${answers[0]}`;
 	if (!isFamiliar) confirmation = answers.length === 1 && `${isSeveral ? "They are all" : "It is"} ${answers[0]}`;
-	const choice = createClassChoice("teach-class", confirmation ? "Or choose another class" : "Class", classes);
+	const choice = createClassChoice("teach-class", isFamiliar ? "Or choose another class" : "Class", classes);
+	const shortcut = confirmation && h("div", {}, renderButton(confirmation, () => teach(() => null), isFamiliar ? "button" : "button plain"));
 	const form = createForm(
 		h("legend", {}, h("h2", {}, isFamiliar ? "Is that right?" : isSeveral ? "What are they?" : "What is it?")),
-		confirmation && h("div", {}, renderButton(confirmation, () => teach(() => null), isFamiliar ? "button" : "button plain")),
+		isFamiliar && shortcut,
 		choice.element,
 		h("div", {}, renderButton(isSeveral ? `Teach the ticked ${noun}s` : `Teach this ${noun}`, () => teach(choice.read), isFamiliar ? "button plain" : "button")),
+		// The closest class is usually wrong for an unfamiliar input, so it comes last.
+		!isFamiliar && shortcut,
 	);
 	return form.element;
 }

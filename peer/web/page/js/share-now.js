@@ -5,26 +5,39 @@ import { post } from "./api.js";
 import { h } from "./dom.js";
 import { formatList, pluralize } from "./format.js";
 import { getMedium, NOUNS } from "./media-files.js";
-import { getCard, state } from "./state.js";
+import { getCard, state, updateState } from "./state.js";
 import { describeWait, renderApproval } from "./task-progress.js";
 
 const POLL_MS = 500;
 const MAX_POLLS = 40; // After a new class, the devices first agree on the revised task.
 const FEW_EXAMPLES = 20; // The size of a batch that a device releases without asking.
 
-// Both survive re-rendering, and hold the original ids of tasks.
+// These survive re-rendering, and hold the original ids of tasks.
+const notices = new Map();
 const openForms = new Set();
 const approvedClasses = new Map();
 
 const findApproval = (approvals, card) => approvals.find(({ id }) => id === card.id || card.former_ids.includes(id));
 
+/** Show a text below the button. The button's own error box is lost when the view is rendered again. */
+function showNotice(card, text) {
+	notices.set(card.original_id, text);
+	updateState({});
+}
+
 async function waitForApproval(card) {
 	for (let poll = 0; poll < MAX_POLLS; poll++) {
 		const { approvals, optional } = await post("/approvals");
-		if (findApproval([...approvals, ...optional], card)) return openForms.add(card.original_id);
+		if (findApproval([...approvals, ...optional], card)) {
+			notices.delete(card.original_id);
+			return openForms.add(card.original_id);
+		}
+		if (poll === 0) showNotice(card, "Asking the other devices …");
 		await new Promise((resolve) => setTimeout(resolve, POLL_MS));
 	}
-	throw new Error("There is nothing to approve yet. Home says what the task is waiting for.");
+	const error = new Error("There is nothing to approve yet. Try again when the other devices are online.");
+	showNotice(card, error.message);
+	throw error;
 }
 
 /** Say how few examples the others would see as one sum. They see the sum of each class, which may be smaller than the form's groups. */
@@ -48,11 +61,14 @@ export function renderShareNow(task, isExpected) {
 	const approved = approvedClasses.get(card.original_id);
 	if (approved && !approval) return h("p", { role: "status" }, describeApproved(task, approved));
 	const needsApproval = card.privacy === "sums" && card.updates !== "immediate";
-	if (!approval && !canShare && !(isExpected && waiting.length && needsApproval)) return null;
+	// An offline device can keep the form away, so the owner is told whom the task waits for.
+	const obstacle = !approval && waiting.length > 0 && task.wait ? h("p", {}, describeWait(task)) : null;
+	if (!approval && !canShare && !(isExpected && waiting.length && needsApproval)) return obstacle;
 	const sum = describeSum(task.classes ?? {}, approval, NOUNS[getMedium(card.columns)] ?? "row");
 	if (!approval || !openForms.has(card.original_id)) {
 		const button = actionButton("Share now", "Read what this would share.", () => waitForApproval(card));
-		return h("div", { class: "share-now" }, h("p", {}, sum), h("div", { class: "acts" }, button));
+		const notice = !approval && notices.has(card.original_id) && h("p", { role: "status" }, notices.get(card.original_id));
+		return h("div", { class: "share-now" }, h("p", {}, sum), obstacle, h("div", { class: "acts" }, button), notice);
 	}
 	const onDeclined = () => openForms.delete(card.original_id);
 	const onAccepted = () => {
@@ -68,4 +84,7 @@ function describeApproved(task, labels) {
 }
 
 /** Forget the outcome of the last approval, because the owner has changed the examples again. */
-export const resetShareNow = (card) => approvedClasses.delete(card.original_id);
+export function resetShareNow(card) {
+	approvedClasses.delete(card.original_id);
+	notices.delete(card.original_id);
+}
