@@ -150,6 +150,7 @@ chinwag.VerticalTask.wait(timeout=600.0)
 chinwag.VerticalTaskError
 
 chinwag.allow(device, data=None, *, columns=None, topics=False, updates=None, trees=False, exact_answers=False, exact_times=False, epsilon=None, noisy_only=False, until=None, no_end=False, dry_run=False, home=None)
+chinwag.allow(device, data=None, *, use=None)
 
 chinwag.disallow(device, data=None, *, leave=False, home=None)
 
