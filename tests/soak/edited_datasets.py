@@ -109,6 +109,7 @@ class NumberEncoder:
     """Encodes a file that holds a number. The first value of the vector is that number."""
 
     width = 3
+    batch_size = 1
 
     def encode(self, contents: Sequence[Path]) -> Iterator[Encoded]:
         for index, path in enumerate(contents):
