@@ -83,6 +83,8 @@ class AsynchronousGossip(RoundProtocol):
         self._listed: set[bytes] = set()
         """The contributors whose signed record has named this task."""
         self._present: set[bytes] = set()
+        self._seen_training: set[PeerId] = set()
+        """The participants that have announced a round while they trained."""
 
     def _begin(self, initial: Checkpoint) -> None:
         self._reset()
@@ -133,10 +135,11 @@ class AsynchronousGossip(RoundProtocol):
             return set()
         included = {contributor.peer for contributor in self._models.table.list_contributors()}
         omitted = {peer for peer in participants if peer not in included}
-        # A device that has missed the exchanges knows only about its own updates.
-        if not n_averaged <= len(included) < MAX_CONTRIBUTORS:
-            return omitted & {self.me}
-        return omitted
+        if n_averaged <= len(included) < MAX_CONTRIBUTORS:
+            return omitted
+        # After missed exchanges, the others' announcements count only if their number fits.
+        silent = omitted - self._seen_training
+        return silent if len(silent) == len(participants) - n_averaged else omitted & {self.me}
 
     def _describe_contributor(self, contributor: GossipContributor) -> str:
         status = self.channel.peers.get(PeerId(contributor.peer))
@@ -450,6 +453,8 @@ class AsynchronousGossip(RoundProtocol):
         for peer, status in self.channel.peers.items():
             if status.gossip is not None and status.gossip.reference == training.replica.digest:
                 states[peer] = status.gossip
+                if status.round:
+                    self._seen_training.add(peer)
         has_trained_last_round = self._trained_round >= self.settings.rounds
         lagging = self._list_lagging_partner()
         local = LocalTraining(
