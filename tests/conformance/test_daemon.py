@@ -91,7 +91,7 @@ def test_daemon_conforms_through_relay(tmp_path: Path) -> None:
             kit.invites, kit.owner = daemon.invite, daemon.owner
             outcomes = list(
                 run(
-                    select_cases(cases(), PROFILES, Case, Role.RELAYED),
+                    select_cases(cases(), PROFILES, Role.RELAYED),
                     kit,
                     connector,
                     timeout_s=5.0,
@@ -100,7 +100,7 @@ def test_daemon_conforms_through_relay(tmp_path: Path) -> None:
             )
             others = list(
                 run(
-                    select_cases(cases(), PROFILES, Case, Role.LISTENER, RELAYED_SECTIONS),
+                    select_cases(cases(), PROFILES, Role.LISTENER, RELAYED_SECTIONS),
                     kit,
                     connector,
                     timeout_s=5.0,
