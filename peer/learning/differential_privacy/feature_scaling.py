@@ -100,7 +100,7 @@ def estimate_ranges(task: Task, values: Floats, allowance: Allowance) -> Algorit
             name = task.columns[column].name if column < len(task.columns) else task.target.name
             raise StepFailed(
                 f"too few rows to estimate the range of {name} privately, and the budget for that is spent; "
-                "declare its range with --range, or raise epsilon"
+                "declare its range or raise epsilon"
             )
         low, high = EDGES[occupied[0]], EDGES[occupied[-1] + 1]
         # A column of mostly zeros is probably an indicator whose ones were hidden by the noise.
