@@ -36,6 +36,9 @@ SUITES := .venv/bin/python -m tests.run_suites
 # Tests in one file can share daemons, so a file stays on one worker.
 WORKERS := --dist loadfile --numprocesses
 
+# Checks without deadlines leave the processor to any real daemons beside them.
+IDLE := nice -n 19
+
 # Tests start many processes. Without cached bytecode, which containers often disable, each would recompile the packages.
 export PYTHONDONTWRITEBYTECODE :=
 
@@ -67,7 +70,7 @@ demo: .venv/installed
 	@.venv/bin/chinwag demo $(ARGS)
 
 # The sequences on both sides of "+" run side by side.
-GATE_SUITES := eslint typing slow lan page,versions+examples,scenarios,docs conformance soak+mutants
+GATE_SUITES := eslint slow lan+typing,scenarios,soak,docs page,mutants+examples,versions conformance
 # At full size, the scenarios need both cores.
 LONG_SUITES := eslint typing slow lan platforms+fuzz page,versions,docs+examples scenarios soak conformance mutants
 
@@ -91,10 +94,10 @@ check: .venv/tools
 	@.venv/bin/lint-imports
 
 docs: .venv/docs
-	@.venv/bin/mkdocs build --strict
+	@$(IDLE) .venv/bin/mkdocs build --strict
 
 typing: .venv/tools
-	@printf '%s\n' win32 darwin | xargs -P 2 -I SYSTEM .venv/bin/mypy --platform SYSTEM --cache-dir .mypy_cache/SYSTEM
+	@printf '%s\n' win32 darwin | $(IDLE) xargs -P 2 -I SYSTEM .venv/bin/mypy --platform SYSTEM --cache-dir .mypy_cache/SYSTEM
 
 ESLINT := eslint@9.39.1 @eslint/js@9.39.1 globals@16.5.0
 
@@ -150,8 +153,8 @@ same-bytes: .venv/tools
 SEEDS ?= $(if $(GATE),0-3 1000-1002 2000 3000-3001 4000-4003 5000-5001,0-34 42 89 98 117 1000-1018 1033 2000-2007 3000-3009 4000-4019 4037 4041 4104 4106 4128 4166 5000-5007 5010 5019)
 
 soak: .venv/tools
-	@.venv/bin/python -m scenarios.soak $(SEEDS)
-	@.venv/bin/python -m tests.soak.lifecycle_soak 0 $(if $(GATE),1,10) --upkeep
+	@$(IDLE) .venv/bin/python -m scenarios.soak $(SEEDS)
+	@$(IDLE) .venv/bin/python -m tests.soak.lifecycle_soak 0 $(if $(GATE),1,10) --upkeep
 
 ifdef GATE
 NAMES ?= first-light late-joiner multi-task upgrade-in-flight vertical
@@ -159,7 +162,7 @@ SEED ?= 1
 endif
 
 scenarios: .venv/tools
-	@.venv/bin/python -m scenarios.shipped $(NAMES) $(if $(SEED),--seed $(SEED)) $(if $(REDUCED),--reduced)
+	@$(IDLE) .venv/bin/python -m scenarios.shipped $(NAMES) $(if $(SEED),--seed $(SEED)) $(if $(REDUCED),--reduced)
 
 MINUTES ?= 10
 

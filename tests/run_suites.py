@@ -1,9 +1,9 @@
 """Run make targets one after the other and print the time of each:
 `python -m tests.run_suites TARGET ...`.
 
-"a,b+c,d" runs a and then b, beside c and then d. Combine only suites that leave a core idle,
-because real daemons miss their deadlines on a busy machine. A failure does not stop the later
-suites.
+"a,b+c,d" runs a and then b, beside c and then d. Combine only suites that leave a core idle or
+have a low priority, because real daemons miss their deadlines on a busy machine. A failure does not
+stop the later suites.
 """
 
 import os

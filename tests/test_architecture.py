@@ -46,9 +46,12 @@ share.
 """
 
 
-def modules(*folders: str) -> Iterator[tuple[str, ast.Module]]:
+def modules(*folders: str, containing: str = "") -> Iterator[tuple[str, ast.Module]]:
+    """Parse the modules whose text matches the regular expression `containing`."""
     for path in sorted(path for folder in folders for path in (ROOT / folder).rglob("*.py")):
-        yield path.relative_to(ROOT).as_posix(), ast.parse(path.read_text(encoding="utf-8"))
+        text = path.read_text(encoding="utf-8")
+        if re.search(containing, text):
+            yield path.relative_to(ROOT).as_posix(), ast.parse(text)
 
 
 def imports(tree: ast.Module) -> set[str]:
@@ -67,17 +70,17 @@ def test_unsafe_serializers_are_not_imported() -> None:
     """A sweep passes the user's functions to the user's own workers, as multiprocessing and Dask do
     with every job. The other exception tests that pickled estimators load in newer versions.
     """
-    found = {name: imports(tree) & UNSAFE for name, tree in modules(*SOURCES)}
+    candidates = modules(*SOURCES, containing="|".join(UNSAFE))
+    found = {name: imports(tree) & UNSAFE for name, tree in candidates}
     assert found.pop("scenarios/sweep_executors.py") == {"cloudpickle"}
     assert [name for name, unsafe in found.items() if unsafe] == ["tests/promises/notebook.py"]
 
 
 @pytest.mark.slow
 def test_every_module_has_a_docstring() -> None:
+    folders = set(SOURCES) - {"tests"}
     assert [
-        name
-        for name, tree in modules(*SOURCES)
-        if tree.body and not name.startswith("tests/") and not ast.get_docstring(tree)
+        name for name, tree in modules(*folders) if tree.body and not ast.get_docstring(tree)
     ] == []
 
 
@@ -92,6 +95,7 @@ def test_no_file_has_a_vague_name() -> None:
     assert [str(path) for path in found if path.stem in VAGUE_NAMES] == []
 
 
+@pytest.mark.slow
 def test_only_the_decoders_test_the_kind_of_an_activity() -> None:
     """The daemon decodes a signed card into its kind, and its clients decode the daemon's
     description.

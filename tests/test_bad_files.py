@@ -226,6 +226,7 @@ def test_unusable_file_gives_one_line_error_and_exit_code_6(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["utf-16", "latin-1", "utf-8-sig"])
 def test_init_reads_spreadsheet_encodings(encoding: str, tmp_path: Path) -> None:
     path = tmp_path / "messdaten.csv"

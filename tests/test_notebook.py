@@ -62,6 +62,7 @@ def test_estimator_displays_learning_curve_and_traffic(cells: list[Any]) -> None
     assert get_output(cells, "SVG(")["image/svg+xml"].count("<polyline") == 2
 
 
+@pytest.mark.slow
 def test_no_warnings_or_progress_output_remain(cells: list[Any]) -> None:
     outputs = [output for c in cells if c.cell_type == "code" for output in c.outputs]
     assert [output.text for output in outputs if output.output_type == "stream"] == []

@@ -89,6 +89,7 @@ def test_wheel_contains_all_modules_and_data_files(wheel: Path) -> None:
         assert {name for name in archive.namelist() if ".dist-info/" not in name} == expected
 
 
+@pytest.mark.slow
 def test_wheel_declares_name_license_and_entry_point(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         [metadata], [entry_points] = (

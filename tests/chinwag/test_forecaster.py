@@ -47,6 +47,7 @@ def test_simulated_peers_learn_the_pooled_model(fleet, updates):
     np.testing.assert_allclose(federated.coef_, pooled.coef_, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_series_text_and_polars_give_the_same_forecast():
     import polars
 
@@ -139,6 +140,7 @@ def test_counter_contradicts_angles():
         GossipForecaster("windDir", counter=True, readings="angle").fit(make_weather())
 
 
+@pytest.mark.slow
 def test_each_series_has_its_own_kind():
     with pytest.warns(UserWarning, match="channel_3 may be misread"):
         GossipForecaster("*", step="1h").fit(make_weather())

@@ -18,6 +18,7 @@ def make_sites(n_sites):
     ]
 
 
+@pytest.mark.slow
 def test_regression_over_64_sites_equals_statsmodels():
     sites = make_sites(64)
     expected = smf.logit("died ~ age", pd.concat(sites)).fit(disp=0)

@@ -64,6 +64,7 @@ def test_non_iid_peers_match_pooled_model(model: str, rows: Any) -> None:
     assert fitted_model.peers_ == pytest.approx(5.0)
 
 
+@pytest.mark.slow
 def test_fit_records_traffic_and_history() -> None:
     rows = load_digits(return_X_y=True)  # Large states make the protocol overhead negligible.
     fitted_model = GossipClassifier(
@@ -132,6 +133,7 @@ def test_adapter_trains_on_partitioned_rows(rows: Any) -> None:
     assert trainer.exchanges == 12
 
 
+@pytest.mark.slow
 def test_simulation_is_deterministic_given_seed(rows: Any) -> None:
     def fitted(seed: int) -> GossipClassifier:
         return GossipClassifier("lda", exchanges=6, network=Network.local(4, seed=seed)).fit(*rows)
@@ -145,6 +147,7 @@ def test_fit_stops_after_requested_exchanges(rows: Any) -> None:
     assert 6 <= fitted_model.n_exchanges_ < 20
 
 
+@pytest.mark.slow
 def test_timeout_warns(rows: Any) -> None:
     with pytest.warns(NetworkWarning, match="not done after 0.5 virtual seconds"):
         fitted_model = GossipClassifier("lda", timeout_s=0.5, network=Network.local(8)).fit(*rows)
@@ -153,6 +156,7 @@ def test_timeout_warns(rows: Any) -> None:
         GossipClassifier("logistic", timeout_s=0.1, network=Network.local(8)).fit(*rows)
 
 
+@pytest.mark.slow
 def test_interrupt_returns_current_model(rows: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     messages: list[str] = []
 

@@ -75,6 +75,7 @@ def add_question(**keys):
     )
 
 
+@pytest.mark.slow
 def test_report_has_only_the_items_of_the_plan_in_their_order(run, tmp_path):
     study = start()
     study.mean("bmi", where="age > 60")
@@ -307,6 +308,7 @@ def list_lines(svg):
     return list(lines.values())
 
 
+@pytest.mark.slow
 def test_items_stand_by_themselves_as_a_journal_prints_them(run, tmp_path):
     plan = add_question(
         kind="cox",

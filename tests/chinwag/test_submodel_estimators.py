@@ -15,6 +15,7 @@ from protocol.cards.tasks import Column, Target
 X = np.random.default_rng(0).normal(size=(240, 2))
 
 
+@pytest.mark.slow
 def test_sites_use_the_model_of_their_cluster():
     frame = pd.DataFrame({"a": X[:, 0], "b": X[:, 1], "site": np.arange(240) % 6})
     y = X[:, 0] * (-1) ** frame["site"]
@@ -115,6 +116,7 @@ def test_sites_are_scored_on_held_out_rows_of_each_target_that_they_label():
     assert scores["shared"].min() > 0.99
 
 
+@pytest.mark.slow
 def test_simulation_warns_of_what_batched_updates_would_leave_out():
     frame = pd.DataFrame({"a": X[:, 0], "b": X[:, 1], "site": np.arange(240) % 4})
     y = pd.DataFrame({"days": X[:, 0], "cost": np.where(frame["site"] < 3, X[:, 1], np.nan)})

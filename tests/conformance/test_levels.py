@@ -193,6 +193,7 @@ def check_crashing_peer(mode, capsys):
     return [json.loads(line) for line in capsys.readouterr().out.splitlines()[:2]]
 
 
+@pytest.mark.slow
 def test_crash_is_reported_once_with_the_last_output_and_the_target_is_restarted(capsys):
     first, second = check_crashing_peer("recovers", capsys)
     assert first["behaviour"] == "ERROR"

@@ -55,6 +55,7 @@ def test_mutated_text_occurs_exactly_once(mutants):
     assert [edit for edit in edits if texts[edit.file].count(edit.old) != 1] == []
 
 
+@pytest.mark.slow
 def test_every_mutant_has_a_relevant_case():
     assert [
         m.name for m in MUTANTS if not select_cases(cases(), PROFILES, Role(m.role), m.clauses)

@@ -75,10 +75,37 @@ def working_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+def check_verdict(folder, strategy, statement, mode, obstacle):
+    write_project(
+        folder,
+        f"start({strategy}, grid, rounds=5)",
+        definitions=STEERING + SUBCLASS.format(statement),
+    )
+    verdict = probe(folder)
+    assert verdict.mode is mode
+    assert verdict.obstacle is None if obstacle is None else obstacle in verdict.obstacle
+    assert sorted(path.name for path in folder.iterdir()) == ["app.py", "pyproject.toml"]
+
+
 @pytest.mark.parametrize(
     ("strategy", "statement", "mode", "obstacle"),
     [
         ("Own()", "self.updates = each", Mode.MASKED, None),
+        ("Own()", "metrics['top'] = max(steps)", Mode.OPEN_METRICS, "returns another result"),
+        ("Krum()", "pass", Mode.OPEN, "needs each device's own reply"),
+        ("Own()", "mean = np.mean(each, axis=0)", Mode.OPEN, "sends other messages"),
+        ("Own()", "raise KeyError('site')", Mode.OPEN, "fails on dummy replies"),
+    ],
+)
+def test_probe_finds_the_mode_that_a_strategy_needs_and_leaves_no_file(
+    tmp_path, strategy, statement, mode, obstacle
+):
+    check_verdict(tmp_path, strategy, statement, mode, obstacle)
+
+
+@pytest.mark.parametrize(
+    ("strategy", "statement", "mode", "obstacle"),
+    [
         (
             "Own()",
             "metrics['seconds'] = time.process_time(); np.save('times.npy', np.array([time.process_time()]))",
@@ -86,11 +113,8 @@ def working_directory(tmp_path, monkeypatch):
             None,
         ),
         ("Own()", "assert abs(mean).max() < 10", Mode.MASKED, None),
-        ("Own()", "metrics['top'] = max(steps)", Mode.OPEN_METRICS, "returns another result"),
         ("Own()", "np.save('steps.npy', steps)", Mode.OPEN_METRICS, "saves other values"),
         ("Steering()", "pass", Mode.OPEN_METRICS, "sends other messages"),
-        ("Krum()", "pass", Mode.OPEN, "needs each device's own reply"),
-        ("Own()", "mean = np.mean(each, axis=0)", Mode.OPEN, "sends other messages"),
         (
             "Own()",
             "mean = np.average(each, axis=0, weights=steps)",
@@ -110,21 +134,10 @@ def working_directory(tmp_path, monkeypatch):
             Mode.OPEN,
             "sends other messages",
         ),
-        ("Own()", "raise KeyError('site')", Mode.OPEN, "fails on dummy replies"),
     ],
 )
-def test_probe_finds_the_mode_that_a_strategy_needs_and_leaves_no_file(
-    tmp_path, strategy, statement, mode, obstacle
-):
-    write_project(
-        tmp_path,
-        f"start({strategy}, grid, rounds=5)",
-        definitions=STEERING + SUBCLASS.format(statement),
-    )
-    verdict = probe(tmp_path)
-    assert verdict.mode is mode
-    assert verdict.obstacle is None if obstacle is None else obstacle in verdict.obstacle
-    assert sorted(path.name for path in tmp_path.iterdir()) == ["app.py", "pyproject.toml"]
+def test_probe_judges_an_unusual_strategy(tmp_path, strategy, statement, mode, obstacle):
+    check_verdict(tmp_path, strategy, statement, mode, obstacle)
 
 
 @pytest.mark.parametrize(

@@ -69,6 +69,7 @@ def proposal(number: int) -> Propose:
     )
 
 
+@pytest.mark.slow
 def test_proposals_for_unknown_tasks_do_not_leak_memory(peer: Peer) -> None:
     peer.accept_member(1, "ada")
     tracemalloc.start()

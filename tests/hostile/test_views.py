@@ -29,6 +29,7 @@ def make_fake_record(number: int, addresses: tuple[str, ...], now: float) -> byt
     )
 
 
+@pytest.mark.slow
 def test_dials_to_third_party_addresses_are_rate_limited() -> None:
     """A thousand records that name one victim cause no amplification: concurrent dials are bounded
     and each address backs off.

@@ -133,9 +133,9 @@ def test_eight_daemons_discover_each_other_without_configuration(
 # three files, one model
 
 
-TASKS = ("pumps", "pumps-sgd", "pumps-sums")
-"""The tasks under test: LDA by gossip averaging, and logistic regression by gossip SGD and by
-secure aggregation.
+TASKS = ("pumps", "pumps-sums")
+"""The shared tasks: LDA by gossip averaging, and logistic regression by secure aggregation. Gossip
+SGD keeps the daemons busy, so only its own test starts it.
 """
 
 
@@ -181,18 +181,6 @@ def devices(
         device.chinwag("join", first.chinwag("invite", "--json").json["link"])
     test = ("--test", str(trial[0]), "--yes")
     first.chinwag("task", "new", "pumps", "--model", "lda", "--privacy", "open", *test)
-    first.chinwag(
-        "task",
-        "new",
-        "pumps-sgd",
-        "--model",
-        "logistic",
-        "--alpha",
-        "0.001",
-        "--privacy",
-        "open",
-        *test,
-    )
     first.chinwag("task", "new", "pumps-sums", "--model", "logistic", "--alpha", "0.001", *test)
     for device in others:
         wait_until_offered(device, len(TASKS))
@@ -255,13 +243,17 @@ def test_lda_predictions_match_pooled_sklearn(
 def test_gossip_logistic_accuracy_is_within_one_point_of_pooled(
     devices: list[Device], rows: list[Pumps], trial: tuple[Path, Pumps]
 ) -> None:
+    files = (trial[0], trial[0], trial[0].with_name("trial-of-the-third.csv"))
+    options = ("--model", "logistic", "--alpha", "0.001", "--privacy", "open")
+    devices[0].chinwag("task", "new", "pumps-sgd", *options, "--test", str(files[0]), "--yes")
+    for device, file in zip(devices[1:], files[1:], strict=True):
+        wait_until_offered(device, len(TASKS) + 1)
+        device.chinwag("task", "accept", "pumps-sgd", "--test", str(file), "--yes")
+
     pooled_accuracy = (logistic(rows, trial[1].X) == trial[1].y).mean()
     for device in devices:
         wait_for_exchanges(device, 80)
-    for device in devices:
-        file = (
-            trial[0] if device is not devices[2] else trial[0].with_name("trial-of-the-third.csv")
-        )
+    for device, file in zip(devices, files, strict=True):
         scored = device.chinwag("evaluate", str(file), "--task", "pumps-sgd", "--json").json
         assert scored["score"] > pooled_accuracy - 0.01, (
             f"{device.host.name}: {scored['score']}, of all rows {pooled_accuracy}"

@@ -226,6 +226,7 @@ def test_patching_a_moved_module_changes_the_current_one():
     assert current.save_identity is original
 
 
+@pytest.mark.slow
 def test_package_with_a_former_modules_name_imports_that_module_only_on_demand():
     code = """
 import sys

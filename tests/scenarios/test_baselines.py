@@ -77,6 +77,7 @@ def test_server_rounds_are_capped() -> None:
     assert len(found.courses["fedavg"]) == MAX_ROUNDS
 
 
+@pytest.mark.slow
 def test_server_baseline_supports_regression() -> None:
     found = compute_baselines(
         cell("source = 'diabetes'\npartition = 'iid'", "model = 'linear-sgd'", count=4), 1, 60

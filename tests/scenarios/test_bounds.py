@@ -160,6 +160,7 @@ def test_extremes_and_categories_reach_all_peers() -> None:
                 assert found.outputs[1] == "c0_aspen"
 
 
+@pytest.mark.slow
 def test_new_minimum_needs_no_new_epoch() -> None:
     plan = world("min-max-scaling", weather=NetworkConditions())
     plan = replace(

@@ -93,6 +93,7 @@ def test_run_compare_report_and_replay(run_cli: Any, tmp_path: Path) -> None:
     assert run_cli("run", "tiny.toml", "--resume", "--quiet")[0] == 0
 
 
+@pytest.mark.slow
 def test_failed_expectation_exits_1_with_replay_command(run_cli: Any, tmp_path: Path) -> None:
     (tmp_path / "pigs.toml").write_text(TINY + FAILS)
     code, _, err = run_cli("run", "pigs.toml", "--seed", "7", "--out", "here", "--jobs", "1")
@@ -124,6 +125,7 @@ def test_new_keeps_the_files_of_an_earlier_copy(run_cli: Any, tmp_path: Path) ->
     assert not (tmp_path / "second.toml").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["phones", "trace"])
 def test_new_with_churn_is_runnable(run_cli: Any, tmp_path: Path, kind: str) -> None:
     code, out, _ = run_cli(

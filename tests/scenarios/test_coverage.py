@@ -45,6 +45,7 @@ def test_files_grow_evenly_to_their_full_size():
     assert [len(world.peers[0].rows), *sizes] == [14, 16, 19, 22, 25, 28]
 
 
+@pytest.mark.slow
 def test_absent_peers_are_kept_under_churn_unless_the_file_says_otherwise():
     kept, _ = run_cell(load_cell(TEXT), 1)
     forgetting = load_cell(TEXT.replace("[protocol]", '[protocol]\nabsent = "forgotten"'))

@@ -46,6 +46,7 @@ def define(tmp_path):
     return lambda **tables: Scenario(folder=tmp_path, **defaults | tables)
 
 
+@pytest.mark.slow
 def test_linear_rule_equals_its_mixing_matrix_despite_uneven_speeds(define, tmp_path):
     edges = [(0, 1), (0, 2), (0, 3), (3, 4)]
     final = {}

@@ -46,6 +46,7 @@ def test_tutorial_example_has_twenty_runs() -> None:
     assert len(expand_cells(scenario)) * len(scenario.seeds) == 20
 
 
+@pytest.mark.slow
 def test_churn_example_loads_its_trace(tmp_path: Path) -> None:
     [settings] = re.findall(r"```toml\n(.*?)```", TEXT, re.DOTALL)
     [trace] = re.findall(r"```csv\n(.*?)```", TEXT, re.DOTALL)

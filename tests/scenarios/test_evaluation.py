@@ -64,6 +64,7 @@ def test_every_peer_learns_network_score(model: str) -> None:
     assert all(e["worst"] <= e["score"] + 0.02 for e in found)
 
 
+@pytest.mark.slow
 def test_scores_are_not_shared_unless_enabled() -> None:
     done = run(replace(FOUR, is_evaluated=False))
     assert evaluations(done) == [None] * 4

@@ -44,6 +44,7 @@ def run_until(run, condition):
     pytest.fail(str(get_status(run)))
 
 
+@pytest.mark.slow
 def test_steps_report_progress_and_write_nothing(monkeypatch):
     run, writes = start_simulation(settings=Settings(size=30, depth=2)), []
     run_until(run, lambda: get_status(run)["exchanges"] >= 8)

@@ -157,6 +157,7 @@ def test_misspelled_dataset_gets_suggestion() -> None:
         build_world(get_single_cell("[data]\nsource = 'irsi'"), 1)
 
 
+@pytest.mark.slow
 def test_network_without_data_is_rejected() -> None:
     with pytest.raises(ScenarioError, match="leaves no peer with data"):
         build_world(get_single_cell("[peers]\ncount = 3\nrelays = 1.0"), 1)
@@ -216,6 +217,7 @@ def test_files_partition_gives_one_peer_per_file(tmp_path: Path) -> None:
     assert len(world.test) == 10
 
 
+@pytest.mark.slow
 def test_categorical_and_date_columns_are_encoded(tmp_path: Path) -> None:
     """The label is true on Mondays and for the Surgery ward, so no numeric column predicts it."""
     days = np.datetime64("2026-01-05") + np.arange(420).astype("timedelta64[D]")

@@ -70,6 +70,7 @@ def test_aggregate_matches_pooled_statistics(model):
         assert np.abs(result[name] - truth).max() <= 1e-9 * (1.0 + np.abs(truth).max())
 
 
+@pytest.mark.slow
 def test_large_network_aggregates_in_groups():
     run = simulation("lda", 12, most_together=6, thresholds=Thresholds(1, 12))
     run.queue.run(SOON)
@@ -84,6 +85,7 @@ def test_large_network_aggregates_in_groups():
         assert np.abs(value - truth).max() <= 1e-9 * (1.0 + np.abs(truth).max())
 
 
+@pytest.mark.slow
 def test_group_updates_independently():
     """When three members of a group get new data, only that group aggregates again, and all devices
     use the result.

@@ -28,6 +28,7 @@ when = {{ "peers.count" = 2 }}
 """
 
 
+@pytest.mark.slow
 def test_passing_scenario_prints_one_line(tmp_path: Path) -> None:
     (tmp_path / "tiny.toml").write_text(TINY.format(least=0.0))
     output: list[str] = []

@@ -76,6 +76,7 @@ def assert_converged(centres: object, X: object) -> None:
     assert moved <= TOLERANCE * np.var(X, axis=0).mean()
 
 
+@pytest.mark.slow
 def test_centers_match_sklearn_on_pooled_data() -> None:
     simulation = Simulation(world(), 1)
     outcome = simulation.run()

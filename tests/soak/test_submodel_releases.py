@@ -29,6 +29,7 @@ def start_clusters_after_batched_task():
     return network, task
 
 
+@pytest.mark.slow
 def test_clusters_wait_for_every_owner_whom_they_could_expose():
     network, task = start_clusters_after_batched_task()
     assert network.devices[0].get_status(task)["blocked"]["cause"] == "approval"

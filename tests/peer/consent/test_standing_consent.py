@@ -114,6 +114,7 @@ def is_task_within(terms, task, mapping):
     return has_allowed_model and has_allowed_subsets and task.thresholds.min_rows >= 20
 
 
+@pytest.mark.slow
 @settings(
     max_examples=200, derandomize=True, deadline=None, suppress_health_check=list(HealthCheck)
 )

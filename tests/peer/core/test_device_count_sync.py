@@ -48,6 +48,7 @@ def test_starter_counts_only_where_the_sketch_allows_it(starter, is_partial, exp
     assert count_average(average, sketch, 6, is_converged=True) == expected
 
 
+@pytest.mark.slow
 def test_count_under_churn_is_that_of_the_devices_in_the_average():
     faults = [Fault(0.5 + 0.3 * peer, "stop", (peer,), 2.5 + 0.3 * peer) for peer in range(8)]
     world = make_world(12, "gaussian-nb", faults=tuple(faults), period_s=0.5, seconds=6.0)
@@ -84,6 +85,7 @@ def test_older_release_is_counted():
     assert (status["peers"], status["rows_total"]) == (3, 90)
 
 
+@pytest.mark.slow
 def test_each_record_reaches_each_peer_about_once(monkeypatch):
     sent = Counter()
     send_message = Links.send_message

@@ -97,6 +97,7 @@ def peer() -> MixedVersionPeer:
     return found
 
 
+@pytest.mark.slow
 def test_exchanges_continue_despite_newer_cards() -> None:
     """A version that penalized such cards committed no exchanges here, with 821 disconnects and 406
     bans.

@@ -167,6 +167,7 @@ def set_identity(host: SimulatedHost, identity: Identity) -> None:
     host.identity, host.certificate = identity, MemberCertificate.from_der(identity.leaf)
 
 
+@pytest.mark.slow
 def test_peers_converge_to_pooled_statistics() -> None:
     group = Group(5)
     group.run(60.0, until=lambda: group.agree(group.hosts))
@@ -177,6 +178,7 @@ def test_peers_converge_to_pooled_statistics() -> None:
     assert peers == pytest.approx(5.0, rel=1e-9)
 
 
+@pytest.mark.slow
 def test_converged_network_sends_little_traffic() -> None:
     group = Group(4)
     group.run(300.0)
@@ -185,6 +187,7 @@ def test_converged_network_sends_little_traffic() -> None:
     assert len(group.sent) - before < 60 * 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(4))
 def test_late_peer_joins_running_epoch(number: int) -> None:
     group = Group(4, boot=0)
@@ -214,6 +217,7 @@ def test_rejoining_peer_is_counted_once() -> None:
     assert group.agree(group.hosts)
 
 
+@pytest.mark.slow
 def test_departed_peer_is_unlearned_exactly() -> None:
     group = Group(4)
     group.run(60.0)
@@ -226,6 +230,7 @@ def test_departed_peer_is_unlearned_exactly() -> None:
     assert not leaver.disk.results
 
 
+@pytest.mark.slow
 def test_lost_peer_is_unlearned_exactly() -> None:
     group = Group(4)
     group.run(60.0)
@@ -252,6 +257,7 @@ def test_several_losses_cause_few_epochs() -> None:
     assert rest[0].disk.states[group.task, "statistics"].epoch.number - before <= 2
 
 
+@pytest.mark.slow
 def test_brief_restart_starts_no_epoch() -> None:
     group = Group(4)
     group.run(60.0)
@@ -419,6 +425,7 @@ def test_revoked_peers_record_is_deleted() -> None:
     assert victim.peer not in other.disk.records
 
 
+@pytest.mark.slow
 def test_small_view_includes_connected_peers_then_shrinks() -> None:
     group = Group(9, view=4, lost_after_s=10.0)
     group.run(20.0)
@@ -613,6 +620,7 @@ def test_rows_that_changed_are_in_the_next_result() -> None:
     assert group.agree(group.hosts)
 
 
+@pytest.mark.slow
 def test_the_same_seed_sends_the_same_bytes() -> None:
     def trace() -> list[tuple[int, int, bytes]]:
         group = Group(4, 3)

@@ -141,6 +141,7 @@ def test_data_reading_modules_import_no_networking() -> None:
     ) == ["peer/learning/extra.py"]
 
 
+@pytest.mark.slow
 def test_only_egress_serializes_arrays() -> None:
     # Budgets and the noisy totals of an unfinished query are serialized for the store.
     stored_only = {

@@ -149,6 +149,7 @@ def test_device_that_deletes_rows_serves_the_old_model_until_the_new_one_is_trai
     assert weights.is_retraining
 
 
+@pytest.mark.slow
 def test_model_counts_a_single_new_row():
     network = Network(stores_statistics=True)
     network.set_rows(network.devices[1], draw_rows(1, 31))
@@ -157,6 +158,7 @@ def test_model_counts_a_single_new_row():
     assert pooled_rows(statistics) == pytest.approx(91)
 
 
+@pytest.mark.slow
 def test_much_wider_scaling_does_not_inflate_a_young_model():
     weights = Network().get_weights(0)
     before = np.linalg.norm(weights.replica.weights["coef"])
@@ -167,6 +169,7 @@ def test_much_wider_scaling_does_not_inflate_a_young_model():
     assert np.linalg.norm(weights.replica.weights["coef"]) < 2.0 * before
 
 
+@pytest.mark.slow
 def test_last_device_forgets_all_others():
     network = Network(2)
     network.devices[1].feed(ev.LeaveTask(network.id, erase=False))

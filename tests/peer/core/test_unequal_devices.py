@@ -53,6 +53,7 @@ def test_outlying_row_does_not_make_a_regression_diverge(model):
     assert simulation.hosts[0].trainer.score(statistics, weights, 0.0) > 0.85
 
 
+@pytest.mark.slow
 def test_small_device_between_large_ones_passes_their_classes_on():
     shares = [draw_rows(0, 3000), draw_rows(1, 10), draw_rows(2, 3000)]
     plans = tuple(PeerPlan(f"p{number}", rows) for number, rows in enumerate(shares))

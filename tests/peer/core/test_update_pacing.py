@@ -51,6 +51,7 @@ def test_single_row_enters_after_the_longest_wait(monkeypatch):
     assert count_model_rows(fleet) == 6001
 
 
+@pytest.mark.slow
 def test_devices_that_start_at_different_times_come_to_share_their_sums():
     fleet = PacedLoggers([2000] * 5, "immediate")
     for count in range(1, 6):

@@ -238,6 +238,7 @@ def test_core_exception_stops_daemon_and_preserves_state(
     asyncio.run(run_scenario())
 
 
+@pytest.mark.slow
 def test_device_switches_network_through_api(tmp_path: Path) -> None:
     async def run_scenario() -> None:
         async with (
@@ -299,6 +300,7 @@ def test_daemon_exits_if_restart_after_join_fails(
     asyncio.run(run_scenario())
 
 
+@pytest.mark.slow
 def test_data_is_read_once_on_accept_and_again_on_change(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -571,6 +573,7 @@ def start(home: Home, *words: str) -> subprocess.Popen[bytes]:
     raise AssertionError(process.communicate()[0].decode())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_signal_stops_process_cleanly(tmp_path: Path, number: signal.Signals) -> None:
     home = make_home(tmp_path / "pi", ONE)
@@ -582,6 +585,7 @@ def test_signal_stops_process_cleanly(tmp_path: Path, number: signal.Signals) ->
     assert not home.control.exists()
 
 
+@pytest.mark.slow
 def test_daemon_stops_when_stdin_closes(tmp_path: Path) -> None:
     home = make_home(tmp_path / "pi", ONE)
     process = start(home, "--until-stdin-closes")
@@ -622,6 +626,7 @@ print([name for name in ("sklearn", "scipy", "pandas", "rich") if name in sys.mo
 """
 
 
+@pytest.mark.slow
 def test_daemon_does_not_import_scikit_learn(tmp_path: Path) -> None:
     home = make_home(tmp_path / "pi", ONE)
     ended = subprocess.run(

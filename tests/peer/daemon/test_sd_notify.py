@@ -216,6 +216,7 @@ def test_failed_reload_keeps_previous_settings(tmp_path: Path) -> None:
     asyncio.run(live())
 
 
+@pytest.mark.slow
 def test_sighup_reloads_daemon_without_terminal(tmp_path: Path) -> None:
     home = make_home(tmp_path / "pi", ONE)
     words = [sys.executable, "-m", "peer.cli", "--home", str(home.path), "start", "--json"]
@@ -271,6 +272,7 @@ print(os.waitstatus_to_exitcode(os.waitpid(process, 0)[1]))
 """
 
 
+@pytest.mark.slow
 def test_daemon_stops_when_terminal_closes(tmp_path: Path) -> None:
     home = make_home(tmp_path / "pi", ONE)
     ended = subprocess.run(

@@ -112,6 +112,7 @@ def with_trainer(use: Callable[[Trainer], Coroutine[Any, Any, None]], **options:
     asyncio.run(asyncio.wait_for(run(), 60))
 
 
+@pytest.mark.slow
 def test_open_train_and_score_jobs(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
@@ -172,6 +173,7 @@ def test_large_file_reports_read_progress(rows):
     assert 0 < progress[0] < progress[-1] < 1
 
 
+@pytest.mark.slow
 def test_test_file_replaces_holdout(rows, tmp_path):
     extra = tmp_path / "test.csv"
     extra.write_text("temp,rpm,fault\n50,1000,no\n70,1300,yes\n")
@@ -183,6 +185,7 @@ def test_test_file_replaces_holdout(rows, tmp_path):
     with_trainer(use)
 
 
+@pytest.mark.slow
 def test_too_few_training_rows_add_note(rows):
     task = replace(TASK, thresholds=Thresholds(81, 1))
     card = sign_card("task", task.encode(), Ed25519PrivateKey.from_private_bytes(bytes(32)))
@@ -196,6 +199,7 @@ def test_too_few_training_rows_add_note(rows):
     with_trainer(use)
 
 
+@pytest.mark.slow
 def test_zero_holdout_adds_note(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows, holdout=0.0))
@@ -235,6 +239,7 @@ def test_worker_opens_bundled_dataset():
     with_trainer(use)
 
 
+@pytest.mark.slow
 def test_unusable_data_returns_error_and_fix(tmp_path):
     path = tmp_path / "rows.csv"
     path.write_text("Temp_C,rpm,fault\n1,2,no\n")
@@ -256,6 +261,7 @@ def test_unusable_data_returns_error_and_fix(tmp_path):
     with_trainer(use)
 
 
+@pytest.mark.slow
 def test_empty_average_and_internal_error_return_messages(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
@@ -278,6 +284,7 @@ def test_empty_average_and_internal_error_return_messages(rows):
     with_trainer(use)
 
 
+@pytest.mark.slow
 def test_failed_open_keeps_previous_data(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
@@ -287,6 +294,7 @@ def test_failed_open_keeps_previous_data(rows):
     with_trainer(use)
 
 
+@pytest.mark.slow
 def test_killed_worker_restarts_and_reloads_data(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
@@ -300,6 +308,7 @@ def test_killed_worker_restarts_and_reloads_data(rows):
     with_trainer(use)
 
 
+@pytest.mark.slow
 def test_file_missing_after_restart_is_reported(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
@@ -352,6 +361,7 @@ def test_out_of_memory_exit_is_recognized(tmp_path, monkeypatch, rows, end):
     with_trainer(use)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(
     not Path("/proc/self/oom_score_adj").exists(), reason="needs the Linux OOM killer"
 )
@@ -377,6 +387,7 @@ def test_missing_interpreter_is_reported(monkeypatch, rows):
     with_trainer(use)
 
 
+@pytest.mark.slow
 def test_timed_out_job_does_not_block_next(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
@@ -399,6 +410,7 @@ def test_timed_out_job_does_not_block_next(rows):
     with_trainer(use, limit_s={**JOB_LIMIT_S, ScoreModel: 0.0})
 
 
+@pytest.mark.slow
 def test_cancelled_job_response_does_not_reach_next_job(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
@@ -412,6 +424,7 @@ def test_cancelled_job_response_does_not_reach_next_job(rows):
     with_trainer(use)
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("error::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize("is_used_again", [False, True])
 def test_worker_is_reaped_after_repeated_cancellation(monkeypatch, rows, is_used_again):
@@ -433,6 +446,7 @@ def test_worker_is_reaped_after_repeated_cancellation(monkeypatch, rows, is_used
     gc.collect()  # A leaked pipe would be finalized here, after its loop has closed.
 
 
+@pytest.mark.slow
 def test_concurrent_jobs_get_their_own_results(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
@@ -449,6 +463,7 @@ def test_concurrent_jobs_get_their_own_results(rows):
     with_trainer(use)
 
 
+@pytest.mark.slow
 def test_close_stops_worker_and_resolves_pending_jobs(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
@@ -494,6 +509,7 @@ def send_request(worker: subprocess.Popen[bytes], job: Train) -> object:
     return header
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.name == "nt", reason="Windows delivers Ctrl-C differently")
 def test_worker_ignores_sigint_and_exits_on_eof(rows):
     worker = start_worker()
@@ -504,6 +520,7 @@ def test_worker_ignores_sigint_and_exits_on_eof(rows):
     assert worker.returncode == 0
 
 
+@pytest.mark.slow
 def test_worker_prints_do_not_corrupt_pipe(rows):
     code = (
         "import peer.worker.jobs as jobs, peer.daemon.trainer, sys\n"
@@ -528,6 +545,7 @@ def test_worker_prints_do_not_corrupt_pipe(rows):
     assert done.stderr.strip() == b"chatter"
 
 
+@pytest.mark.slow
 def test_opening_file_does_not_import_scikit_learn(rows):
     code = (
         "import io, sys, peer.daemon.trainer\n"
@@ -644,6 +662,7 @@ def test_worker_exits_quietly_on_truncated_message():
             assert sink.getvalue() == b""
 
 
+@pytest.mark.slow
 def test_idle_worker_exits_and_the_next_job_reloads_the_rows(rows, monkeypatch):
     monkeypatch.setattr(module, "IDLE_S", 0.1)
 

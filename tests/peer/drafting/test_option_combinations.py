@@ -47,6 +47,7 @@ def test_weighted_sites_give_the_weighted_pooled_model(estimator, model, y, upda
     assert np.abs(federated.model_.coef - unweighted.model_.coef).max() > 1e-2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("privacy", ["open", "sums"])
 @pytest.mark.parametrize(
     "submodels",

@@ -241,6 +241,7 @@ RECORDS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(st.lists(st.lists(RECORDS, max_size=4), max_size=6), st.integers(0, 6))
 def test_commits_match_reference_model(
@@ -399,6 +400,7 @@ def test_store_files_are_owner_only(tmp_path: Path) -> None:
 # Locking
 
 
+@pytest.mark.slow
 def test_writer_lock_survives_readers_in_same_process(store: Store, tmp_path: Path) -> None:
     read_saved(tmp_path)
     for _ in range(2):

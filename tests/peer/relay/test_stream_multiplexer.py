@@ -71,6 +71,7 @@ def run(work):
     asyncio.run(asyncio.wait_for(work, 60))
 
 
+@pytest.mark.slow
 def test_stream_delivers_bytes_in_order_in_both_directions(mosquitto):
     async def work():
         async with Endpoint(mosquitto.url, ADA) as ada, Endpoint(mosquitto.url, BOB) as bob:

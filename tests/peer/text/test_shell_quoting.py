@@ -197,6 +197,7 @@ def test_unquoted_argument_is_found():
     )
 
 
+@pytest.mark.slow
 def test_names_in_suggested_commands_are_quoted():
     unquoted = []
     for package in ("chinwag", "peer", "scenarios"):

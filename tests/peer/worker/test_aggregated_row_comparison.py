@@ -80,6 +80,7 @@ def test_repeated_values_of_coarse_columns_count_as_new_rows(tmp_path):
     ]
 
 
+@pytest.mark.slow
 def test_old_files_concatenated_are_not_fresh_after_a_checkpoint_and_a_restart(device):
     for k in range(1, 41):
         device.release(TABLE[40 * k : 40 * k + 50], b"%d" % (k + 1))

@@ -73,6 +73,7 @@ def test_misspelt_column_among_several_is_refused(tmp_path):
         propose(write_log(tmp_path, "wide"), "hall.t | frezer.t")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", SELECTIONS)
 def test_device_contributes_the_sum_of_its_series(tmp_path, shape):
     separate = sum(compute_products(write_log(tmp_path, "wide"), name) for name in SENSORS)
@@ -81,6 +82,7 @@ def test_device_contributes_the_sum_of_its_series(tmp_path, shape):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", SELECTIONS)
 def test_appended_lines_give_the_report_of_a_full_read_until_a_sensor_is_new(
     tmp_path, monkeypatch, shape

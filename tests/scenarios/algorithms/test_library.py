@@ -22,6 +22,7 @@ def test_d_psgd_finds_the_mean_on_an_irregular_graph(run_quadratic):
     assert run.error < 1e-4
 
 
+@pytest.mark.slow
 def test_epidemic_learning_mixes_faster_than_a_static_graph_of_the_same_degree(run_quadratic):
     static = run_quadratic(
         choose("d_psgd.py:DPSGD", 10), is_averaging=True, peers={"count": 24, "topology": "ring"}
@@ -45,6 +46,7 @@ def test_quasi_global_momentum_follows_the_averaged_model(run_quadratic):
     np.testing.assert_allclose(run.weights, np.tile(weights, (4, 1)), atol=1e-5)
 
 
+@pytest.mark.slow
 def test_gradient_tracking_removes_the_bias_of_d_psgd(run_quadratic):
     assert run_quadratic(choose("d_psgd.py:DPSGD", 90)).error > 0.1
     assert run_quadratic(choose("gradient_tracking.py:GradientTracking", 90)).error < 1e-3
@@ -61,6 +63,7 @@ def test_relay_sum_delivers_every_update_with_equal_weight(run_quadratic):
         np.testing.assert_allclose(run.weights[leaf], expected, atol=1e-5)
 
 
+@pytest.mark.slow
 def test_relay_sum_reaches_consensus_despite_different_data(run_quadratic):
     run = run_quadratic(choose("relay_sum.py:RelaySum", 120), rate=0.3)
     assert run.error < 0.1 * run_quadratic(choose("d_psgd.py:DPSGD", 30), rate=0.3).error
@@ -76,6 +79,7 @@ def test_push_sum_finds_the_exact_mean_on_an_unbalanced_directed_graph(run_quadr
     assert run.error < 1e-4
 
 
+@pytest.mark.slow
 def test_choco_converges_under_compression(run_quadratic):
     algorithm = choose("choco_sgd.py:ChocoSGD", 200)
     run = run_quadratic(algorithm, size=100, is_averaging=True, peers={"count": 4})

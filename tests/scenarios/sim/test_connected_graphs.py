@@ -89,6 +89,7 @@ def check_graph(seed):
     assert_pooled_model(run)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(N_QUICK))
 def test_default_task_ends_with_pooled_model(seed):
     check_graph(seed)

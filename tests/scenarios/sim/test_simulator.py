@@ -29,6 +29,7 @@ def kinds(run: Simulation, peer: int) -> list[str]:
     return [e["kind"] for e in run.trace.events if e["peer"] == peer]
 
 
+@pytest.mark.slow
 def test_peers_converge_and_all_invariants_hold() -> None:
     outcome = Simulation(replace(THREE, seconds=300.0), 1).run()
     assert outcome.verdicts == dict.fromkeys(

@@ -104,6 +104,7 @@ def test_naive_forecast_is_served_before_there_is_a_model(chinwag, store_task):
     assert "no model yet" in summary["explanation"]
 
 
+@pytest.mark.slow
 def test_exported_model_gives_the_same_forecast(chinwag, store_task, tmp_path):
     log = store_task()
     exported = str(tmp_path / "load.safetensors")
@@ -115,6 +116,7 @@ def test_exported_model_gives_the_same_forecast(chinwag, store_task, tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_stored_task_switches_to_the_mixture_and_back_while_its_files_keep_their_method(
     chinwag, store_task, tmp_path
 ):
@@ -176,6 +178,7 @@ def truncate_in_place(log, kept_lines=48):
     Path(log).write_text("".join(lines[-kept_lines:]))
 
 
+@pytest.mark.slow
 def test_log_that_has_lost_its_header_gives_the_same_forecast(chinwag, store_task, home):
     log = store_task()
     expected = chinwag("forecast").out
@@ -209,6 +212,7 @@ def test_trainer_forecasts_and_previews_a_log_that_has_lost_its_header(store_tas
     assert runner.run(PreviewStudy(study.encode(), StudyFile(log, {}), {}), b"", {})[1].rows == 48
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_rotated", [False, True])
 def test_half_written_number_is_not_taken_for_the_latest_reading(
     chinwag, store_task, home, is_rotated

@@ -9,6 +9,7 @@ from peer.cli.system import open_web_page as opening
 from peer.home.config import Home
 
 
+@pytest.mark.slow
 def test_open_starts_daemon_at_a_stable_address(chinwag, home):
     ensure_peer(Home(home))
     config = (home / "config.toml").read_text()

@@ -72,6 +72,7 @@ def test_background_daemon_responds_until_stopped(chinwag: Run, peer: Path) -> N
     assert chinwag("stop").code == 3
 
 
+@pytest.mark.slow
 def test_background_daemon_ignores_modules_in_the_working_directory(
     chinwag, peer, tmp_path, monkeypatch
 ):

@@ -43,6 +43,7 @@ def test_slow_device_counts_by_its_examples():
     assert slow["rounds"] < fast["rounds"] / 4
 
 
+@pytest.mark.slow
 def test_ring_and_a_returning_device_end_with_one_model():
     ring = NetworkConditions(topology=tuple((k, (k + 1) % 5) for k in range(5)))
     faults = [Fault(0.8, "stop", (2,), 4.0)]
@@ -81,6 +82,7 @@ def test_target_refers_to_the_final_model():
         assert progress.history[-1].metrics["loss"] == pytest.approx(true_loss)
 
 
+@pytest.mark.slow
 def test_every_device_can_load_the_best_model():
     script = Script(lambda w: (w + 1, {"accuracy": -abs(w[0] - 9)}), seconds=0.1)
     faults = [Fault(0.5, "stop", (3,), 5.0), Fault(4.0, "restart", (0, 1, 2), 4.5)]
@@ -108,12 +110,14 @@ def test_sleeper_stays_in_the_model_and_a_leaver_does_not(protocol, fault, expec
     assert absent == {"stop": ["peer-3"], "leave": []}[fault]
 
 
+@pytest.mark.slow
 def test_absence_does_not_hold_back_devices_with_similar_data():
     scripts = [Script(lambda w: (w + 1, {}), seconds=0.05)] * 4
     run = simulate(scripts, rounds=25, faults=[Fault(0.3, "stop", (3,))], seconds=4)
     assert get_weight(run) == pytest.approx(25, abs=0.1)
 
 
+@pytest.mark.slow
 def test_control_variates_change_no_synchronous_round_while_all_are_online():
     runs = [
         simulate(make_scripts([1, 2, 7]), optimizer="momentum", control_variates=flag, seconds=2)
@@ -152,6 +156,7 @@ def test_erasing_after_leaving_deletes_the_gossip_record(rounds):
     assert run.get_protocol(host).run.gossip_key not in host.disk.values[CUSTOM]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("erases_at_once", [False, True])
 def test_device_rejoins_gossip_after_erasing(erases_at_once):
     run = build(make_scripts([1, 2, 3]), protocol="gossip", rounds=100, seconds=3)
@@ -175,6 +180,7 @@ def test_8_bit_sums_are_unbiased_and_small():
     assert sum(sent) < 0.4 * 4 * 40_000
 
 
+@pytest.mark.slow
 def test_silently_vanished_partner_holds_nobody_up():
     faults = [Fault(1.0, "partition", (3,), 30.0)]
     run = simulate(

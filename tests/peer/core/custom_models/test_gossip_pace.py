@@ -43,6 +43,7 @@ def record_exchanges(monkeypatch):
     return headers
 
 
+@pytest.mark.slow
 def test_slow_and_large_device_does_not_hold_the_model_back():
     scripts = [make_counter(0.1), make_counter(0.1), make_counter(1.0, examples=300)]
     run = simulate(scripts, protocol="gossip", rounds=40, seconds=7)
@@ -61,6 +62,7 @@ def test_scripts_that_converge_in_one_epoch_do_not_oscillate(seed):
     assert get_weight(run) == pytest.approx(1.05, abs=0.3)
 
 
+@pytest.mark.slow
 def test_decaying_rate_does_not_give_the_model_to_the_slow_device():
     def make_script(goal, seconds):
         rates = (0.1 * (1 + math.cos(math.pi * turn / 40)) for turn in range(41))
@@ -100,6 +102,7 @@ def test_pair_stands_in_for_a_sleeper():
     assert get_weight(run) == pytest.approx(3, abs=0.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("monitor", [None, "loss"])
 def test_script_trains_from_the_model_of_its_device(monitor):
     seen = []
@@ -182,6 +185,7 @@ def test_pair_with_a_released_peer_gets_the_form_that_waits(
     assert is_unpaced_pair(settings, has_unpaced_member, n_members) is expected
 
 
+@pytest.mark.slow
 def test_peer_without_the_capability_is_neither_sent_an_age_nor_waited_for(monkeypatch):
     capabilities = ExtensionRouter.capabilities.fget
     released = property(lambda self: tuple(c for c in capabilities(self) if c != PACED_GOSSIP))
@@ -210,6 +214,7 @@ def test_record_without_an_age_resumes():
     assert get_weight(run) == pytest.approx(4, abs=0.1)
 
 
+@pytest.mark.slow
 def test_update_from_before_a_late_start_is_not_added_to_the_current_model():
     seen = []
 
@@ -266,6 +271,7 @@ def test_finished_task_names_the_device_that_it_lacks(protocol, slowest_s, missi
     assert list_missing(run)[:3] == [missing] * 3
 
 
+@pytest.mark.slow
 def test_metric_of_a_stopped_script_is_not_counted_again():
     scripts = [Script(lambda w, k=k: (w + 1, {"loss": k // 2}), seconds=0.1) for k in range(3)]
     run = build(scripts, protocol="gossip", rounds=30, seconds=12)

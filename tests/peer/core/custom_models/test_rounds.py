@@ -132,6 +132,7 @@ def test_straggler_costs_one_deadline_and_catches_up(protocol, trouble):
     )
 
 
+@pytest.mark.slow
 def test_straggler_contributes_again_once_it_is_fast():
     run = simulate(
         [*[make_training_script(1)] * 3, make_training_script(1, seconds=2)],
@@ -202,6 +203,7 @@ def test_fraction_samples_different_devices():
     assert all(list_times(run, host, "run.finished")[0] < 14 for host in range(6))
 
 
+@pytest.mark.slow
 def test_fixed_roster_waits_for_its_members_and_admits_no_others():
     run = simulate(
         [*[make_training_script(1)] * 4, make_training_script(9, joins_at=2)],
@@ -250,6 +252,7 @@ def test_metric_of_one_device_is_not_aggregated():
     assert get_checkpoint(run, 0).progress.history[0].names == ("loss",)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_clusters_aggregate_by_themselves(protocol):
     scripts = [make_training_script(1, 1.0, cluster="north")] * 3 + [

@@ -168,6 +168,7 @@ def test_revoked_forwarder_is_replaced_and_revoked_end_is_cut_off():
     assert len(run.hosts[4 - forwarder].node.forwarding.switch) == 0
 
 
+@pytest.mark.slow
 def test_gossip_stays_on_the_physical_links():
     run = start(make_star(3), model="logistic", with_rows=range(3))
     run.queue.run(15.0)
@@ -186,6 +187,7 @@ def test_gossip_settles_without_meeting_the_forwarded_members():
     assert sum(run.exchanges) - n_exchanges < 30
 
 
+@pytest.mark.slow
 def test_gossip_crosses_a_hub_that_takes_no_part():
     run = start(make_star(4), with_rows=[1, 2, 3])
     run.queue.run(30.0)

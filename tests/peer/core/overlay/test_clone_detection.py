@@ -65,6 +65,7 @@ def test_clones_are_reported_and_only_one_contributes(original: int, copied: int
     assert group.agree([hosts[0], hosts[2], silent], within=1e-6)
 
 
+@pytest.mark.slow
 def test_peer_restored_from_backup_converges_again() -> None:
     group = Group(3)
     group.run(40.0)

@@ -380,6 +380,7 @@ def cached_certificates(monkeypatch):
         monkeypatch.setattr(certificates, name, lru_cache(4096)(getattr(certificates, name)))
 
 
+@pytest.mark.slow
 def test_honest_devices_agree_with_the_reference_model(cached_certificates):
     n_sequences = settings().max_examples
     if settings().derandomize:

@@ -84,6 +84,7 @@ def test_changing_cluster_needs_approval_and_keeps_the_grant():
     assert (world.exposure.waived, world.exposure.find_leak()) == ({3}, None)
 
 
+@pytest.mark.slow
 def test_request_reaches_the_owner_in_another_cluster_whom_it_would_expose():
     world, _ = start("----")
     task = world.create_task(world.devices, clusters=dict(zip(world.devices, "nnns", strict=True)))

@@ -50,6 +50,7 @@ def approve(world, task, *devices):
     world.run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("updates", ["batched", None])
 def test_two_waivers_do_not_expose_a_third_device(updates):
     world, task, a, b, c, d = start(4, 3, updates)
@@ -89,6 +90,7 @@ def test_concurrent_waivers_cannot_undercut_the_quorum():
     assert (world.exposure.waiving, world.exposure.waived) == ({0, 1}, set())
 
 
+@pytest.mark.slow
 def test_immediate_task_follows_every_change():
     world, task, a, b, c, d = start(4, 3, "immediate")
     for change, total in (
@@ -102,6 +104,7 @@ def test_immediate_task_follows_every_change():
     assert not [event for event in world.events if event[2] == "approval.requested"]
 
 
+@pytest.mark.slow
 def test_immediate_task_asks_the_outsider_whom_it_would_expose():
     world, _, a, b, c, d = start(4, 3)
     task = world.create_task([a, b, d], "immediate")
@@ -112,6 +115,7 @@ def test_immediate_task_asks_the_outsider_whom_it_would_expose():
     assert rows(d, task) == 60
 
 
+@pytest.mark.slow
 def test_one_logged_correction_updates_all_tasks_until_most_rows_have_changed():
     world, first, a, b, _ = start(3)
     second = world.create_task(world.devices)
@@ -225,6 +229,7 @@ def test_first_aggregate_waits_for_expected_devices_for_a_day():
     assert rows(a, task) == 60
 
 
+@pytest.mark.slow
 def test_sleeping_device_that_an_update_has_omitted_waits_for_new_rows_unless_it_waives():
     world, task, a, _, _, d = start(4)
     d.power_off(is_silent=False)
@@ -245,6 +250,7 @@ def test_sleeping_device_that_an_update_has_omitted_waits_for_new_rows_unless_it
     assert rows(d, task) == 95
 
 
+@pytest.mark.slow
 def test_lost_device_is_given_up_after_thirty_days_if_all_agree():
     world, task, a, b, c, d = start(4)
     d.power_off(is_silent=False)
@@ -262,6 +268,7 @@ def test_lost_device_is_given_up_after_thirty_days_if_all_agree():
     assert rows(a, task) == 61
 
 
+@pytest.mark.slow
 def test_freshness_returns_once_enough_members_renounce_a_version():
     world = Consortium(4)
     task = world.create_task(world.devices)
@@ -278,6 +285,7 @@ def test_freshness_returns_once_enough_members_renounce_a_version():
     assert (rows(others[1], task), world.exposure.find_leak()) == (60, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_stored_by_old_version", [False, True])
 def test_history_of_an_older_card_enters_the_ledger(is_stored_by_old_version):
     world, old, a, _, _, d = start(4, 3, None)
@@ -292,6 +300,7 @@ def test_history_of_an_older_card_enters_the_ledger(is_stored_by_old_version):
     assert (rows(a, task), world.exposure.find_leak()) == (80, None)
 
 
+@pytest.mark.slow
 def test_older_card_does_not_count_released_rows_as_fresh():
     world, _, a, *_ = start(4)
     old = world.create_task(world.devices[:3], None)

@@ -18,6 +18,7 @@ def announcements(world):
     ]
 
 
+@pytest.mark.slow
 def test_joins_departures_and_subsets_need_no_approval():
     world, task, a, b, c, d = start(4, 3, "per-site")
     d.feed(ev.AcceptTask(task))

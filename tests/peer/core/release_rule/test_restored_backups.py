@@ -59,6 +59,7 @@ def test_forgotten_rows_do_not_count_towards_a_quorum():
     assert world.exposure.find_leak() is None
 
 
+@pytest.mark.slow
 def test_forgotten_waiver_and_task_are_taken_into_account():
     world, _, backup = start(4, "batched")
     task = world.create_task(world.devices, "immediate")
@@ -70,6 +71,7 @@ def test_forgotten_waiver_and_task_are_taken_into_account():
     assert world.devices[1].get_status(task)["contributors"] == ["b", "c", "d"]
 
 
+@pytest.mark.slow
 def test_an_ordinary_restart_changes_nothing():
     world, task, _ = start(4, "batched")
     device = world.devices[0]

@@ -221,6 +221,7 @@ def test_newcomer_is_asked_unless_rows_arrive_regularly(n_updates, asked):
     assert requests(world, task) == asked
 
 
+@pytest.mark.slow
 def test_device_that_entered_a_version_unheard_and_was_then_carried_does_not_repeat_it():
     world = Consortium(4)
     *others, unheard = world.devices

@@ -247,6 +247,7 @@ def test_schedule_fields_are_omitted_without_capability():
     )
 
 
+@pytest.mark.slow
 def test_changed_rows_trigger_another_schedule():
     run = Simulation(replace(network(8), seconds=60.0), 1)
     for host in run.hosts:

@@ -83,6 +83,7 @@ def test_author_revises_a_task_for_an_older_newcomer_once_no_participant_sleeps(
     ] * 4
 
 
+@pytest.mark.slow
 def test_card_of_an_earlier_release_does_not_wait_while_that_release_takes_part():
     world = Consortium(4, factories={2: make_released_device})
     a, *_, d = world.devices

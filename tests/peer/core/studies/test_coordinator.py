@@ -105,6 +105,7 @@ def test_sleeping_device_is_named_before_its_connection_times_out():
     assert report(study, study.analyst)["why"].startswith("Waiting for d (asleep")
 
 
+@pytest.mark.slow
 def test_partial_question_skips_an_optional_device_which_later_gets_the_answer():
     world, study = start_study(4, last={"is_optional": True})
     world.devices[3].power_off(is_silent=False)

@@ -44,6 +44,7 @@ def test_two_sites_get_the_pooled_answer():
     assert "applies to each site's own rows" in answer.notes[-1]
 
 
+@pytest.mark.slow
 def test_absent_site_is_left_out_only_on_request_and_is_named():
     world, study = start_study(4, updates="per-site")
     world.devices[3].power_off(is_silent=False)
@@ -69,6 +70,7 @@ def test_absent_site_is_left_out_only_on_request_and_is_named():
     assert_pooled_mean(study.wait(study.ask(**MEAN, partial=True)), world.devices)
 
 
+@pytest.mark.slow
 def test_sites_join_and_leave_without_any_approval():
     world, study = start_study(4, accepted=slice(3), updates="per-site")
     study.accept(world.devices[3:])
@@ -117,6 +119,7 @@ def test_question_asked_during_a_refresh_uses_the_new_categories():
     assert (described["answer"]["missing"], described["snapshot"]["number"]) == ({}, refresh)
 
 
+@pytest.mark.slow
 def test_refresh_keeps_the_earlier_rows_of_a_site_whose_correction_is_not_approved():
     world, study = start_study(3, updates="per-site")
     corrected = world.devices[2]
@@ -150,6 +153,7 @@ def start_after_a_task_and_a_correction(size):
     return world, study, study.start()
 
 
+@pytest.mark.slow
 def test_study_goes_on_without_a_site_that_has_no_approved_rows():
     world, study, start = start_after_a_task_and_a_correction(3)
     assert study.wait(start).devices == 2

@@ -61,6 +61,7 @@ def test_task_of_a_member_cannot_be_taken_over(fleet):
     assert not founder.node.tasks()[0]["is_closed"]
 
 
+@pytest.mark.slow
 def test_new_member_joins_a_task_only_after_it_is_taken_over(fleet):
     world, task = fleet
     founder, _, maintainer, _, late = world.devices

@@ -26,6 +26,7 @@ TASK = {
 }
 
 
+@pytest.mark.slow
 def test_study_keeps_its_upload_and_passes_its_mapping_to_a_task(tmp_path):
     def act(control):
         upload_file(control, "trial.csv", TRIAL.encode())

@@ -106,6 +106,7 @@ def list_uploads(home: Path) -> list[str]:
     return sorted(path.name for path in (home / "dropped").glob("**/*"))
 
 
+@pytest.mark.slow
 def test_upload_becomes_default_data_and_is_profiled(tmp_path: Path) -> None:
     def act(control: Control) -> None:
         assert control.get("/data") == {
