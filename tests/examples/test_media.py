@@ -1,24 +1,26 @@
 """Pictures, sounds and text with the default encoders, in the formats that people have."""
 
 import csv
+import http.client
 import io
 import runpy
 import shlex
 import subprocess
 import sys
 import time
+from contextlib import closing
 from pathlib import Path
 
 import numpy as np
 import pytest
 import soundfile
-from PIL import Image
+from PIL import Image, ImageDraw
 
 import chinwag
 from chinwag.custom_models.local_test_network import start_local_peers
 from peer.learning.embeddings import VECTOR_UNITS, Embedding
 from peer.learning.encoded_dataset import Rows
-from peer.local_api.api_client import Control
+from peer.local_api.api_client import API, Control
 from peer.media import decoding, encoder_files
 from peer.media.encoders import load_encoder
 from peer.media.limits import UnreadableError
@@ -158,8 +160,11 @@ def test_tutorial_teaches_each_device_the_classes_of_the_others(tmp_path, monkey
                 wait_for_task(homes[site], arguments[-1], lambda task: task["peers"] == 3)
             elif arguments[1] == "accept":
                 wait_for_task(homes[site], arguments[2], lambda task: True)
+            elif arguments[1] == "classes":
+                teach_hearts(homes[site], "hart")
+                wait_for_class(homes["south"], "hart")
             program = [sys.executable, "-m", "chinwag", "--home", str(homes[site])]
-            consent = ["--yes"] if arguments[0] == "task" else []
+            consent = ["--yes"] if arguments[0] in ("task", "approve") else []
             result = subprocess.run(
                 [*program, *arguments, *consent], cwd=tmp_path, capture_output=True, text=True
             )
@@ -170,6 +175,10 @@ def test_tutorial_teaches_each_device_the_classes_of_the_others(tmp_path, monkey
                 right = [row["prediction"] == y for row, y in zip(rows, labels, strict=True)]
                 assert len(rows) == 10
                 assert sum(right) >= 8
+            elif arguments[0] == "approve":
+                wait_for_class(homes["south"], "heart")
+                model = chinwag.load_model("shapes", home=homes["south"])
+                assert model.predict([draw_heart(seed=5)]).tolist() == ["heart"]
 
         north = homes["north"]
         star = tmp_path / "samples/new/photos/star/0.jpg"
@@ -182,6 +191,42 @@ def test_tutorial_teaches_each_device_the_classes_of_the_others(tmp_path, monkey
         assert answer["now"]["answer"] == "login"
         learned = control.get("/media/shapes", timeout_s=300)["learned_from_others"]
         assert learned == ["cross", "star", "triangle"]
+
+
+def draw_heart(seed):
+    """Return a JPEG file of a heart with a random colour and size."""
+    rng = np.random.default_rng(seed)
+    angles = np.linspace(0, 2 * np.pi, 80)
+    across = 16 * np.sin(angles) ** 3
+    down = 5 * np.cos(2 * angles) + 2 * np.cos(3 * angles) - 13 * np.cos(angles)
+    outline = (160, 110) + rng.uniform(4, 6) * np.column_stack([across, down])
+    image = Image.new("RGB", (320, 240), tuple(rng.integers(150, 230, 3).tolist()))
+    colour = tuple(rng.integers(0, 130, 3).tolist())
+    ImageDraw.Draw(image).polygon(outline.ravel().tolist(), fill=colour)
+    file = io.BytesIO()
+    image.save(file, "JPEG")
+    return file.getvalue()
+
+
+def teach_hearts(home, label):
+    """Teach and share five pictures, as the tutorial does on the phone."""
+    control = Control.of(home)
+    path = f"{API}/media/shapes/examples?label={label}&propose=true&name=heart.jpg"
+    headers = {"Authorization": f"Bearer {control.token}"}
+    for seed in range(5):
+        with closing(http.client.HTTPConnection(control.host, control.port)) as connection:
+            connection.request("POST", path, draw_heart(seed), headers)
+            response = connection.getresponse()
+            assert response.status == 200, response.read()
+    wait_for_task(home, "shapes", lambda task: task.get("classes", {}).get("can_share"))
+    assert chinwag.main(["--home", str(home), "approve", "shapes", "--yes"]) == 0
+
+
+def wait_for_class(home, label):
+    def has_learned(_):
+        return label in Control.of(home).get("/media/shapes", timeout_s=300)["learned_from_others"]
+
+    wait_for_task(home, "shapes", has_learned)
 
 
 def wait_for_task(home, name, condition):

@@ -4,8 +4,9 @@ because it could expose their data.
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -20,7 +21,7 @@ from ..root_command import Command, yes_option
 from .own_columns import fetch_mappings, name_own_columns
 
 if TYPE_CHECKING:
-    from ...web.routes.disclosure_approvals import OpenApproval
+    from ...web.routes.disclosure_approvals import OpenApproval, OpenApprovals
 
 
 KIND_LABELS = {
@@ -28,6 +29,12 @@ KIND_LABELS = {
     "waiver": "a waiver of the release rule",
     "lost-device": "going on without a lost device",
 }
+
+MAX_WAIT_S: Final = 20.0
+POLL_S: Final = 0.25
+"""Seconds for which the command waits for the devices to compare a fresh change, and between its
+checks.
+"""
 
 
 @click.command(cls=Command, short_help="Approve an update that waits for you.")
@@ -77,8 +84,10 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
         # unread.
         with suppress(ControlError):
             response = routes.REFRESH_APPROVALS.call(control)
-        requests = response.approvals
-    candidates = match_entries(requests, task) or match_entries((response.optional or []), task)
+    if not _find_candidates(response, task):
+        response = _wait_for_request(out, control, task)
+    requests = response.approvals
+    candidates = _find_candidates(response, task)
     if not candidates and not is_per_site:
         others = list_other_requests(out.home, task)
         if len(others) == 1:
@@ -109,6 +118,32 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     label = "per-site updates" if is_per_site else KIND_LABELS[request.kind]
     out.print_result(unwrap_response(answer), f"Approved {label} for {request.name}.")
     out.next("chinwag status")
+
+
+def _find_candidates(response: OpenApprovals, task: str) -> list[OpenApproval]:
+    """Return the task's requests, or else the approvals that the owner may give unasked."""
+    return match_entries(response.approvals, task) or match_entries(response.optional or [], task)
+
+
+def _wait_for_request(out: CommandOutput, control: Control, task: str) -> OpenApprovals:
+    """List the approvals once it is known whether the task's latest change needs one."""
+    deadline = time.monotonic() + MAX_WAIT_S
+    if _is_undecided(control, task):
+        with out.busy("asking the other devices …"):
+            while _is_undecided(control, task) and time.monotonic() < deadline:
+                if _find_candidates(routes.APPROVALS.call(control), task):
+                    break
+                time.sleep(POLL_S)
+    return routes.APPROVALS.call(control)
+
+
+def _is_undecided(control: Control, task: str) -> bool:
+    """Return True if the model lacks a change for which no owner has been asked yet."""
+    for status in match_entries(routes.STATUS.call(control).tasks, task):
+        is_requested = status.wait is not None and status.wait.cause == "approval"
+        if status.is_current is False and not is_requested:
+            return True
+    return False
 
 
 def _summarize_request(out: CommandOutput, request: OpenApproval) -> list[str]:

@@ -126,3 +126,26 @@ def test_two_new_classes_keep_the_score_and_make_one_request(tmp_path, capsys):
 
     with encoding_numbers():
         asyncio.run(run())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("label", ["robin", "wren"])
+def test_renamed_class_can_be_approved_at_once(tmp_path, label):
+    async def run_command(name, *words):
+        arguments = ["--home", str(tmp_path / name), *words, "--yes"]
+        assert await asyncio.to_thread(main, arguments) == 0
+
+    async def run():
+        async with run_network(tmp_path, "north", "south", "west") as daemons:
+            north = daemons[0]
+            await share_birds(tmp_path, daemons)
+            await run_command("north", "task", "classes", "birds", "--rename", "owl", label)
+            await run_command("north", "approve", "birds")
+            for name, daemon in zip(("south", "west"), daemons[1:], strict=True):
+                await until(daemon, lambda listed: bool(listed["approvals"]), "/approvals")
+                await run_command(name, "approve", "birds")
+            await until(north, lambda status: status["tasks"][0]["is_current"])
+            assert (await list_classes(north))[label][1] == "shared"
+
+    with encoding_numbers():
+        asyncio.run(run())
