@@ -111,8 +111,13 @@ def test_invite_and_connection_outlive_an_address(lan, tmp_path):
     start(newcomer)
     wait_for_connections(founder, 1)
 
+    def is_reconnected():
+        # A simultaneous dial can report the first connection twice, so a count proves nothing.
+        ended = founder.read_events("peer.disconnected")
+        return ended and founder.read_events("peer.connected")[-1]["at"] > ended[0]["at"]
+
     founder.host.move_to("10.77.0.102")
-    wait_for_connections(founder, 2, DEAD_S)
+    until(is_reconnected, founder.read_log_tail, DEAD_S)
     reasons = [event["reason"] for event in founder.read_events("peer.disconnected")]
     assert reasons == ["this device's address has changed"]
 
