@@ -111,15 +111,19 @@ def test_invite_and_connection_outlive_an_address(lan, tmp_path):
     start(newcomer)
     wait_for_connections(founder, 1)
 
-    def is_reconnected():
-        # A simultaneous dial can report the first connection twice, so a count proves nothing.
-        ended = founder.read_events("peer.disconnected")
-        return ended and founder.read_events("peer.connected")[-1]["at"] > ended[0]["at"]
+    def list_losses():
+        # A simultaneous dial makes a second connection, which may be reported before it is closed.
+        events = founder.read_events("peer.disconnected")
+        return [event for event in events if "duplicate connection" not in event["reason"]]
 
     founder.host.move_to("10.77.0.102")
-    until(is_reconnected, founder.read_log_tail, DEAD_S)
-    reasons = [event["reason"] for event in founder.read_events("peer.disconnected")]
-    assert reasons == ["this device's address has changed"]
+    loss, *_ = until(list_losses, founder.read_log_tail, DEAD_S)
+    until(
+        lambda: founder.read_events("peer.connected")[-1]["at"] > loss["at"],
+        founder.read_log_tail,
+        DEAD_S,
+    )
+    assert [event["reason"] for event in list_losses()] == ["this device's address has changed"]
 
 
 def test_black_hole_for_large_packets_is_named(lan, tmp_path):
