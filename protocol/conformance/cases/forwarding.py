@@ -213,3 +213,14 @@ def stream_to_target(t: Trial) -> None:
         _, card = t.kit.make_task(columns=columns)
         sender.send_messages(TaskCard(card=card))
         expect_forwarded(receiver, card)
+
+
+@case("23.3.3", "new credit is added to the credit that is left", profile=RECORDS)
+def credit_is_added(t: Trial) -> None:
+    pair = connect_pair(t)
+    stream = open_stream(t, pair)
+    pair.destination.send_messages(StreamCredit(stream, 1))
+    pair.destination.expect_alive()  # The credit must arrive before the data.
+    window = bytes(INITIAL_WINDOW_BYTES)
+    pair.origin.send_messages(StreamData(stream, window))
+    expect_data(pair.destination, window)
