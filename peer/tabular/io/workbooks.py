@@ -117,7 +117,7 @@ def _select_sheet(book: CalamineWorkbook, path: Path, name: str | None) -> Conve
     one_column = None
     for wanted in names if name is None else [name]:
         _check_size(path, wanted)
-        sheet = book.get_sheet_by_name(wanted)
+        sheet = book.get_sheet_by_name(wanted, load_merged_cells=False)
         check_column_count(path.name, sheet.width)
         percents = find_percent_cells(path, wanted)
         text = encode_rows(

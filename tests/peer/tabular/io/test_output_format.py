@@ -80,12 +80,8 @@ def test_workbook_output_has_numbers_and_text_but_no_formulas(make_file, tmp_pat
     )
     row = ["1.234,5", "007", "=1+1", "0.75", "<r><f>1</f></r>"]
     assert write_table(target, list("abcde"), [row], choose_output_format(table, target, None)) == 1
-    assert load_workbook(target).get_sheet_by_index(0).to_python()[1][:4] == [
-        1234.5,
-        "007",
-        "=1+1",
-        0.75,
-    ]
+    sheet = load_workbook(target).get_sheet_by_index(0, load_merged_cells=False)
+    assert sheet.to_python()[1][:4] == [1234.5, "007", "=1+1", 0.75]
     with zipfile.ZipFile(target) as archive:
         assert b"<f>" not in archive.read("xl/worksheets/sheet1.xml")
 
