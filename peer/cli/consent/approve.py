@@ -31,10 +31,10 @@ KIND_LABELS = {
 }
 
 MAX_WAIT_S: Final = 20.0
+"""Seconds for which the command waits for the devices to compare a fresh change."""
+
 POLL_S: Final = 0.25
-"""Seconds for which the command waits for the devices to compare a fresh change, and between its
-checks.
-"""
+"""Seconds between two checks during that wait."""
 
 
 @click.command(cls=Command, short_help="Approve an update that waits for you.")
@@ -126,7 +126,9 @@ def _find_candidates(response: OpenApprovals, task: str) -> list[OpenApproval]:
 
 
 def _wait_for_request(out: CommandOutput, control: Control, task: str) -> OpenApprovals:
-    """List the approvals once it is known whether the task's latest change needs one."""
+    """List the approvals once it is known whether the task's latest change needs one, or after
+    `MAX_WAIT_S`.
+    """
     deadline = time.monotonic() + MAX_WAIT_S
     if _is_undecided(control, task):
         with out.busy("asking the other devices …"):
