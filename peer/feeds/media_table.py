@@ -9,6 +9,7 @@ the label give the subfolder and the burst of each file, by which the test examp
 
 from __future__ import annotations
 
+import csv
 import hashlib
 import math
 import os
@@ -17,8 +18,9 @@ import sqlite3
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import astuple, dataclass, replace
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -311,7 +313,7 @@ class MediaTable:
         return rows
 
     def _group_rows(self, database: sqlite3.Connection, rows: list[_Row]) -> list[bytes] | None:
-        """Return the burst of each row, or None if the table has no groups. A row keeps its own."""
+        """Return the burst of each row, or None if the table has no groups."""
         if self._settings.layout == 1 or self._settings.text_column is not None:
             return None
         groups = dict(database.execute("SELECT * FROM groups").fetchall())
@@ -333,7 +335,38 @@ class MediaTable:
             with database:
                 database.executemany("INSERT OR IGNORE INTO groups VALUES (?, ?)", assigned)
             groups = dict(database.execute("SELECT * FROM groups").fetchall())
-        return [groups[row.key] for row in rows]
+        return self._join_displaced_bursts(database, rows, [groups[row.key] for row in rows])
+
+    def _join_displaced_bursts(
+        self, database: sqlite3.Connection, rows: list[_Row], groups: list[bytes]
+    ) -> list[bytes]:
+        """Join each burst that is no longer the first of a class to the first burst of the table.
+
+        Only first bursts are sure to be trained on. A merge or a corrected label could otherwise
+        turn examples that the model has learned into test examples.
+        """
+        firsts: dict[str, bytes] = {}
+        for row, group in zip(rows, groups, strict=True):
+            firsts.setdefault(row.label, group)
+        former = self._read_first_bursts(label_index=len(rows[0].vector))
+        others = set(groups).difference(firsts.values())
+        displaced = {group for group in others if _name_burst(group) in former}
+        changes = [(groups[0], group) for group in displaced]
+        with database:
+            database.executemany("UPDATE groups SET first_hash = ? WHERE first_hash = ?", changes)
+        return [groups[0] if group in displaced else group for group in groups]
+
+    def _read_first_bursts(self, label_index: int) -> set[str]:
+        """Return the name of each class's first burst in the table as it was last written."""
+        firsts: dict[str, str] = {}
+        with (
+            suppress(FileNotFoundError, csv.Error),  # A damaged table is about to be replaced.
+            self._feed.table.open(encoding="utf-8", errors="replace", newline="") as file,
+        ):
+            for cells in islice(csv.reader(file), 1, None):
+                if len(cells) > label_index:
+                    firsts.setdefault(cells[label_index], cells[-1])
+        return set(firsts.values())
 
     def _write_table(
         self, rows: list[_Row], groups: list[bytes] | None, taught: set[bytes]
@@ -354,7 +387,7 @@ class MediaTable:
                 if taught:
                     others.append("yes" if row.key in taught else "no")
                 if groups is not None:
-                    others += [self._identify_subfolder(row.example), f"g{groups[index][:8].hex()}"]
+                    others += [self._identify_subfolder(row.example), _name_burst(groups[index])]
                 table.write(
                     "".join(cells[row.vector + VECTOR_UNITS]).encode() + format_lines([others])
                 )
@@ -416,6 +449,10 @@ class _StoredRows:
                 self._database.execute(f"INSERT OR REPLACE INTO {table} VALUES ({marks})", row)
         self._pending.clear()
         self._committed_at = time.monotonic()
+
+
+def _name_burst(group: bytes) -> str:
+    return f"g{group[:8].hex()}"
 
 
 def _store_encoded(

@@ -1,7 +1,7 @@
 """Grouping of the frames of a burst, and of copies, so that they share a side of the test split.
 
-A new example joins the group of a related one with the same label, or else starts a group. Groups
-are never merged, so a new example cannot move an older one across the split.
+A new example joins the group of a related one with the same label, or else starts a group. It never
+merges groups, so it cannot move an older example across the split.
 """
 
 from __future__ import annotations

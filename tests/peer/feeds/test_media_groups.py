@@ -124,6 +124,53 @@ def test_only_burst_of_a_class_is_never_held_out(tmp_path, split):
     assert 10 in split(holdout=0.9)[0]
 
 
+def move_files(folder, pattern, label):
+    for path in sorted(folder.glob(pattern)):
+        target = folder.joinpath(label, *path.relative_to(folder).parts[1:])
+        target.parent.mkdir(parents=True, exist_ok=True)
+        path.rename(target)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "label"),
+    [
+        pytest.param("fox/*/*.jpg", "cat", id="merged into the earlier class"),
+        pytest.param("cat/*/*.jpg", "fox", id="merged into the later class"),
+        pytest.param("cat/*/*.jpg", "owl", id="renamed"),
+        pytest.param("cat/*/*01_000000.jpg", "fox", id="one file corrected"),
+    ],
+)
+def test_new_labels_move_no_burst(tmp_path, split, pattern, label):
+    write_bursts(tmp_path / "photos", range(40))
+    train, test = split(holdout=0.95)
+    move_files(tmp_path / "photos", pattern, label)
+    assert split(holdout=0.95) == [train, test]
+    assert split(holdout=0.95) == [train, test]
+
+
+def test_merged_burst_is_still_trained_on_after_the_first_is_deleted(tmp_path, split):
+    write_bursts(tmp_path / "photos", range(40))
+    train, _ = split(holdout=0.95)
+    move_files(tmp_path / "photos", "fox/*/*.jpg", "cat")
+    split(holdout=0.95)
+    for path in (tmp_path / "photos").glob("cat/*/*01_00000?.jpg"):
+        path.unlink()
+    assert split(holdout=0.95)[0] >= train - {0}
+
+
+@pytest.mark.parametrize(
+    "content", [b"", b"a,b\r\n1", b"\xff\x00" * 100_000], ids=["empty", "cut off", "binary"]
+)
+def test_damaged_table_is_written_again(tmp_path, content):
+    write_bursts(tmp_path / "photos", range(4))
+    feed, _, table = create_table(tmp_path, tmp_path / "photos", layout=2)
+    table.update(NumberEncoder)
+    whole = feed.table.read_bytes()
+    feed.table.write_bytes(content)
+    table.update(NumberEncoder)
+    assert feed.table.read_bytes() == whole
+
+
 def test_split_by_folder_holds_out_a_visit_in_all_classes(tmp_path, split):
     write_bursts(tmp_path / "photos", range(20))
     _, test = split(split_by="folder")
