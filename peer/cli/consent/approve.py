@@ -95,7 +95,7 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
             return
     if not candidates:
         raise ControlError(
-            f"No update of {task} is waiting for this device's approval. If one is being summed, try again when it has ended.",
+            f"No update of {task} is waiting for this device's approval. {_explain_delay(control, task)}",
             "chinwag status",
             Exit.REFUSED,
         )
@@ -146,6 +146,14 @@ def _is_undecided(control: Control, task: str) -> bool:
         if status.is_current is False and not is_requested:
             return True
     return False
+
+
+def _explain_delay(control: Control, task: str) -> str:
+    """Say what the task waits for instead, such as an offline device."""
+    for status in match_entries(routes.STATUS.call(control).tasks, task):
+        if status.wait is not None:
+            return status.wait.text
+    return "If one is being summed, try again when it has ended."
 
 
 def _summarize_request(out: CommandOutput, request: OpenApproval) -> list[str]:
