@@ -16,6 +16,17 @@ pytestmark = pytest.mark.slow
 MODELS = ("lda", "logistic", "boosted-classifier")
 
 
+def _have_met(controls):
+    """Return True once all devices are connected and know each other's names, which come later."""
+    statuses = [control.get("/status") for control in controls]
+    names = {status["name"] for status in statuses}
+    return all(
+        status["live_peers"] == len(controls) - 1
+        and {status["name"], *(member["name"] for member in status["members"])} == names
+        for status in statuses
+    )
+
+
 def test_study_and_three_models_need_one_action_per_owner(capsys):
     with start_sites(5, 200) as (network, controls, sources):
 
@@ -48,7 +59,7 @@ def test_study_and_three_models_need_one_action_per_owner(capsys):
             return {request["name"]: request["why"] for request in get_grant(index)["waiting"]}
 
         analyst = controls[0].get("/status")["name"]
-        _wait_until(lambda: all(control.get("/status")["live_peers"] == 4 for control in controls))
+        _wait_until(lambda: _have_met(controls))
         for index in (1, 2, 3):
             run(
                 index,
@@ -301,7 +312,7 @@ def test_task_with_several_targets_asks_a_device_whose_rows_are_partly_labelled(
                 is_labelled = index != 2 or row % 2
                 lines.append(f"{row / 7},{row % 9 / 3},{row % 11 / 3 if is_labelled else ''}")
             source.write_text("\n".join(lines) + "\n")
-        _wait_until(lambda: all(control.get("/status")["live_peers"] == 2 for control in controls))
+        _wait_until(lambda: _have_met(controls))
         author = controls[0].get("/status")["name"]
         for index in (1, 2):
             allow(author, sources[index], updates="per-site", home=network.peers[index].home)

@@ -53,6 +53,10 @@ def start_sites(chinwag, folder, tables):
 
         return run
 
+    def knows_all_others(status):
+        met = [member for member in status["members"] if member["capabilities"]]
+        return sum(member["name"] in NAMES for member in met) == len(tables) - 1
+
     with DemoNetwork(list(NAMES[: len(tables)]), [[]] * len(tables), "", False) as network:
         network.create_homes()
         sites = [bind(peer.home) for peer in network.peers]
@@ -64,12 +68,9 @@ def start_sites(chinwag, folder, tables):
             peer.start()
         for peer in network.peers:
             peer.control(time.monotonic() + 120)
-        wait_for_status(
-            sites[0],
-            lambda status: (
-                sum(bool(member["capabilities"]) for member in status["members"]) == len(tables) - 1
-            ),
-        )
+        # A peer's name comes with its record, which each end receives after the handshake.
+        for site in sites:
+            wait_for_status(site, knows_all_others)
         yield network.peers, sites
 
 
