@@ -94,8 +94,9 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
             review_other_request(*others[0], is_sure=is_sure)
             return
     if not candidates:
+        reason = _explain_delay(control, task)
         raise ControlError(
-            f"No update of {task} is waiting for this device's approval. {_explain_delay(control, task)}",
+            f"No update of {task} is waiting for this device's approval. {reason}",
             "chinwag status",
             Exit.REFUSED,
         )

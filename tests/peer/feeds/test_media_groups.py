@@ -145,6 +145,7 @@ def test_new_labels_move_no_burst(tmp_path, split, pattern, label):
     train, test = split(holdout=0.95)
     move_files(tmp_path / "photos", pattern, label)
     assert split(holdout=0.95) == [train, test]
+    # The next update no longer finds the former labels in the table.
     assert split(holdout=0.95) == [train, test]
 
 

@@ -17,7 +17,7 @@ MODELS = ("lda", "logistic", "boosted-classifier")
 
 
 def _have_met(controls):
-    """Return True once all devices are connected and know each other's names, which come later."""
+    """Return True once all devices are connected and have received each other's names."""
     statuses = [control.get("/status") for control in controls]
     names = {status["name"] for status in statuses}
     return all(
