@@ -10,6 +10,7 @@ the classes and a cutoff that gives the exact size.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, Final
 
 import numpy as np
@@ -31,6 +32,9 @@ row.
 
 MAX_HASHED_ROWS: Final = 5_000_000
 """Limit on rows times candidate keys. Large datasets are balanced under any key."""
+
+MIN_EXPECTED_COPIES: Final = 0.5
+"""Expected number of occurrences from which chance explains that a row occurs several times."""
 
 
 def split(task: Task, rows: Rows, holdout: float, seed: int) -> tuple[Rows, Rows]:
@@ -92,10 +96,7 @@ def distinguish_duplicates(hashes: Hashes) -> Hashes:
     """Give identical rows distinct hashes, so that copies of a frequent row can fall into both the
     training and the test set.
     """
-    order = np.argsort(hashes, kind="stable")
-    occurrence = np.empty_like(hashes)
-    occurrence[order] = np.arange(len(hashes)) - np.searchsorted(hashes[order], hashes[order])
-    return mix_bits(hashes + occurrence)
+    return mix_bits(hashes + number_copies(hashes))
 
 
 def choose_key(hashes: Hashes, labels: NDArray[Any] | None, fraction: float, first: int) -> int:
@@ -162,3 +163,43 @@ def assign_folds(order: NDArray[Any]) -> NDArray[np.intp]:
     """
     values, rank = np.unique(order, return_inverse=True)
     return rank * N_FOLDS // max(len(values), 1)
+
+
+def hash_columns(columns: Iterable[NDArray[Any]], n_rows: int, seed: int = 0) -> Hashes:
+    """Return a hash of each row's values in `columns`. All missing values are equal."""
+    hashes = np.full(n_rows, seed, np.uint64)
+    for values in columns:
+        canonical = np.where(np.isnan(values), np.inf, values + 0.0).astype(np.float64)
+        hashes = mix_bits(hashes ^ canonical.view(np.uint64))
+    return hashes
+
+
+def tie_groups(keys: NDArray[np.intp], groups: NDArray[Any]) -> NDArray[np.intp]:
+    """Give all rows of a group the smallest of their sort `keys`."""
+    index = np.unique(groups, return_inverse=True)[1]
+    smallest = np.full(len(keys), np.iinfo(np.intp).max)
+    np.minimum.at(smallest, index, keys)
+    return smallest[index]
+
+
+def mark_common_rows(rows: Rows) -> NDArray[np.bool_]:
+    """Mark the rows whose values would recur by chance, if the columns were independent.
+
+    Equal rows in a table of a few yes/no columns are separate observations, and new rows will equal
+    them too. Any other equal rows are probably copies of one.
+    """
+    expected = np.full(len(rows), float(len(rows)))
+    for values in (*rows.X.T, rows.y):
+        _, index, counts = np.unique(values, return_inverse=True, return_counts=True)
+        expected *= counts[index] / len(rows)
+        if expected.max(initial=0.0) < MIN_EXPECTED_COPIES:
+            break
+    return expected >= MIN_EXPECTED_COPIES
+
+
+def number_copies(hashes: Hashes) -> Hashes:
+    """Return for each row how many earlier rows have the same hash."""
+    order = np.argsort(hashes, kind="stable")
+    occurrence = np.empty_like(hashes)
+    occurrence[order] = np.arange(len(hashes)) - np.searchsorted(hashes[order], hashes[order])
+    return occurrence

@@ -60,6 +60,11 @@ FINE_TUNING: Final = TreeSettings(
 are kept.
 """
 
+NO_TREE_NOTICE: Final = (
+    "the model has no tree and gives every row the same answer, because no split improved it; "
+    "it needs more rows or columns that predict the target"
+)
+
 MAX_REPEATS: Final = 10
 """Largest whole sample weight that a local fit treats as a repetition of its row, as scikit-learn
 defines weights.
@@ -273,7 +278,10 @@ class BoostedTrees(Kind):
         return None
 
     def notice(self, task: Task, statistics: Arrays) -> str | None:
-        return super().notice(task, {"rows": np.array(1.0), "sums": statistics[MOMENTS][1]})
+        notice = super().notice(task, {"rows": np.array(1.0), "sums": statistics[MOMENTS][1]})
+        if statistics["length"]:
+            return notice
+        return "; ".join(filter(None, (NO_TREE_NOTICE, notice)))
 
     def fit(
         self, task: Task, statistics: Arrays, weights: Arrays | None, about: dict[str, Any]

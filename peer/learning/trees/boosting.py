@@ -17,13 +17,13 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 import numpy as np
-from numpy.typing import NDArray
 
 from protocol.cards.tasks import Task
 from protocol.cards.tree_settings import TreeSettings, count_outputs
 from protocol.secagg.masking import hash_arrays
 
 from ..encoded_dataset import Rows
+from ..holdout import hash_columns, mark_common_rows, mix_bits, number_copies
 from ..secagg.multi_step_algorithm import Algorithm, Interrupted, sum_arrays, tolerate_dropouts
 from ..stats.sufficient_statistics import Floats
 from .binning import BinnedRows, Ints, bin_rows
@@ -47,7 +47,7 @@ discard every tree by chance.
 """
 
 COPIES_TOGETHER: Final = 16
-"""Number of identical rows that stay on one side of the validation split. More are spread, or a
+"""Number of copies of a row that stay on one side of the validation split. More are spread, or a
 frequent row could be missed entirely.
 """
 
@@ -64,6 +64,13 @@ class Ensemble(NamedTuple):
     totals: PooledTotals
     base: Floats
     splits: Floats
+
+
+class _RowDraws(NamedTuple):
+    """Numbers in [0, 1) that select the validation rows, and that round the gradients."""
+
+    position: Floats
+    dither: Floats
 
 
 class _Leaf(NamedTuple):
@@ -99,7 +106,7 @@ def boost(
     booster = _Booster(
         binned,
         objective,
-        _hash_rows(rows, settings.seed),
+        _draw_rows(rows, settings.seed),
         totals.rows,
         settings,
         max(task.alpha, MIN_PENALTY),
@@ -119,7 +126,7 @@ class _Booster:
         self,
         binned: BinnedRows,
         objective: Objective,
-        hashes: NDArray[np.uint64],
+        draws: _RowDraws,
         total_rows: int,
         settings: TreeSettings,
         penalty: float,
@@ -132,11 +139,11 @@ class _Booster:
             total_rows, is_classification=objective.classes > 0, is_weighted=objective.is_weighted
         )
         self._held_out = np.flatnonzero(
-            (hashes >> 32) / 2.0**32 < (VALIDATION_FRACTION if settings.patience else 0.0)
+            draws.position < (VALIDATION_FRACTION if settings.patience else 0.0)
         )
         self._min_rounds = min(MIN_ROUNDS, settings.size) if total_rows < SMALL_TABLE_ROWS else 0
-        self._dither = (hashes & 0xFFFFFF) / 2.0**24
-        self.margins = objective.base[:, None].repeat(len(hashes), axis=1)
+        self._dither = draws.dither
+        self.margins = objective.base[:, None].repeat(len(draws.dither), axis=1)
         self._splits: list[Split] = []
         self._history = hashlib.sha256(
             hash_arrays({"thresholds": np.concatenate(binned.thresholds)})
@@ -264,27 +271,18 @@ class _Booster:
         return round(self._settings.learning_rate * step * ONE)
 
 
-def _hash_rows(rows: Rows, seed: int) -> NDArray[np.uint64]:
-    """Return a hash of each row's values that is independent of the row order and of the device
-    that holds the row.
+def _draw_rows(rows: Rows, seed: int) -> _RowDraws:
+    """Derive each row's draws from a hash of its values, whatever the order of the rows.
+
+    Each device chooses its validation rows alone, so releases may differ in this rule.
     """
-    hashes = np.full(len(rows), seed, np.uint64)
-    for values in (*rows.X.T, rows.y):
-        hashes = _mix_bits(
-            hashes
-            ^ np.where(np.isnan(values), np.inf, values + 0.0).astype(np.float64).view(np.uint64)
-        )
-    order = hashes.argsort(kind="stable")
-    ordered = hashes[order]
-    hashes[order] += (
-        (np.arange(len(rows)) - ordered.searchsorted(ordered)) // COPIES_TOGETHER
-    ).astype(np.uint64)
-    return _mix_bits(hashes)
-
-
-def _mix_bits(words: NDArray[np.uint64]) -> NDArray[np.uint64]:
-    """Apply one step of SplitMix64 (Steele, Lea and Flood 2014)."""
-    words = words + np.uint64(0x9E3779B97F4A7C15)
-    for shift, factor in ((30, 0xBF58476D1CE4E5B9), (27, 0x94D049BB133111EB), (31, 1)):
-        words = (words ^ words >> np.uint64(shift)) * np.uint64(factor)
-    return words
+    values = hash_columns([*rows.X.T, rows.y], len(rows), seed)
+    copies = number_copies(values)
+    hashes = mix_bits(values + copies // np.uint64(COPIES_TOGETHER))
+    position = (hashes >> 32) / 2.0**32
+    if copies.any():
+        # A table of few distinct rows would validate on a handful of them, and keep no tree. Every
+        # tenth copy of a common row is therefore held out.
+        spread = (mix_bits(values) >> 32) / 2.0**32 + copies * VALIDATION_FRACTION
+        position = np.where(mark_common_rows(rows), spread % 1.0, position)
+    return _RowDraws(position, (hashes & 0xFFFFFF) / 2.0**24)
