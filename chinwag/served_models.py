@@ -12,7 +12,7 @@ from peer.client.forecast_tasks import load_forecast_task
 from peer.client.models import VARIANTS, ExportedModel, StoredModel, load_served_model
 from peer.client.raw_rows import RawRowEncoder
 from peer.client.task_lookup import describe_model_caveat, has_saved_task, load_saved_task
-from peer.client.training_rows import load_conventions, load_date_conventions
+from peer.client.training_rows import load_date_conventions
 from peer.home.config import ConfigError, Home
 from peer.home.store import StoreError
 from peer.learning.embeddings import find_embedding
@@ -55,7 +55,7 @@ def load_model(
         The task's name, a prefix of its id, or a file from `chinwag model export`.
     home : str or Path, optional
         The device's home folder, if it is not the default one.
-    use : {"shared", "personalized", "local", "best"}, optional
+    use : {"shared", "personalized", "local", "best", "auto"}, optional
         The variant of the model. The default is the one that `chinwag model use` has set.
     encoder : str or Path, optional
         For a model of pictures, sounds or text, the folder of its encoder, if no dataset of this
@@ -117,12 +117,12 @@ def _wrap(
     peers = model.about.get("peers") or 1
     targets = []
     if isinstance(stored, StoredModel):
-        conventions = load_conventions(stored)
+        conventions = stored.conventions
         peers = stored.result.facts["peers"]
         targets = [each for each in stored.per_target if each.task.does == task.does]
         caveat = describe_model_caveat(stored.saved, stored.task_id, stored.task)
-        if caveat is not None:
-            warn_caller(caveat)
+        for warning in filter(None, (caveat, stored.fallback_note)):
+            warn_caller(warning)
 
     estimator = ESTIMATORS[task.does](task.model, network=network)
     estimator._store_result(

@@ -71,7 +71,7 @@ def allow(
         The last day of the consent. By default, it lasts 90 days.
     no_end : bool
         Whether the consent lasts until it is revoked.
-    use : {"shared", "personalized", "local", "best"}, optional
+    use : {"shared", "personalized", "local", "best", "auto"}, optional
         The model that this device serves for the accepted tasks. By default, it is the shared one.
     home : path, optional
         The home folder of the daemon.

@@ -31,6 +31,7 @@ from peer.learning.export.formats import EXPORT_FORMATS, list_encoded_inputs, se
 from peer.learning.export.to_sklearn import UNLISTED_CATEGORY
 from peer.learning.fitted_models import Model
 from peer.learning.local_statistics import converge_locally, layout
+from peer.learning.local_trees import adapt_model
 from peer.learning.models import fit
 from peer.learning.models.boosted import BoostedModel, compute_gain_importance
 from peer.learning.stats.sufficient_statistics import Floats
@@ -342,6 +343,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             )
             return self._store_result(custom, None, TrainingResult({}, None), is_own=True)
         if self.epsilon is not None:
+            if self.personalize == "auto":
+                raise ValueError('personalize="auto" would undo the noise of a local fit')
             card = self._build_task(rows, allow_missing=True)
             result = fit_with_noise(card, rows)
             return self._store_result(
@@ -369,6 +372,9 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         """Fit the model on local rows only. For incremental fitting, `previous` holds the
         sufficient statistics of earlier batches.
         """
+        if self.personalize == "auto" and is_partial:
+            raise ValueError("personalize needs all rows at once; call fit")
+        ordered = rows
         if _is_iterative(self._kind()):
             rows = inmemory.merge_duplicates(rows)
         card = self._build_task(rows, allow_missing=is_partial) if previous is None else self.task_
@@ -388,6 +394,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         self._store_result(
             fit(card, statistics, weights), card, TrainingResult(statistics, weights), is_own=True
         )
+        if self.personalize == "auto":  # The other variants of a local fit are that fit itself.
+            self.model_ = adapt_model(self.model_, self.model_, ordered) or self.model_
 
     def _fit_federated(
         self,
@@ -435,8 +443,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             self.model_ = select_variant(card, variants, self._get_variant())
 
     def _get_variant(self) -> str:
-        if self.personalize == "best":
-            return "best"
+        if self.personalize in ("best", "auto"):
+            return str(self.personalize)
         if self.personalize:
             return "personalized"
         return "shared"

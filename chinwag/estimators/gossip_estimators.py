@@ -87,9 +87,9 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         Use the network even inside a search, cross-validation or ensemble.
     verbose : bool
         Show progress while waiting for the network.
-    personalize : bool or "best"
+    personalize : bool, "best" or "auto"
         Adapt the shared model to the local rows, which sends nothing. "best" also considers the
-        local model, by cross-validation.
+        local model, by cross-validation. "auto" adds local trees to that where they clearly help.
     clusters : int or "auto", optional
         Train a model for each cluster of similar peers, and use the one that fits the local rows. A
         local fit ignores this.

@@ -46,8 +46,10 @@ def check_parameters(estimator: Any, kind: ModelKind) -> None:
     """Raise ValueError if a parameter of the estimator is invalid or does not apply to the model
     family.
     """
-    if estimator.personalize not in (False, True, "best"):
-        raise ValueError(f'personalize is True, False or "best", not {estimator.personalize!r}')
+    if estimator.personalize not in (False, True, "best", "auto"):
+        raise ValueError(
+            f'personalize is True, False, "best" or "auto", not {estimator.personalize!r}'
+        )
     check_clusters(estimator.clusters, None)
     check_epsilon(estimator)
     is_custom = estimator._has_custom_estimator()

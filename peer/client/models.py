@@ -5,7 +5,7 @@ network.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -23,14 +23,16 @@ if TYPE_CHECKING:
     from ..core.model_state.model_count import ModelCount
     from ..core.persisted_records import KeepResult, Saved
     from ..home.config import TaskTable
+    from ..learning.encoded_dataset import InputConventions
     from ..learning.fitted_models import Model
     from ..learning.unsent_statistics import Total
     from ..web.responses import TaskStatus
     from ..worker.dataset_split import DatasetSplit
     from ..worker.serving import ModelServer
+    from .served_models import ServedTask
 
 
-VARIANTS: Final = ("shared", "personalized", "local", "best")
+VARIANTS: Final = ("shared", "personalized", "local", "best", "auto")
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +52,10 @@ class StoredModel:
     """The models of a task with several targets."""
     total: Total | None = None
     """The total of a summed classifier."""
+    conventions: InputConventions | None = None
+    """The way in which the training file writes its categories and times."""
+    fallback_note: str | None = None
+    """The note that says what is served while the training file cannot be used."""
 
     @property
     def metric(self) -> str | None:
@@ -108,6 +114,52 @@ class ExportedModel:
         )
 
 
+@dataclass(frozen=True, slots=True)
+class _SharedResult:
+    """The arrays of a task's shared model in the peer's database, and this device's settings."""
+
+    task_id: TaskId
+    task: Task
+    saved: Saved
+    table: TaskTable
+    result: KeepResult
+    statistics: Arrays
+    weights: Arrays | None
+    total: Total | None
+
+    def with_models(self, models: Iterable[Model]) -> StoredModel:
+        """Return the task with one of `models` for each target."""
+        from ..core.model_state.model_count import count_model
+
+        task = self.task
+        count = None
+        if not task.has_private_sums:
+            trained = self.result if self.weights is not None else None
+            averaged = self.saved.results.get((self.result.task, "statistics"))
+            count = count_model(averaged, trained, self.statistics)
+        counted = tuple(_add_count(each, count, is_submodel=task.has_submodels) for each in models)
+        return StoredModel(
+            self.task_id,
+            task,
+            counted[0],
+            self.result,
+            dict(self.table.map),
+            self.saved,
+            self.table,
+            counted if task.extra_targets else (),
+            self.total,
+        )
+
+    def to_served_task(self) -> ServedTask:
+        from .served_models import ServedTask
+
+        arrays = {f"statistics/{name}": array for name, array in self.statistics.items()}
+        arrays |= {f"weights/{name}": array for name, array in (self.weights or {}).items()}
+        if self.total is not None:
+            arrays |= self.total.to_arrays()
+        return ServedTask(self.task_id, self.task, self.saved, self.table, arrays)
+
+
 def _describe_origin(model: Model) -> str:
     about = model.about
     if not (about.get("peers") and about.get("rows")):
@@ -154,18 +206,59 @@ def load_model(
 def load_served_model(home: Path, name: str | None, use: str | None = None) -> StoredModel:
     """Load the model that this device predicts with for task `name`.
 
-    `use` overrides the owner's choice of the shared, personalized or local model, which may require
-    reading the task's data file.
+    `use` overrides the owner's choice of the variant. Only the chosen one is stored, so any other
+    than the shared one is computed from the task's data file.
     """
+    from ..core.model_jobs import Serving
+    from ..home.served_files import describe_fallback
+    from .served_models import obtain_served_model
+
+    shared = _load_shared_result(home, name, use)
+    task = shared.task
+    serving: dict[str, Any] = shared.table.serving | {"use": use or shared.table.use}
+    if use in (None, "shared") and Serving(**serving).is_plain(task):
+        return _add_conventions(home, shared, _fit_shared(home, shared))
+    # An explicit "shared" also rules out the variant that replaces a cluster's model.
+    if use not in (None, shared.table.use) or (use == "shared" and task.clusters):
+        computed = _compute_variant(home, _fit_shared(home, shared), serving)
+        return _add_conventions(home, shared, computed)
+    served, index = obtain_served_model(home, shared.to_served_task())
+    stored = shared.with_models(target.model for target in served.targets.values())
+    note = index.problem and describe_fallback(index.variant, index.problem)
+    return replace(stored, conventions=served.conventions, fallback_note=note)
+
+
+def store_chosen_model(home: Path, name: str) -> None:
+    """Replace a task's stored model after its owner has chosen another variant."""
+    from .served_models import obtain_served_model
+
+    obtain_served_model(home, _load_shared_result(home, name, None).to_served_task())
+
+
+def _add_conventions(home: Path, shared: _SharedResult, stored: StoredModel) -> StoredModel:
+    """Add the conventions of the training file, for which even an older stored model will do."""
+    from ..home.served_files import RowsVersion, ServedFile
+    from ..worker.served_model import read_served_model
+    from .served_models import obtain_served_model
+
+    if shared.task.forecast is not None or all(c.source is None for c in shared.task.columns):
+        return stored
+    file = ServedFile(home, shared.task_id)
+    index = file.read_index()
+    served = read_served_model(file, shared.task)
+    settings = RowsVersion.observe(shared.table).settings
+    if index is None or served is None or index.basis.rows.settings != settings:
+        served, _ = obtain_served_model(home, shared.to_served_task())
+    return replace(stored, conventions=served.conventions)
+
+
+def _compute_variant(home: Path, stored: StoredModel, serving: Mapping[str, Any]) -> StoredModel:
+    """Fit a variant of the shared models to the rows of the task's data file."""
     from ..home.config import TaskTable
 
-    stored = load_stored_model(home, name)
-    serving = stored.table.serving | ({"use": use} if use else {})
-    may_replace = bool(stored.task.clusters and stored.table.source) and use is None
-    is_plain = serving == TaskTable().serving and not may_replace
-    if is_plain or not (use or stored.task.has_target):
+    if serving == TaskTable().serving:
         return stored
-    servers = open_model_servers(home, stored, serving, may_replace=may_replace)
+    servers = open_model_servers(home, stored, serving, may_replace=False)
     served = {
         shared.task.target.name: server.select(shared, options)
         for shared, server, options in servers
@@ -173,11 +266,7 @@ def load_served_model(home: Path, name: str | None, use: str | None = None) -> S
     models = tuple(
         served.get(model.task.target.name, model) for model in stored.per_target or [stored.model]
     )
-    if stored.per_target:
-        return replace(stored, model=models[0], per_target=models)
-    return replace(
-        stored, task=servers[0][0].task if stored.total else stored.task, model=models[0]
-    )
+    return replace(stored, model=models[0], per_target=models if stored.per_target else ())
 
 
 def select_target_model(stored: StoredModel, target: str | None) -> StoredModel:
@@ -211,8 +300,6 @@ def open_model_servers(
     from ..worker.jobs import fit_local_model
     from ..worker.serving import ModelServer, get_target_serving
 
-    if serving["use"] != "shared":
-        stored = _add_newer_classes(stored)
     split, servers = load_own_split(home, stored.task_id, stored.task, stored.table), []
     for model in stored.per_target or [stored.model]:
         index = [each.target.name for each in list_target_tasks(stored.task)].index(
@@ -234,13 +321,12 @@ def open_model_servers(
     return servers
 
 
-def _add_newer_classes(stored: StoredModel) -> StoredModel:
+def _add_newer_classes(stored: _SharedResult) -> _SharedResult:
     """Return the model of an earlier revision as one of the newest, if that only adds classes.
 
     This device's rows may have those classes.
     """
     from ..core.tasks.revisions import TaskLineage
-    from ..learning.models import fit
     from ..learning.unsent_statistics import only_adds_classes
     from .task_lookup import decode_built_in_tasks
 
@@ -251,8 +337,7 @@ def _add_newer_classes(stored: StoredModel) -> StoredModel:
     if newest is None or not only_adds_classes(stored.task, newest):
         return stored
     total = stored.total.add_classes(stored.task, newest)
-    model = fit(newest, total.statistics)
-    return replace(stored, task_id=newest_id, task=newest, model=model, total=total)
+    return replace(stored, task_id=newest_id, task=newest, statistics=total.statistics, total=total)
 
 
 def load_own_split(home: Path, task_id: TaskId, task: Task, table: TaskTable) -> DatasetSplit:
@@ -296,14 +381,31 @@ def fetch_task_status(home: Path, stored: StoredModel) -> TaskStatus | None:
     return next((task for task in status.tasks if task.id == stored.task_id.hex()), None)
 
 
-def load_stored_model(home: Path, name: str | None) -> StoredModel:
-    """Build a task's model from the local store. Raise ControlError if the task is unknown or has
-    no result yet.
+def load_stored_model(home: Path, name: str | None, use: str | None = "shared") -> StoredModel:
+    """Build a task's shared model from the local store. Raise ControlError if the task is unknown
+    or has no result yet.
+
+    `use` names the variant that will be derived from it, where None is the owner's choice.
     """
+    return _fit_shared(home, _load_shared_result(home, name, use))
+
+
+def _fit_shared(home: Path, shared: _SharedResult) -> StoredModel:
+    """Build a task's shared models. Only a choice among submodels reads the rows."""
+    from ..learning.models import fit
+    from ..learning.multi_model_tasks.submodel_selection import select_models
+
+    task = shared.task
+    if not task.has_submodels:
+        return shared.with_models([fit(task, shared.statistics, shared.weights)])
+    table = shared.table
+    rows = load_own_split(home, shared.task_id, task, table).train if table.source else None
+    return shared.with_models(select_models(task, shared.statistics, rows).values())
+
+
+def _load_shared_result(home: Path, name: str | None, use: str | None) -> _SharedResult:
     from protocol.cards.task_drafts import switch_to_mixture
 
-    from ..core.model_state.model_count import count_model
-    from ..learning.models import fit
     from .task_lookup import load_saved_task, open_data_sources
 
     task_id, task, saved = load_saved_task(home, name, for_model=True)
@@ -322,29 +424,9 @@ def load_stored_model(home: Path, name: str | None) -> StoredModel:
     table = open_data_sources(home, saved).table(task_id, task.name)
     if table.serves_mixture:
         task = switch_to_mixture(task)
-    count = None
-    if not task.has_private_sums:
-        trained = result if weights is not None else None
-        count = count_model(saved.results.get((task_id, "statistics")), trained, statistics)
-    if task.has_submodels:
-        from ..learning.multi_model_tasks.submodel_selection import select_models
-
-        rows = load_own_split(home, task_id, task, table).train if table.source else None
-        selected = select_models(task, statistics, rows).values()
-        models = tuple(_add_count(model, count, is_submodel=True) for model in selected)
-        return StoredModel(
-            task_id,
-            task,
-            models[0],
-            result,
-            dict(table.map),
-            saved,
-            table,
-            models if task.extra_targets else (),
-        )
-    model = _add_count(fit(task, statistics, weights), count)
     total = _find_total(saved, task_id, task, result)
-    return StoredModel(task_id, task, model, result, dict(table.map), saved, table, total=total)
+    shared = _SharedResult(task_id, task, saved, table, result, statistics, weights, total)
+    return shared if (use or table.use) == "shared" else _add_newer_classes(shared)
 
 
 def _find_total(saved: Saved, task_id: TaskId, task: Task, result: KeepResult) -> Total | None:
@@ -361,7 +443,7 @@ def _find_total(saved: Saved, task_id: TaskId, task: Task, result: KeepResult) -
 
 def _add_count(model: Model, count: ModelCount | None, *, is_submodel: bool = False) -> Model:
     """Return the model with the task's count. A submodel keeps its own numbers."""
-    if count is None:
+    if count is None or model.about.get("variant") == "local":
         return model
     about = model.about | count.to_flags()
     if not is_submodel:

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from ..web.routes.disclosure_approvals import OpenApproval, OpenApprovals
     from ..web.routes.forecasts import Forecast
     from ..web.routes.invites import Invited, OpenLinks, Recovered
-    from ..web.routes.models import ModelReport
+    from ..web.routes.models import ModelReport, StoredState
     from ..web.routes.phones import PhoneLink, Phones
     from ..web.routes.predict import Answers
     from ..web.routes.privacy_budgets import Budgets
@@ -170,6 +170,7 @@ CLASSES: Route[ClassList] = Route("GET", "/media/{}/classes")
 RENAME_CLASS: Route[Taught] = Route("POST", "/media/{}/classes/rename", READ_TIMEOUT_S)
 DELETE_CLASS: Route[ClassList] = Route("POST", "/media/{}/classes/delete", READ_TIMEOUT_S)
 MODEL_REPORT: Route[ModelReport] = Route("GET", "/models/{}/report")
+RENEW_MODEL: Route[StoredState] = Route("POST", "/models/{}/renew", READ_TIMEOUT_S)
 PREDICT: Route[Answers] = Route("POST", "/predict/{}")
 FORECAST: Route[Forecast] = Route("GET", "/forecast/{}")
 

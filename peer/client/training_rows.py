@@ -19,13 +19,13 @@ from ..home.datasets import DatasetRegistry
 from ..learning.encoded_dataset import InputConventions, Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier
+from ..learning.holdout import Hashes, hash_columns
 from ..learning.metrics import find_positive_class
-from ..learning.stats.sufficient_statistics import get_clipping_bounds
+from ..learning.stats.sufficient_statistics import Floats, get_clipping_bounds
 from ..learning.validation import list_odds_ratios, validate_risks
 from ..local_api.api_client import ControlError
 from ..tabular.dates.date_coverage import DateRange
 from ..tabular.encoding.encoders import add_conventions
-from ..tabular.loader import read_rows
 from ..worker.remembered_headers import restore_header
 from .models import ExportedModel, StoredModel, load_own_split, load_stored_model
 
@@ -47,20 +47,6 @@ def restore_input_header(home: Path, loaded: StoredModel | ExportedModel, source
     return restore_header(home, source, dataset.name)
 
 
-def load_conventions(stored: StoredModel) -> InputConventions | None:
-    """Return how the device's data file writes its categories and times, or None if it has no such
-    columns or cannot be read.
-    """
-    if not stored.table.source or all(column.source is None for column in stored.task.columns):
-        return None
-    try:
-        return read_rows(
-            stored.task, stored.table.source, stored.mapping, allow_missing=True
-        ).conventions
-    except DataError:
-        return None
-
-
 def build_input_mapping(loaded: StoredModel | ExportedModel) -> dict[str, str]:
     """Return the column mapping for new rows, which also states the time zones and the range of
     dates of the training rows.
@@ -76,7 +62,7 @@ def load_date_conventions(loaded: StoredModel | ExportedModel) -> InputConventio
         about = loaded.model.about
         return InputConventions({}, about.get("time_zones", {}), about.get("date_ranges", {}))
     has_dates = any(column.part is not None for column in loaded.task.columns)
-    conventions = load_conventions(loaded) if has_dates else None
+    conventions = loaded.conventions if has_dates else None
     updated_at = ModelUpdateTimes(loaded.saved).get(loaded.task_id.hex())
     if conventions is not None and updated_at is not None:
         now = time.time()
@@ -92,7 +78,7 @@ def count_training_rows(
     home: Path, loaded: StoredModel | ExportedModel, rows: Rows, source: str
 ) -> int:
     """Return how many of the labelled `rows` from `source` this device trained the model on, or 0
-    if chance explains the matches.
+    if chance explains the matches. The first column of `rows.X` holds their `hash_features`.
     """
     try:
         if isinstance(loaded, ExportedModel) and "id" not in loaded.model.about:
@@ -111,11 +97,12 @@ def count_training_rows(
         return 0
     if source == stored.table.source:
         return len(train)
-    if train.X.shape[1] != rows.X.shape[1] or not len(train):
+    if train.X.shape[1] != len(loaded.task.columns) or not len(train):
         return 0
 
-    keys = np.concatenate([_build_keys(loaded.task, each) for each in (train, rows)])
-    indices = np.unique(keys, axis=0, return_inverse=True)[1].ravel()
+    own_keys = _build_keys(loaded.task, hash_features(loaded.task, train.X), train.y)
+    keys = np.concatenate([own_keys, _build_keys(loaded.task, rows.X[:, 0], rows.y)])
+    indices = np.unique(keys, return_inverse=True)[1]
     n_copies = np.bincount(indices[: len(train)], minlength=len(keys))
     n_matches = int(np.count_nonzero(n_copies[indices[len(train) :]]))
     is_copy = (
@@ -154,14 +141,19 @@ def describe_risk_model(home: Path, stored: StoredModel) -> dict[str, Any]:
     return fields
 
 
-def _build_keys(task: Task, rows: Rows) -> NDArray[np.float32]:
-    """Return the rows as training clips them, in single precision so that a file that was saved
-    again still matches.
+def hash_features(task: Task, X: Floats) -> Floats:
+    """Return a 53-bit hash of each row as training clips it, in single precision so that a file
+    that was saved again still matches.
     """
     bounds = get_clipping_bounds(task)
-    target = task.target
-    X = rows.X if bounds is None else np.clip(rows.X, *bounds)
-    y = rows.y if target.low is None else np.clip(rows.y, target.low, target.high)
+    clipped = X if bounds is None else np.clip(X, *bounds)
     with np.errstate(over="ignore"):
-        keys = np.column_stack([X, y]).astype(np.float32)
-    return np.where(np.isnan(keys), np.float32(np.inf), keys)
+        hashes = hash_columns(clipped.astype(np.float32).T, len(X))
+    return (hashes >> np.uint64(11)).astype(np.float64)
+
+
+def _build_keys(task: Task, feature_hashes: Floats, y: NDArray[Any]) -> Hashes:
+    target = task.target
+    clipped = y if target.low is None else np.clip(y, target.low, target.high)
+    with np.errstate(over="ignore"):
+        return hash_columns([feature_hashes, clipped.astype(np.float32)], len(y))

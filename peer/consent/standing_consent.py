@@ -26,7 +26,7 @@ from .study_disclosures import derive_study_record
 from .task_disclosures import derive_task_record
 
 UpdatePolicy = Literal["batched", "per-site", "immediate"]
-Variant = Literal["shared", "personalized", "local", "best"]
+Variant = Literal["shared", "personalized", "local", "best", "auto"]
 
 MIN_CELL: Final = 5
 """The smallest cell that a covered study may show. It is the default of a new study."""

@@ -9,6 +9,8 @@ from typing import Any
 
 from msgspec import UNSET, Struct, UnsetType
 
+from protocol.cards.tasks import Task
+
 from .jobs import Job, JobResult, R_co
 
 Values = Mapping[str, str | float | None]
@@ -22,6 +24,10 @@ class Serving(Struct, frozen=True):
     class_weight: str = "none"
     threshold: float = 0.5
 
+    def is_plain(self, task: Task) -> bool:
+        """Return True if the served model is the shared one, whatever this device's rows are."""
+        return not task.has_submodels and (self == Serving() or not task.has_target)
+
 
 class ModelQuery(Job[R_co], frozen=True, kw_only=True):
     """Base class of the uses of a model. `target` selects one of several targets."""
@@ -30,11 +36,15 @@ class ModelQuery(Job[R_co], frozen=True, kw_only=True):
 
 
 class UseModel(Job[R_co], frozen=True):
-    """Answer a query with the model in the arrays `statistics/…` and `weights/…`."""
+    """Answer a query with the model in the arrays `statistics/…` and `weights/…`.
+
+    If the served model `is_stored`, the trainer answers from its file and loads no rows.
+    """
 
     card: bytes
     serving: Serving
     query: ModelQuery[R_co]
+    is_stored: bool = False
 
 
 class FormField(Struct, frozen=True, kw_only=True):

@@ -27,6 +27,7 @@ from ..home.config import (
     load_config,
     save_config,
 )
+from ..home.served_files import delete_served_files
 from ..learning.trees.privacy_limits import TreeLimits
 from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
@@ -199,8 +200,8 @@ class DataSources:
         self._save(config, rows=RowsTable(), tasks=tasks)
 
     def forget_dataset(self, is_selected: Callable[[str], bool]) -> None:
-        """Delete the default data file setting and the task settings whose source satisfies
-        `is_selected`.
+        """Delete the default data file setting, the task settings and the stored models whose
+        source satisfies `is_selected`.
         """
         config = self._load()
         rows = (
@@ -211,6 +212,7 @@ class DataSources:
             for key, table in config.tasks.items()
         }
         self._save(config, rows=rows, tasks=tasks)
+        delete_served_files(self._home.path, is_selected)
 
     def set_target(self, target: str) -> None:
         """Save the default target column."""

@@ -15,6 +15,7 @@ from protocol.tensors import Arrays
 
 from ..core.events import TaskId, Train, Trained
 from ..core.model_jobs import Prediction, PredictNewest, RowPredicted, Serving, UseModel
+from ..home.served_files import ServedFile
 from ..tabular.io.source_spec import Source
 from ..worker.requests import FollowLog
 from .append_tracker import LogState
@@ -40,8 +41,12 @@ class NewestPredictions:
     """
 
     def __init__(
-        self, run_job: Callable[[Train], Awaitable[Trained]], observe: Callable[[str], LogState]
+        self,
+        run_job: Callable[[Train], Awaitable[Trained]],
+        observe: Callable[[str], LogState],
+        get_file: Callable[[TaskId], ServedFile],
     ) -> None:
+        self._get_file = get_file
         self._run_job = run_job
         self._observe = observe
         self._entries: dict[TaskId, _Entry] = {}
@@ -52,13 +57,16 @@ class NewestPredictions:
         assert isinstance(job, UseModel)
         query = job.query
         assert isinstance(query, PredictNewest)
-        if not _needs_only_last_line(query.source, job.serving):
+        # The shared model follows from the job's arrays, and any other must be stored.
+        file = None if job.serving == Serving() else self._get_file(request.task)
+        if not _needs_only_last_line(query.source) or (file and not job.is_stored):
             return await self._run_job(request)
         state = await asyncio.to_thread(self._observe, query.source)
         if state.n_lines < MIN_PACED_LINES and len(state.sizes) == 1:
             return await self._run_job(request)
 
-        basis = (query.source, query.mapping, hash_model(request.arrays))
+        version = hash_model(request.arrays) if file is None else file.read_index()
+        basis = (query.source, query.mapping, version)
         entry = self._entries.pop(request.task, None)
         if entry is not None and entry.basis == basis:
             predicted = await self._follow(entry, request, state)
@@ -70,7 +78,9 @@ class NewestPredictions:
         follow = FollowLog(job.card, query.source, query.mapping)
         opened = await self._run_job(Train(NO_TASK, follow))
         if "tail" in opened.arrays:
-            follower = LogFollower(partial(_continue_prediction, follow, opened.arrays), state)
+            follower = LogFollower(
+                partial(_continue_prediction, follow, opened.arrays, file), state
+            )
             self._entries[request.task] = _Entry(basis, response.result, follower)
         return response
 
@@ -84,16 +94,14 @@ class NewestPredictions:
         return msgspec.structs.replace(entry.result, now=prediction)
 
 
-def _needs_only_last_line(source: str, serving: Serving) -> bool:
-    """Return False if the served model is adapted to the local rows, or if a row of the table takes
-    values from earlier lines.
-    """
-    if not source or serving != Serving():
+def _needs_only_last_line(source: str) -> bool:
+    """Return False if a row of the table takes values from earlier lines."""
+    if not source:
         return False
     return Source.parse(source).layout.keys().isdisjoint({"pivot", "carry"})
 
 
-def _continue_prediction(job: FollowLog, outputs: Arrays) -> Continuation:
+def _continue_prediction(job: FollowLog, outputs: Arrays, file: ServedFile | None) -> Continuation:
     from ..worker.live_predictions import LivePrediction
 
-    return LivePrediction(job, outputs["tail"])
+    return LivePrediction(job, outputs["tail"], file)

@@ -58,7 +58,8 @@ from .logs import log_event
 from .membership_warnings import explain_pending_revocation, find_membership_warnings
 from .runtime import PeerRuntime
 from .sd_notify import SystemdNotifier
-from .serving_warning import add_serving_warning
+from .served_models import ServedModels
+from .serving_warning import add_serving_warning, add_stored_model_notices
 from .stop_signals import handle_signals, watch_stdin
 from .task_tables import TaskTables
 
@@ -228,6 +229,7 @@ class Daemon:
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
         tasks = self._active_runtime.jobs.add_data_status(tasks)
         tasks = [add_serving_warning(task) for task in self.sources.add_serving(tasks)]
+        tasks = [add_stored_model_notices(task, self.served_models) for task in tasks]
         status = {**result, "tasks": tasks, **own}
         status["membership"] = self.node.extensions.get(MembershipCommands).describe(
             status["members"], self.clock.now()
@@ -298,6 +300,11 @@ class Daemon:
         """
         result = await self._active_runtime.jobs.ask_model(task, query)
         return None if result is None else _unwrap_result(result)
+
+    @property
+    def served_models(self) -> ServedModels:
+        """The stored models from which this device predicts."""
+        return self._active_runtime.jobs.served
 
     @property
     def forecasts(self) -> ForecastCache:

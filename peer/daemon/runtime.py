@@ -25,6 +25,7 @@ from protocol.membership.identity import Identity
 from protocol.membership.peer_records import format_address
 from protocol.wire import WireError
 
+from ..background_loops import start_loop
 from ..consent.audit_log import AuditEntry
 from ..consent.signed_grant import SignedGrant
 from ..core.events import (
@@ -135,6 +136,7 @@ class PeerRuntime:
         if the peer cannot continue.
         """
         polling = asyncio.create_task(self._poll(), name="poll")
+        serving = start_loop("served models", self.jobs.renew_served_models)
         driving = asyncio.create_task(self._driver.run(), name="driver")
         updating = asyncio.create_task(
             self.updates.run(self.node.extensions.get(Releases), self._driver.submit),
@@ -148,7 +150,7 @@ class PeerRuntime:
                 # Custom models delay their checkpoints, and must write the latest one now.
                 with suppress(ControlError):
                     await self._driver.submit(ExtensionCommand(CUSTOM, "stop", {}))
-            for task in (polling, updating, driving):
+            for task in (polling, serving, updating, driving):
                 task.cancel()
             await asyncio.gather(driving, updating, return_exceptions=True)
 

@@ -1,22 +1,18 @@
-"""The warning that a device serves a shared model which is clearly worse than its own."""
+"""The warnings and notices in a task's status about the model that the device serves."""
 
 from __future__ import annotations
 
 import shlex
 from typing import Any, Final
 
+from ..core.events import TaskId
+from ..learning.score_fields import MIN_SCORE_GAP, compare_scores
 from ..text.user_messages import add_hint, join_messages
-
-MIN_SCORE_GAP: Final = 0.02
-"""The smallest loss of R², AUC or accuracy that is worth a warning. Many test rows make smaller
-ones significant too.
-"""
+from .served_models import ServedModels
 
 REPLACED_NOTICE: Final = (
     "Until a cluster fits this device, it serves a model that is fitted to its own rows."
 )
-
-METRIC_NAMES: Final = {"r2": "R²", "auc": "AUC"}
 
 
 def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
@@ -43,11 +39,42 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
         return status
     if shared is None or local is None or local - shared < MIN_SCORE_GAP:
         return status
-    scores = f"{METRIC_NAMES.get(metric, metric)} {shared:.2f} against {local:.2f}"
-    command = shlex.join(["chinwag", "model", "use", status["name"], "best"])
+    scores = compare_scores(metric, shared, local)
+    command = shlex.join(["chinwag", "model", "use", status["name"], "auto"])
     warning = add_hint(
         f"This device serves the shared model, which is clearly worse on its test rows than its own: {scores}.",
         f"To serve the best one: {command}",
     )
     warnings = filter(None, (status["warning"], warning))
     return status | {"warning": join_messages(*warnings), "is_worse_than_local": True}
+
+
+def add_stored_model_notices(status: dict[str, Any], models: ServedModels) -> dict[str, Any]:
+    """Return a task's entry in `GET /status`, with `auto_gain` if that variant would be clearly
+    better, or with a notice if the stored model is fitted to rows that cannot be read.
+    """
+    index = models.get_file(TaskId(bytes.fromhex(status["id"]))).read_index()
+    if index is None or index.basis.serving.use != status["serving"]["use"]:
+        return status
+    if index.problem is None and index.gain is not None and index.gain.is_clear:
+        gain = index.gain
+        return status | {
+            "auto_gain": {
+                "metric": gain.metric,
+                "served": gain.present,
+                "auto": gain.auto,
+                "text": f"The auto model would be clearly better on this device: {gain.describe()}.",
+                "next": shlex.join(["chinwag", "model", "use", status["name"], "auto"]),
+            }
+        }
+    if index.problem is None or index.basis.serving.use == "shared":
+        return status
+    words = ["chinwag", "model", "use", status["name"], "shared"]
+    if index.basis.serving.class_weight != "none" or index.basis.serving.threshold != 0.5:
+        words += ["--class-weight", "none", "--threshold", "0.5"]
+    notice = add_hint(
+        f"The stored {index.variant} model is kept for predictions while the file cannot be used. "
+        "Choosing the shared model removes any adaptation to the file's rows.",
+        f"To remove it: {shlex.join(words)}",
+    )
+    return status | {"notice": join_messages(*filter(None, (status["notice"], notice)))}

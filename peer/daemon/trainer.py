@@ -47,7 +47,7 @@ from ..core.model_jobs import DescribeForm, UseModel
 from ..core.vertical.jobs import VerticalJob
 from ..local_api.api_client import Exit
 from ..worker.free_memory import release_free_memory
-from ..worker.requests import OpenRows
+from ..worker.requests import OpenRows, RenewModel
 from .startup import permanent_imports
 from .trainer_pipe import LENGTHS, JobHeader, PipeError, ReadProgress, pack, parse_lengths, unpack
 
@@ -131,6 +131,14 @@ class _CannotStart(Exception):
 def _get_kind(job: Job[JobResult]) -> type:
     """Return the type by which a job is limited and named. For a model, it is that of the query."""
     return type(job.query if isinstance(job, UseModel) else job)
+
+
+def _needs_opened_rows(job: Job[JobResult]) -> bool:
+    if isinstance(job, UseModel):
+        return not job.is_stored
+    if isinstance(job, RenewModel):
+        return job.settings is None
+    return not isinstance(job, OpenRows)
 
 
 # Daemon side
@@ -291,7 +299,7 @@ class Trainer:
         """Run a job, first reopening the task's data if the worker has restarted."""
         task = request.task
         job = request.job
-        if not isinstance(job, OpenRows) and task in self._opens and task not in self._loaded_tasks:
+        if _needs_opened_rows(job) and task in self._opens and task not in self._loaded_tasks:
             reopened = await self._reopen(task)
             if isinstance(reopened, JobFailed):
                 return request.answer(msgspec.structs.replace(reopened, is_file_unusable=True))

@@ -7,17 +7,28 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Any, Final, cast
 
+import msgspec
+
 from protocol.tensors import Arrays
 
 from ..core.events import (
     Event,
     MergeBudgets,
+    RowsChanged,
     TaskId,
     Train,
     Trained,
 )
 from ..core.jobs import Job, JobFailed, LoadRows, R_co, RowsOpened
-from ..core.model_jobs import ModelQuery, PredictNewest, Serving, UseModel
+from ..core.model_jobs import (
+    CompareVariants,
+    FilePredicted,
+    ModelQuery,
+    PredictNewest,
+    RowPredicted,
+    Serving,
+    UseModel,
+)
 from ..core.node import Node
 from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
 from ..core.software_distribution import ReleaseJob
@@ -26,16 +37,18 @@ from ..core.tasks.class_coverage import describe_classes
 from ..core.tasks.latest_total import find_latest_total
 from ..home.config import Home, TaskTable
 from ..home.datasets import DatasetRegistry
+from ..home.served_files import RowsVersion, describe_fallback
 from ..home.uploads import is_upload
 from ..learning.embeddings import find_embedding
 from ..local_api.api_client import ControlError
-from ..worker.requests import ComputeForecast, OpenRows
+from ..worker.requests import ComputeForecast, OpenRows, ReadSettings, ReviewModel
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources, build_open_settings
-from .data_watcher import DataFileWatcher
+from .data_watcher import POLL_S, DataFileWatcher
 from .dataset_catalog import find_budget_aliases
 from .forecast_cache import ForecastCache, ForecastInputs
 from .newest_predictions import NewestPredictions
+from .served_models import ServedModels, ServingInputs
 from .software_updater import UpdateAgent
 from .trainer import Trainer
 
@@ -84,12 +97,28 @@ class TrainerJobs:
         self.forecasts = ForecastCache(
             self._get_forecast_inputs, self.trainer.run, self._watch.observe
         )
-        self._newest_predictions = NewestPredictions(self.trainer.run, self._watch.observe)
+        self.served = ServedModels(home.path, self._get_serving_inputs, self.trainer.run)
+        self._newest_predictions = NewestPredictions(
+            self.trainer.run, self._watch.observe, self.served.get_file
+        )
+
+    async def renew_served_models(self) -> None:
+        """Keep the stored models up to date until cancelled."""
+        while True:
+            await asyncio.sleep(POLL_S)
+            tasks = self._node.ledger.context.table.supported
+            accepted = [task for task, each in tasks.items() if each.decision == "accepted"]
+            self.served.delete_outdated(accepted)
+            for task in accepted:
+                if not self._open_lock.locked():  # The rows are about to be replaced.
+                    await self.served.refresh(task)
 
     async def poll(self, tasks: list[dict[str, Any]], enqueue: Callable[[Event], None]) -> None:
         """Report the changed files of the accepted `tasks`, and refresh their forecasts."""
         for event in await asyncio.to_thread(self._watch.poll, self._list_tables(tasks)):
             self._tried.pop(event.task, None)
+            if isinstance(event, RowsChanged):
+                self.served.forget_read(event.task)
             enqueue(event)
         self.forecasts.poll(
             TaskId(bytes.fromhex(task["id"])) for task in tasks if "forecast" in task
@@ -144,16 +173,39 @@ class TrainerJobs:
 
     async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | JobFailed | None:
         """Answer a query with a task's current model, or return None if there is no model yet."""
+        needs_rows = isinstance(query, CompareVariants | ReviewModel)
+        index = None if needs_rows else await self.served.refresh(task)
         arrays = self._get_served_arrays(task)
         if arrays is None:
             return None
         serving = Serving(**self._sources.table(task, self.find_name(task)).serving)
-        request = Train(task, UseModel(self._node.card(task), serving, query), arrays)
+        job = UseModel(self._node.card(task), serving, query, is_stored=index is not None)
+        request = Train(task, job, arrays)
         if isinstance(query, PredictNewest):
             response = await self._newest_predictions.run(request)
         else:
             response = await self.trainer.run(request)
-        return cast("R_co | JobFailed", response.result)
+        result = response.result
+        if index and index.problem and isinstance(result, RowPredicted | FilePredicted):
+            note = describe_fallback(result.variant, index.problem)
+            result = msgspec.structs.replace(result, notes=[note, *result.notes])
+        return cast("R_co | JobFailed", result)
+
+    def _get_serving_inputs(self, task_id: TaskId) -> ServingInputs | None:
+        """Return the inputs of a task's stored model. A forecast needs its log, and has none."""
+        task = self._node.built_in_tasks.get(task_id)
+        arrays = self._get_served_arrays(task_id)
+        if task is None or task.forecast is not None or arrays is None:
+            return None
+        table = self._sources.table(task_id, task.name)
+        settings = self._build_settings(task_id, table)
+        is_media = find_embedding(task) is not None
+        return ServingInputs(self._node.card(task_id), table, settings, arrays, is_media)
+
+    def _build_settings(self, task: TaskId, table: TaskTable) -> ReadSettings:
+        first_revision = [task, *self._node.lineage.list_former(task)][-1]
+        peer = self._node.membership.identity.peer
+        return build_open_settings(table, peer, first_revision, self._home.path)
 
     def _get_served_arrays(self, task: TaskId) -> Arrays | None:
         """Return the arrays from which the trainer builds a task's models, or None if it cannot."""
@@ -247,10 +299,8 @@ class TrainerJobs:
         self, task: TaskId, table: TaskTable, *, is_trial: bool = False
     ) -> Trained:
         is_growing = await asyncio.to_thread(self._watch.begin_read, task, table)
-        first_revision = [task, *self._node.lineage.list_former(task)][-1]
-        settings = build_open_settings(
-            table, self._node.membership.identity.peer, first_revision, self._home.path
-        )
+        version = await asyncio.to_thread(RowsVersion.observe, table)
+        settings = self._build_settings(task, table)
         settings["is_growing"] = is_growing
         job = OpenRows(
             card=self._node.card(task),
@@ -260,7 +310,11 @@ class TrainerJobs:
         )
         self._reading.add(task)
         try:
-            return await self._run_job(Train(task, job))
+            response = await self._run_job(Train(task, job))
+            if response.error is None or not is_trial:
+                result = cast("RowsOpened | JobFailed", response.result)
+                self.served.record_read(task, version, result)
+            return response
         finally:
             self._reading.discard(task)
             self._watch.end_read(task)

@@ -179,7 +179,7 @@ class TaskTable(toml.Table, frozen=True):
         str | None, Meta(description="column that weights the training rows of boosted trees")
     ] = None
     use: Annotated[
-        Literal["shared", "personalized", "local", "best"],
+        Literal["shared", "personalized", "local", "best", "auto"],
         Meta(description="model that this device serves"),
     ] = "shared"
     serves_mixture: Annotated[

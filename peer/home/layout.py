@@ -88,6 +88,9 @@ ENTRIES: Final = (
     HomeEntry("retained.json", "the MQTT topics that hold published predictions", is_moved=False),
     HomeEntry("broker", "the key and settings of a broker that this device runs", is_moved=False),
     # Entries that belong to this installation or to a running process
+    HomeEntry(
+        "served", "the models that this device serves, which can reveal its rows", is_moved=False
+    ),
     HomeEntry("rows.json", "a cached profile of the data file", is_moved=False),
     HomeEntry("control.json", "the address of the running daemon", is_moved=False),
     HomeEntry("token", "the bearer token of the REST API", is_moved=False),

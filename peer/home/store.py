@@ -64,6 +64,7 @@ from .database import (
 from .identity_files import find_former_network, save_authority
 from .model_checkpoints import erase_checkpoints, load_checkpoints, write_checkpoint
 from .recovered_state import carry_state_over
+from .served_files import ServedFile
 
 __all__ = [
     "Store",
@@ -292,6 +293,7 @@ class Store:
                 write_checkpoint(self._home.path, record)
             case s.EraseTask():
                 erase_checkpoints(self._home.path, record.task)
+                ServedFile(self._home.path, record.task).delete()
                 for table in (*WITH_ARRAYS, "applied", "scores"):
                     run(f"DELETE FROM {table} WHERE task = ?", (record.task,))
             case s.KeepRevocation():

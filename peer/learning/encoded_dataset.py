@@ -65,6 +65,10 @@ class Rows:
     suspect_cells: tuple[SuspectCell, ...] = ()
     originals: Rows | None = None
     """The rows in which a gross error was clipped, as they were before."""
+    sequence: NDArray[np.intp] | None = None
+    """A sort key (n,) that follows time and is equal for the rows of one subject. Without it, the
+    rows' own order stands for time.
+    """
 
     def __len__(self) -> int:
         return len(self.X)
@@ -92,6 +96,7 @@ class Rows:
         weight = None if self.weight is None else self.weight[indices]
         targets = None if self.targets is None else self.targets[indices]
         positions = None if self.positions is None else self.positions[indices]
+        sequence = None if self.sequence is None else self.sequence[indices]
         return replace(
             self,
             X=self.X[indices],
@@ -99,4 +104,5 @@ class Rows:
             weight=weight,
             targets=targets,
             positions=positions,
+            sequence=sequence,
         )

@@ -70,10 +70,14 @@ class Model(ABC):
 
     def score(self, rows: Rows) -> float:
         """Return the accuracy of a classifier or the R² of a regressor on `rows`."""
+        return self.score_predictions(rows.y, self.predict(rows.X))
+
+    def score_predictions(self, truth: NDArray[Any], predicted: NDArray[Any]) -> float:
+        """Return the accuracy or the R² of predictions that are already made."""
         if self.task.is_classification:
-            return float((self.predict(rows.X) == rows.y).mean())
-        residual_squares = float(np.square(rows.y - self.predict(rows.X)).sum())
-        total_squares = float(np.square(rows.y - rows.y.mean()).sum())
+            return float((predicted == truth).mean())
+        residual_squares = float(np.square(truth - predicted).sum())
+        total_squares = float(np.square(truth - truth.mean()).sum())
         if total_squares > 0.0:
             return 1.0 - residual_squares / total_squares
         return float(residual_squares == 0.0)
@@ -158,7 +162,17 @@ class Classifier(Model):
         """
 
     def predict(self, X: Floats) -> NDArray[Any]:
+        return self._choose_classes(self.decision(X))
+
+    def predict_with_proba(self, X: Floats) -> tuple[NDArray[Any], Floats]:
+        """Return the results of `predict` and `predict_proba`, evaluating the model only once."""
+        form = type(self)
+        if (form.predict, form.predict_proba) != (Classifier.predict, Classifier.predict_proba):
+            return self.predict(X), self.predict_proba(X)  # A plug-in may have rules of its own.
         scores = self.decision(X)
+        return self._choose_classes(scores), _apply_softmax(scores)
+
+    def _choose_classes(self, scores: Floats) -> NDArray[Any]:
         if "decision_offsets" in self.about:
             # A threshold or class weights change the decision but not the probabilities.
             scores = scores + np.array(self.about["decision_offsets"], dtype=np.float64)
@@ -167,10 +181,7 @@ class Classifier(Model):
 
     def predict_proba(self, X: Floats) -> Floats:
         """Return the class probabilities, with shape (n, K)."""
-        log = self.decision(X)
-        p = np.exp(log - log.max(axis=1, keepdims=True))
-        probabilities: Floats = p / p.sum(axis=1, keepdims=True)
-        return probabilities
+        return _apply_softmax(self.decision(X))
 
     def arrays(self) -> dict[str, Floats]:
         arrays = Model.arrays(self)
@@ -260,6 +271,12 @@ class Transformer(Model):
         NotImplementedError.
         """
         raise NotImplementedError(f"{self.task.model} is not scored")
+
+
+def _apply_softmax(scores: Floats) -> Floats:
+    p = np.exp(scores - scores.max(axis=1, keepdims=True))
+    probabilities: Floats = p / p.sum(axis=1, keepdims=True)
+    return probabilities
 
 
 def build_linear_classifier(

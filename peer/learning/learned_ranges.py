@@ -44,22 +44,54 @@ def compute_learned_ranges(task: Task, statistics: Arrays) -> dict[str, list[flo
     for index, name in list_measurements(task).items():
         count, mean, deviation = moments[:, index].tolist()
         if index < len(task.columns) and deviation > 0.0:
-            reach = deviation * min(max(count, MIN_DEVIATIONS**2) ** 0.5, MAX_DEVIATIONS)
+            reach = deviation * _count_deviations(count)
             # A model file must not depend on a platform's rounding.
             ranges[name] = [float(f"{end:.6g}") for end in (mean - reach, mean + reach)]
     return ranges
 
 
+def _count_deviations(n_rows: float) -> float:
+    return float(min(max(n_rows, MIN_DEVIATIONS**2) ** 0.5, MAX_DEVIATIONS))
+
+
+def estimate_deviations(model: Model) -> Floats:
+    """Return the pooled deviation (d,) that each feature's range implies, or 0 if it has none."""
+    ranges = model.about.get(LEARNED_RANGES, {})
+    widths: Floats = np.array(
+        [np.ptp(ranges.get(column.name, 0.0)) for column in model.task.columns]
+    )
+    return widths / (2.0 * _count_deviations(model.about.get("rows") or 0.0))
+
+
+class UnlearnedValues:
+    """Counts the values that lie far beyond a model's training rows, one block at a time."""
+
+    def __init__(self, model: Model) -> None:
+        self._names = [column.name for column in model.task.columns]
+        self._ranges = model.about.get(LEARNED_RANGES, {})
+        self._examples: dict[str, float] = {}
+        self._counts = dict.fromkeys(self._names, 0)
+
+    def add(self, X: Floats) -> None:
+        for name, values in zip(self._names, X.T, strict=True):
+            low, high = self._ranges.get(name, (-np.inf, np.inf))
+            beyond = values[(values < low) | (values > high)]
+            if len(beyond):
+                self._examples.setdefault(name, beyond[0])
+                self._counts[name] += len(beyond)
+
+    def describe(self) -> list[str]:
+        """Return a note for each column with such values."""
+        return [
+            f"{name}: {self._examples[name]:g} lies far beyond the values that the model has learned from, so the prediction is "
+            f"unreliable ({plural(count, 'row')})."
+            for name, count in self._counts.items()
+            if count
+        ]
+
+
 def describe_unlearned_values(model: Model, X: Floats) -> list[str]:
     """Return a note for each column of `X` (n, d) with values far beyond the training rows."""
-    ranges = model.about.get(LEARNED_RANGES, {})
-    notes = []
-    for column, values in zip(model.task.columns, X.T, strict=True):
-        low, high = ranges.get(column.name, (-np.inf, np.inf))
-        beyond = values[(values < low) | (values > high)]
-        if len(beyond):
-            notes.append(
-                f"{column.name}: {beyond[0]:g} lies far beyond the values that the model has learned from, so the prediction is "
-                f"unreliable ({plural(len(beyond), 'row')})."
-            )
-    return notes
+    unlearned = UnlearnedValues(model)
+    unlearned.add(X)
+    return unlearned.describe()

@@ -34,11 +34,9 @@ class Predictions:
 
     @classmethod
     def from_model(cls, model: Model, rows: Rows) -> Predictions:
-        return cls(
-            rows.y,
-            model.predict(rows.X),
-            model.predict_proba(rows.X) if isinstance(model, Classifier) else None,
-        )
+        if isinstance(model, Classifier):
+            return cls(rows.y, *model.predict_with_proba(rows.X))
+        return cls(rows.y, model.predict(rows.X))
 
     @classmethod
     def from_prior(cls, train: Rows, rows: Rows, n_classes: int) -> Predictions:

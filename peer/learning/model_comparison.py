@@ -48,7 +48,8 @@ class Comparison:
     """Compares several models and a constant baseline on one test set, with bootstrap confidence
     intervals and paired tests.
 
-    `train` determines the baseline's prediction and the positive class.
+    `train` determines the baseline's prediction and the positive class. `predictions` are those of
+    the models for `test`, if they are already made.
     """
 
     def __init__(
@@ -57,11 +58,12 @@ class Comparison:
         train: Rows,
         test: Rows,
         groups: NDArray[Any] | None = None,
+        predictions: Mapping[str, Predictions] | None = None,
     ) -> None:
         self.classes = next(iter(models.values())).task.target.classes
         self.positive = find_positive_class(train.y) if len(self.classes) == 2 else 0
         self.predictions = {"baseline": Predictions.from_prior(train, test, len(self.classes))}
-        self.predictions |= {
+        self.predictions |= predictions or {
             name: Predictions.from_model(model, test) for name, model in models.items()
         }
         self.values = {

@@ -10,6 +10,7 @@ from typing import Final, TypedDict
 
 import numpy as np
 
+from .adapted_models import AdaptedModel
 from .encoded_dataset import Rows
 from .fitted_models import Classifier, Linear, Model, Regression
 from .metrics import find_positive_class
@@ -64,6 +65,8 @@ def list_coefficients(model: Model, train: Rows) -> list[Coefficient]:
     Binary coefficients refer to the positive class. Multiclass coefficients are relative to their
     mean over the classes.
     """
+    if isinstance(model, AdaptedModel) and model.adaptation.local is None:
+        model = model.adaptation.base
     outputs = model.task.target.classes or (model.task.target.name,)
     if type(model) is Linear and len(outputs) == 2:
         positive = find_positive_class(train.y)

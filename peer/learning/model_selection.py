@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 
 from .encoded_dataset import Rows
 from .fitted_models import Classifier, Model
+from .local_trees import adapt_model
 from .metrics import find_positive_class
 from .personalization import (
     STANDARD_ERRORS,
@@ -77,17 +78,27 @@ class ModelVariants:
         return updated
 
     def get(self, use: str = "shared", class_weight: str = "none", threshold: float = 0.5) -> Model:
-        """Return the "shared" (federated), "personalized", "local" or "best" model, with the class
-        weighting or threshold applied.
+        """Return the "shared" (federated), "personalized", "local", "best" or "auto" model, with
+        the class weighting or threshold applied.
         """
-        use, model = self.best if use == "best" else use, self.shared
+        use = self.resolve(use)
+        model = self.shared
         if use == "personalized":
             model = self._personalized[0]
         elif use == "local":
             model = self._local = self._local or self._fit_local(self.train)
+        elif use == "auto":
+            assert self._adapted is not None
+            model = self._adapted
         if use != "shared":
             model = replace(model, about={**model.about, "variant": use})
         return apply_decision_rule(model, self.train, class_weight, threshold)
+
+    def resolve(self, use: str) -> str:
+        """Return the name of the model that a choice stands for at present."""
+        if use == "best" or (use == "auto" and self._adapted is None):
+            return self.best
+        return use
 
     @cached_property
     def best(self) -> str:
@@ -138,9 +149,17 @@ class ModelVariants:
         return CrossValidation.plan(self.train, len(self.shared.task.target.classes), self._folds)
 
     @cached_property
-    def _personalized(self) -> tuple[Model, Floats]:
+    def _updated(self) -> Model:
         updated = None if self._fit_updated is None else self._fit_updated()
-        return personalize(updated or self.shared, self.train, self._validation)
+        return updated or self.shared
+
+    @cached_property
+    def _personalized(self) -> tuple[Model, Floats]:
+        return personalize(self._updated, self.train, self._validation)
+
+    @cached_property
+    def _adapted(self) -> Model | None:
+        return adapt_model(self._updated, self.get("best"), self.train)
 
 
 def apply_decision_rule(

@@ -5,7 +5,6 @@ Cross-validation chooses the penalty on a path from "no change" through "interce
 local". Nothing is sent, and the result is never served to peers. Classes that the device has hardly
 seen keep their shared probabilities.
 
-Personalized models are recomputed rather than stored, so they cannot go stale or outlive the rows.
 With two classes, a nearly absent class still corrects the intercept, or a site where an outcome is
 rare would keep the network's prevalence.
 """

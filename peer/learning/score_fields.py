@@ -5,7 +5,33 @@ The core holds them for a task's status, so this module imports none of the code
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import Final, TypedDict
+
+import msgspec
+
+MIN_SCORE_GAP: Final = 0.02
+"""The smallest loss of R², AUC or accuracy that is worth telling an owner. Many test rows make
+smaller ones significant too.
+"""
+
+
+def compare_scores(metric: str, first: float, second: float) -> str:
+    """Return a phrase such as "AUC 0.97 against 0.70"."""
+    name = {"r2": "R²", "auc": "AUC"}.get(metric, metric)
+    return f"{name} {first:.2f} against {second:.2f}"
+
+
+class TreeGain(msgspec.Struct, frozen=True):
+    """The test scores of the present model and of `auto`, with `n_rows` training rows."""
+
+    metric: str
+    present: float
+    auto: float
+    is_clear: bool
+    n_rows: int
+
+    def describe(self) -> str:
+        return compare_scores(self.metric, self.auto, self.present)
 
 
 class ErrorMetrics(TypedDict):

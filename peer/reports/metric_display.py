@@ -69,7 +69,7 @@ def list_advice(name: str, assessment: Mapping[str, Any], serving: Mapping[str, 
     command, advice = f"chinwag model use {shlex.quote(name)}", []
     if assessment["better"] and serving["use"] == "shared":
         advice.append(
-            f"The {assessment['better']} model is clearly better on this device's test rows. Run: {command} best"
+            f"The {assessment['better']} model is clearly better on this device's test rows. Run: {command} auto"
         )
     elif assessment["better"] and "served" in assessment:
         # Only a full report compares with the served model.

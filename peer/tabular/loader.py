@@ -6,7 +6,7 @@ arrays stay in the trainer process.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal
@@ -33,6 +33,7 @@ from .io.growing_file_reader import ProgressCallback
 from .io.memory_source import MemorySource
 from .io.source_spec import Source, SourceLike
 from .io.table import Table, process_table, quote_cell, read_table
+from .io.tokenizer import Block
 from .mapping.column_mapping import (
     adapt_to_encoded_table,
     check_distinct_columns,
@@ -50,6 +51,9 @@ Purpose = Literal["training", "scoring", "prediction"]
 """Why rows are read. Only training shares anything about them, and only a prediction needs neither
 a target nor the population.
 """
+
+Reducer = Callable[[NDArray[np.float64]], NDArray[np.float64]]
+"""A function from features (n, d) to the few columns (n, m) that are kept of them."""
 
 
 def read_rows(
@@ -127,6 +131,26 @@ def read_rows_and_table(
     if task.epsilon is not None and not allow_missing:
         check_private_source(Source.parse(source))
     return process_table(source, load, is_growing=is_growing)
+
+
+def read_to_score(
+    task: Task,
+    source: str,
+    mapping: Mapping[str, str],
+    reduce: Reducer,
+    on_progress: ProgressCallback | None = None,
+) -> Rows:
+    """Load the labelled rows of one target, replacing each block's features by `reduce(X)`.
+
+    The features of a long file are thus never in memory together.
+    """
+
+    def load(table: Table) -> Rows:
+        return _load_rows(
+            task, table, mapping, on_progress, allow_missing=True, keep_outliers=True, reduce=reduce
+        )[0]
+
+    return process_table(source, load)
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,6 +243,7 @@ def _load_rows(
     *,
     allow_missing: bool,
     keep_outliers: bool,
+    reduce: Reducer | None = None,
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
 
     inferring, reading = split_progress(on_progress)
@@ -230,14 +255,17 @@ def _load_rows(
     features = FeatureBuilder(task, mapped, allow_missing=allow_missing)
     target = TargetBuilder(task, mapped) if task.has_target else None
     lines = []
+    reduced = []
     for block in mapped.table.blocks(reading):
         lines.append(block.lines)
         features.add(block)
+        if reduce is not None:
+            reduced.append(reduce(features.matrix()))
         if target is not None:
             target.add(block)
     if target is not None:
         target.labels.check()
-    X = features.matrix()
+    X = np.concatenate(reduced) if reduced else features.matrix()
     notes = [*mapped.describe(), *features.notes()]
     y = np.zeros(len(X))
     is_known = np.ones(len(X), dtype=bool)
@@ -402,10 +430,49 @@ def read_to_predict(
 
     If `is_growing` is True, an unterminated last line is ignored.
     """
+    table = open_to_predict(task, source, mapping, is_growing=is_growing)
+    return encode_for_prediction(task, table, mapping, words)
+
+
+def open_to_predict(
+    task: Task, source: SourceLike, mapping: Mapping[str, str], *, is_growing: bool = False
+) -> Table:
+    """Open a table of new rows, which may consist of one column if the task needs no more."""
     names = request_task_columns(task, needs_target=False, has_population=False).names
     only_column = mapping.get(names[0], names[0]) if len(names) == 1 else None
-    table = read_table(source, is_growing=is_growing, only_column=only_column)
-    return encode_for_prediction(task, table, mapping, words)
+    return read_table(source, is_growing=is_growing, only_column=only_column)
+
+
+class PredictionInput:
+    """Maps, derives and encodes the features of an open table, one block at a time.
+
+    `table` has the formats that were inferred from all its rows.
+    """
+
+    def __init__(
+        self,
+        task: Task,
+        table: Table,
+        mapping: Mapping[str, str],
+        words: Sequence[Sequence[str]] = (),
+        on_progress: ProgressCallback | None = None,
+    ) -> None:
+        inferring, self._on_progress = split_progress(on_progress)
+        prepared = prepare_table(task, table, mapping, inferring, purpose="prediction")
+        self.table = prepared.source
+        self._mapped = prepared.mapped
+        self._features = FeatureBuilder(prepared.task, self._mapped, words, allow_missing=True)
+
+    def encode_blocks(self) -> Iterator[tuple[Block, NDArray[np.float64]]]:
+        """Yield each block of `table` with its features of shape (n, d)."""
+        for block in self._mapped.table.blocks(self._on_progress):
+            self._features.add(block)
+            without_derived = Block(block.lines, block.columns[: len(self.table.names)])
+            yield without_derived, self._features.matrix()
+
+    def list_notes(self) -> tuple[str, ...]:
+        """Return the notes on how the blocks so far were read."""
+        return *self._mapped.describe(), *self._features.notes()
 
 
 def encode_for_prediction(
@@ -414,14 +481,10 @@ def encode_for_prediction(
     """Map, derive and encode the features of an open table, and return them with the table and its
     parsing notes.
     """
-    prepared = prepare_table(task, table, mapping, purpose="prediction")
-    mapped = prepared.mapped
-    features = FeatureBuilder(prepared.task, mapped, words, allow_missing=True)
-    for block in mapped.table.blocks():
-        features.add(block)
-    return features.matrix(), replace(
-        prepared.source, notes=(*mapped.describe(), *features.notes())
-    )
+    reader = PredictionInput(task, table, mapping, words)
+    blocks = [X for _, X in reader.encode_blocks()]
+    X = np.concatenate([np.empty((0, len(task.columns))), *blocks])
+    return X, replace(reader.table, notes=reader.list_notes())
 
 
 def read_manual_row(

@@ -172,11 +172,7 @@ def read_split_columns(
             f"{time} does not hold two different dates or numbers.",
             "choose another column for --split-time",
         )
-    is_identifier = {
-        k: IDENTIFIER_NAME.fullmatch(table.names[k])
-        or may_identify_subjects(table.names[k], samples[k])
-        for k in samples
-    }
+    is_identifier = {k: _is_identifier(table.names[k], samples[k]) for k in samples}
     identifiers = [
         table.names[k] for k, sample in samples.items() if is_identifier[k] and _has_repeats(sample)
     ]
@@ -202,6 +198,26 @@ def read_groups(table: Table, is_kept: NDArray[np.bool_], by: str, row_hashes: H
     is_missing = _mark_missing(cells)[is_kept]
     groups[is_missing] = distinguish_duplicates(row_hashes[is_missing])
     return groups
+
+
+def find_subject_column(table: Table, target: str) -> str | None:
+    """Return the first column other than `target` that identifies subjects with several rows."""
+    samples: dict[int, list[str]] = {}
+    for block in table.blocks():
+        samples = samples or {
+            place: []
+            for place, name in enumerate(table.names)
+            if name != target and _is_identifier(name, block.columns[place])
+        }
+        for place, sample in samples.items():
+            sample += block.columns[place]
+        if all(len(sample) >= SAMPLE_ROWS for sample in samples.values()):
+            break
+    return next((table.names[k] for k, sample in samples.items() if _has_repeats(sample)), None)
+
+
+def _is_identifier(name: str, cells: Sequence[str]) -> bool:
+    return bool(IDENTIFIER_NAME.fullmatch(name)) or may_identify_subjects(name, cells)
 
 
 def _mark_missing(cells: Sequence[str]) -> NDArray[np.bool_]:
@@ -273,8 +289,7 @@ def _is_candidate(name: str, cells: Sequence[str]) -> bool:
     """
     texts = [cell for cell in cells[:MIN_DISTINCT] if not cell.replace(".", "", 1).isdigit()]
     return bool(
-        IDENTIFIER_NAME.fullmatch(name)
-        or may_identify_subjects(name, cells)
+        _is_identifier(name, cells)
         or TIME_NAME.fullmatch(name)
         or detect_date_format(texts or [""])
     )

@@ -39,7 +39,7 @@ class ServingChoice(RequestModel, frozen=True):
     predictions. Omitted fields are unchanged.
     """
 
-    use: Literal["shared", "personalized", "local", "best"] | None = None
+    use: Literal["shared", "personalized", "local", "best", "auto"] | None = None
     class_weight: Literal["none", "balanced"] | None = None
     threshold: Annotated[float, msgspec.Meta(gt=0, lt=1)] | None = None
 

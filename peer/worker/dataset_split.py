@@ -9,7 +9,7 @@ changed export date keeps the split.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -25,9 +25,11 @@ from ..learning import holdout
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.errors import DataError
 from ..learning.forecasting.methods import count_training_periods
+from ..learning.local_trees import can_have_trees
 from ..learning.models.forecast import to_keyed_rows, to_rows
 from ..learning.multi_model_tasks.multi_target import select_target
 from ..tabular.io.growing_file_reader import ProgressCallback
+from ..tabular.io.source_spec import SourceLike
 from ..tabular.io.table import Table, read_table
 from ..tabular.loader import read_rows, read_rows_and_table
 from ..tabular.profiling.rare_categories import describe_rare_categories
@@ -37,6 +39,7 @@ from ..tabular.series.series_selection import find_selection
 from ..tabular.train_test_split_keys import (
     SplitColumns,
     choose_hashed_columns,
+    find_subject_column,
     format_split_advice,
     read_groups,
     read_split_columns,
@@ -123,6 +126,7 @@ def load_split(
     release_free_memory()
     suggested: dict[str, str]
     plans = settings.get("plans")
+    rows = _add_subjects(task, rows, table, is_kept, settings)
     test_source = settings.get("test")
     if task.epsilon is not None:
         train, test = _split_independently(rows, table, is_kept, settings)
@@ -163,6 +167,10 @@ def load_split(
             )
         if TAUGHT_COLUMN in table.names:
             is_test &= ~mark_taught(table, is_kept)
+        if columns.times is not None:
+            ranks = np.unique(columns.times, return_inverse=True)[1]
+            sequence = ranks if rows.sequence is None else holdout.tie_groups(ranks, rows.sequence)
+            rows = replace(rows, sequence=sequence)
         # With the training rows first, both parts are slices, and the table is in memory only once.
         rows = rows.take(np.argsort(is_test, kind="stable"))
         n_train = np.count_nonzero(~is_test)
@@ -199,6 +207,26 @@ def load_split(
         groups,
         suggested,
     )
+
+
+def read_related_rows(task: Task, source: SourceLike, mapping: Mapping[str, str]) -> Rows:
+    """Read a task's rows with their `sequence`, and without splitting them. Raises DataError."""
+    rows, table, is_kept = read_rows_and_table(task, source, mapping)
+    return _add_subjects(task, rows, table, is_kept, {"map": mapping})
+
+
+def _add_subjects(
+    task: Task, rows: Rows, table: Table, is_kept: NDArray[np.bool_], settings: ReadSettings
+) -> Rows:
+    """Tie the rows of each subject together for the validation of local trees."""
+    if not can_have_trees(task):
+        return rows
+    target = (settings.get("map") or {}).get(task.target.name, task.target.name)
+    column = settings.get("split_by") or find_subject_column(table, target)
+    if column is None:
+        return rows
+    subjects = read_groups(table, is_kept, column, np.arange(len(rows), dtype=np.uint64))
+    return replace(rows, sequence=holdout.tie_groups(np.arange(len(rows)), subjects))
 
 
 def _split_readings(

@@ -1,17 +1,36 @@
-"""Prediction for every row of a file, shared by `chinwag predict` and the web page."""
+"""Prediction for every row of a file, shared by `chinwag predict` and the web page.
+
+Only one block of rows is in memory at a time.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain, islice
+from typing import NamedTuple
 
 import numpy as np
 
 from ..learning.fitted_models import Classifier, Model, Transformer
-from ..learning.learned_ranges import describe_unlearned_values
+from ..learning.learned_ranges import UnlearnedValues
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.dates.time_zones import add_time_zones
+from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
-from ..tabular.loader import read_to_predict
+from ..tabular.loader import PredictionInput, open_to_predict
+
+
+class PredictedTable(NamedTuple):
+    """The rows of a table with their predictions, as text.
+
+    The file is read as `rows` are taken, which may raise DataError. `notes` is filled after the
+    last row, so that each note stands once and counts the whole file.
+    """
+
+    header: list[str]
+    rows: Iterator[Sequence[str]]
+    style: OutputFormat
+    notes: list[str]
 
 
 def predict_table(
@@ -23,62 +42,70 @@ def predict_table(
     per_target: Sequence[Model] = (),
     *,
     with_probabilities: bool = False,
-) -> tuple[list[str], Iterator[list[str]], OutputFormat, tuple[str, ...]]:
-    """Predict every row of a data file, and return (header, rows, output format, parser warnings)
-    for a copy of it with prediction columns appended.
+    on_progress: ProgressCallback | None = None,
+) -> PredictedTable:
+    """Return a copy of a data file with prediction columns appended, in the format for `target`.
 
     For a multi-target task, `per_target` holds one model per target. `with_probabilities` adds a
     column for each class.
     """
-    X, table = read_to_predict(
-        model.task,
-        source,
-        add_time_zones(mapping, model.about.get("time_zones", {})),
-        model.words(),
-    )
+    mapping = add_time_zones(mapping, model.about.get("time_zones", {}))
+    opened = open_to_predict(model.task, source, mapping)
+    reader = PredictionInput(model.task, opened, mapping, model.words(), on_progress)
+    table = reader.table
     models = per_target or [model]
     style = choose_output_format(
         table, target, form, *(name for each in models for name in each.task.target.classes)
     )
-    added: list[str] = []
-    cells: list[list[str]] = []
+    header = list(table.names)
     for each in models:
-        names, values = format_predictions(each, X, style, with_probabilities)
-        added += [f"{each.task.target.name}_{name}" if per_target else name for name in names]
-        cells = (
-            [left + right for left, right in zip(cells, values, strict=True)] if cells else values
-        )
-    header = [*table.names, *(make_unique_name(name, table.names) for name in added)]
+        prefix = f"{each.task.target.name}_" if per_target else ""
+        names = list_output_names(each, with_probabilities)
+        header += [make_unique_name(prefix + name, table.names) for name in names]
+    notes: list[str] = []
 
-    def rows() -> Iterator[list[str]]:
-        texts = (row for block in table.blocks() for row in zip(*block.columns, strict=True))
-        return ([*map(style.text, text), *cell] for text, cell in zip(texts, cells, strict=True))
+    def predict_blocks() -> Iterator[Iterator[Sequence[str]]]:
+        unlearned = UnlearnedValues(model)
+        for block, X in reader.encode_blocks():
+            unlearned.add(X)
+            columns = [style.texts(cells) for cells in block.columns]
+            for each in models:
+                columns += format_predictions(each, X, style, with_probabilities)
+            yield zip(*columns, strict=True)
+        notes.extend([*reader.list_notes(), *unlearned.describe()])
 
-    notes = (*table.notes, *describe_unlearned_values(model, X))
-    return [style.text(name) for name in header], rows(), style, notes
+    blocks = predict_blocks()
+    first = list(islice(blocks, 1))  # A short file then fails before anything is written.
+    rows = chain.from_iterable(chain(first, blocks))
+    return PredictedTable(list(style.texts(header)), rows, style, notes)
+
+
+def list_output_names(model: Model, with_probabilities: bool) -> list[str]:
+    """Return the names of the columns of `format_predictions`."""
+    if isinstance(model, Transformer):
+        return list(model.outputs)
+    if not isinstance(model, Classifier):
+        return ["prediction"]
+    classes = model.task.target.classes if with_probabilities else ()
+    return ["prediction", "probability", *(f"probability_{label}" for label in classes)]
 
 
 def format_predictions(
     model: Model, X: Floats, style: OutputFormat, with_probabilities: bool
-) -> tuple[list[str], list[list[str]]]:
-    """Run a model on X, and return the output column names and each row's predictions as text.
+) -> list[list[str]]:
+    """Run a model on X, and return each output column as text.
 
     Classifiers also report the predicted class's probability and, on request, that of every class.
     """
-    predictions, classes = model.predict(X), model.task.target.classes
     if isinstance(model, Transformer):
-        return list(model.outputs), [
-            ["" if v != v else style.number(repr(v)) for v in row] for row in predictions.tolist()
-        ]
-    if isinstance(model, Classifier):
-        probabilities = model.predict_proba(X)
-        names = ["prediction", "probability"]
-        numbers = probabilities[range(len(X)), predictions][:, None]
-        if with_probabilities:
-            names += [f"probability_{label}" for label in classes]
-            numbers = np.hstack([numbers, probabilities])
-        rows = zip(predictions.tolist(), numbers.tolist(), strict=True)
-        return names, [
-            [style.text(classes[k]), *(style.number(f"{p:.6g}") for p in row)] for k, row in rows
-        ]
-    return ["prediction"], [[style.number(repr(v))] for v in predictions.tolist()]
+        outputs = model.predict(X).T.tolist()
+        return [["" if v != v else style.number(repr(v)) for v in column] for column in outputs]
+    if not isinstance(model, Classifier):
+        return [[style.number(repr(v)) for v in model.predict(X).tolist()]]
+    predictions, probabilities = model.predict_with_proba(X)
+    numbers = [probabilities[np.arange(len(X)), predictions].tolist()]
+    if with_probabilities:
+        numbers += probabilities.T.tolist()
+    classes = style.texts(model.task.target.classes)
+    labels = [classes[k] for k in predictions.tolist()]
+    return [labels, *([style.number(f"{p:.6g}") for p in column] for column in numbers)]

@@ -7,6 +7,7 @@ and score. Datasets stay in this process.
 from __future__ import annotations
 
 import shlex
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -32,7 +33,8 @@ from ..core.jobs import (
     TrainSecurely,
     UpdateWeights,
 )
-from ..core.model_jobs import PredictNewest, UseModel
+from ..core.model_jobs import PredictNewest, Serving, UseModel
+from ..home.served_files import ServedFile, ServedIndex
 from ..learning.embeddings import find_embedding
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
@@ -67,15 +69,26 @@ from .dataset_registration import (
     identify_budget,
     predict_budget,
 )
-from .dataset_split import DatasetSplit
+from .dataset_split import DatasetSplit, load_split
 from .extension_jobs import run_extension_job
 from .file_inspection import preview_rows, profile_file
 from .last_reads import OpenedRows, get_last_reads
+from .linear_shortfall import suggest_model
 from .multi_model_status import evaluate_submodels, score_submodels
-from .multi_target_prediction import MultiTargetPredictor
 from .prediction import RowPredictor
 from .remembered_headers import restore_header
-from .requests import JobOutput, OpenRows, PreviewRows, ProfileFile, ReadSettings
+from .requests import (
+    JobOutput,
+    ModelRenewed,
+    OpenRows,
+    PreviewRows,
+    ProfileFile,
+    ReadSettings,
+    RenewModel,
+    SuggestModel,
+)
+from .served_answers import answer_query
+from .served_model import ServedModel, read_served_model, store_served_model
 from .serving import ModelServer, select_scored_rows
 from .task_snapshots import TaskSnapshots
 
@@ -240,7 +253,7 @@ class JobRunner:
         self._snapshots = TaskSnapshots(self._snapshot_folder)
         self._runs: dict[bytes, AlgorithmRuns[JobOutput]] = {}
         self._tree_limits: dict[bytes, TreeLimits] = {}
-        self._predictors: dict[bytes, RowPredictor | MultiTargetPredictor] = {}
+        self._predictors: dict[bytes, RowPredictor] = {}
 
     def run(self, job: Job[JobResult], task: bytes, arrays: Arrays) -> JobOutput:
         """Run a job for a task, and return its arrays and its result.
@@ -262,8 +275,12 @@ class JobRunner:
                 return self._train_securely(task, job, arrays)
             case UseModel():
                 return {}, self._use_model(task, job, arrays)
+            case RenewModel():
+                return {}, self._renew_model(task, job, arrays)
             case ProfileFile():
                 return {}, profile_file(job, self._home, self._on_progress)
+            case SuggestModel():
+                return {}, suggest_model(job.task, job.source, job.mapping)
             case PreviewRows():
                 return {}, preview_rows(job, self._home, self._on_progress)
         assert self._home is not None, "this job needs a home folder"
@@ -305,12 +322,24 @@ class JobRunner:
         if isinstance(query, PredictNewest) and query.source:
             query = msgspec.structs.replace(query, source=restore_header(self._home, query.source))
         if task not in self._predictors:
-            self._predictors[task] = _create_predictor(open_built_in_task(job.card), None, {})
-        statistics, weights = split_model_arrays(arrays)
+            self._predictors[task] = RowPredictor(open_built_in_task(job.card))
         predictor = self._predictors[task]
-        if isinstance(predictor, RowPredictor):
-            predictor.set_total(Total.from_arrays(statistics, arrays))
-        return predictor.run_job(query, job.serving, statistics, weights)
+        if not job.is_stored:
+            return predictor.run(query, job.serving, fit_shared_models(predictor, arrays))
+        assert self._home is not None
+        served = read_served_model(ServedFile(self._home, task), predictor.task)
+        if served is None:
+            raise DataError("The stored model has just been deleted.", "try again")
+        if arrays and job.serving.is_plain(predictor.task):
+            served = served.with_shared(fit_shared_models(predictor, arrays)[0])
+        return answer_query(served, query)
+
+    def _renew_model(self, task_id: bytes, job: RenewModel, arrays: Arrays) -> ModelRenewed:
+        assert self._home is not None
+        started = time.process_time()
+        opened = self._predictors[task_id] if job.settings is None else None
+        renew_model(self._home, task_id, job, arrays, opened)
+        return ModelRenewed(time.process_time() - started)
 
     def _open(self, task_id: bytes, job: OpenRows) -> JobOutput:
         source = job.settings["source"]
@@ -416,35 +445,81 @@ def _describe_lacking_rows(task: Task, split: DatasetSplit) -> list[str]:
     return notes
 
 
-def _create_predictor(
-    task: Task, split: DatasetSplit | None, baselines: Mapping[int, Model | None]
-) -> RowPredictor | MultiTargetPredictor:
-    """Create the predictor for a task with one or several targets. `split` holds the local training
-    and test rows, if there are any.
-    """
+def renew_model(
+    home: Path | str,
+    task_id: bytes,
+    job: RenewModel,
+    arrays: Arrays,
+    predictor: RowPredictor | None = None,
+) -> tuple[ServedModel, ServedIndex]:
+    """Derive a task's served model, store it and return it. Without a `predictor`, read the rows.
 
-    def create(served: Task, index: int) -> RowPredictor:
-        if split is None:
-            return RowPredictor(served)
+    If they cannot be read, the stored model is kept. The shared one takes its place if there is
+    none for the owner's present choice.
+    """
+    task = open_built_in_task(job.card)
+    file = ServedFile(home, task_id)
+    problem = job.problem
+    gain = None
+    try:
+        predictor = predictor or _read_predictor(home, task, job.settings)
+    except DataError as error:
+        problem = error.sentence
+        served = _serve_without_rows(file, task, job.basis.serving, arrays)
+    else:
+        shared = fit_shared_models(predictor, arrays)
+        served = predictor.serve(shared, job.basis.serving)
+        before = file.read_index()
+        if before is not None and before.basis.has_settings_of(job.basis):
+            gain = before.gain
+        gain = predictor.measure_gain(shared, job.basis.serving, gain)
+    index = ServedIndex(job.basis, served.first.variant, problem, gain)
+    store_served_model(file, served, index)
+    return served, index
+
+
+def _serve_without_rows(
+    file: ServedFile, task: Task, serving: Serving, arrays: Arrays
+) -> ServedModel:
+    index = file.read_index()
+    stored = read_served_model(file, task)
+    if index and stored and index.basis.serving == serving and stored.first.has_labels:
+        return stored
+    predictor = RowPredictor(task)
+    served = predictor.serve(fit_shared_models(predictor, arrays), serving)
+    # New rows must still be converted to the time zones of the training rows.
+    return served if stored is None else replace(served, conventions=stored.conventions)
+
+
+def fit_shared_models(predictor: RowPredictor, arrays: Arrays) -> Mapping[int, Model]:
+    """Return the shared models in a job's arrays, and tell the predictor their total."""
+    statistics, weights = split_model_arrays(arrays)
+    predictor.set_total(Total.from_arrays(statistics, arrays))
+    return predictor.fit_models(statistics, weights)
+
+
+def _read_predictor(home: Path | str, task: Task, settings: ReadSettings | None) -> RowPredictor:
+    """Create a task's predictor from its file, without a snapshot. Raises DataError."""
+    if settings is None or not settings["source"]:
+        return RowPredictor(task)
+    split = load_split(task, {**settings, "source": restore_header(home, settings["source"])})
+    baselines = TaskDataset(task, split.train, split.test).fit_baselines({})
+    return _create_predictor(task, split, baselines)
+
+
+def _create_predictor(
+    task: Task, split: DatasetSplit, baselines: Mapping[int, Model | None]
+) -> RowPredictor:
+    """Create the predictor for a task with one or several targets."""
+    servers = {}
+    for index, target_task in enumerate(list_target_tasks(task)):
         labelled = split.select_target(task, index)
-        fit_local = partial(fit_local_model, list_target_tasks(task)[index])
         if task.has_target and labelled.train:
-            server = ModelServer(
+            fit_local = partial(fit_local_model, target_task)
+            servers[index] = ModelServer(
                 labelled, fit_local, baselines.get(index), has_clusters=bool(task.clusters)
             )
-        else:
-            server = None
-        return RowPredictor(
-            served, labelled.train, labelled.test or None, baselines.get(index), server
-        )
-
-    if not task.extra_targets:
-        return create(task, 0)
-    return MultiTargetPredictor(
-        task,
-        split.train if split else None,
-        [create(each, k) for k, each in enumerate(list_target_tasks(task))],
-    )
+    return RowPredictor(task, split.train, baselines, servers)
 
 
 def _count_classes(task: Task, rows: Rows) -> dict[str, int]:

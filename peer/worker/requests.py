@@ -17,6 +17,9 @@ from ..core.jobs import Job, JobDone, JobResult, RowsOpened
 from ..core.model_jobs import ModelQuery
 
 if TYPE_CHECKING:
+    from protocol.cards.tasks import Task
+
+    from ..home.served_files import Basis
     from ..learning.trees.privacy_limits import TreeLimits
     from ..tabular.series.forecast_proposal import ForecastChoices
     from .media_review import Review
@@ -71,6 +74,25 @@ class OpenRows(Job[RowsOpened], frozen=True, kw_only=True):
     """True if the read validates the owner's choice, for which earlier rows never stand in."""
 
 
+class ModelRenewed(JobResult, frozen=True):
+    """The CPU time that a renewal took."""
+
+    cpu_s: float
+
+
+class RenewModel(Job[ModelRenewed], frozen=True):
+    """Store the served variant of the model in the arrays `statistics/…` and `weights/…`.
+
+    The rows are read with `settings`, or are the task's opened ones if that is None. `problem` says
+    why those are an earlier snapshot.
+    """
+
+    card: bytes
+    basis: Basis
+    settings: ReadSettings | None
+    problem: str | None = None
+
+
 class MappedTask(Struct, frozen=True):
     """A task with the column mapping by which it reads a file."""
 
@@ -110,6 +132,21 @@ class PreviewRows(Job[RowsPreviewed], frozen=True):
     """Show three rows of a file as a task would encode them."""
 
     card: bytes
+    source: str
+    mapping: Mapping[str, str]
+
+
+class ModelSuggested(JobResult, frozen=True):
+    """A model that suits a file better than a new task's, if there is one, and the evidence."""
+
+    model: str | None = None
+    reason: str = ""
+
+
+class SuggestModel(Job[ModelSuggested], frozen=True):
+    """Check whether the linear model of a drafted task falls short on its author's file."""
+
+    task: Task
     source: str
     mapping: Mapping[str, str]
 

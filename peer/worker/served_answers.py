@@ -1,106 +1,157 @@
-"""Prediction, evaluation and export for a task with several targets, each of which is served like
-an ordinary task.
+"""The queries that need only the served model: predictions, their input form and exports.
+
+Rows that the user enters are not stored.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import cast
+from collections import deque
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+from typing import Any
 
 import msgspec
+import numpy as np
 
+from protocol.cards.multi_model_tasks import list_target_tasks
 from protocol.cards.tasks import Task
-from protocol.tensors import Arrays
 
 from ..core.jobs import JobResult
 from ..core.model_jobs import (
     DescribeForm,
+    ExportModel,
+    FilePredicted,
+    ModelExported,
     ModelQuery,
     PredictFile,
     Prediction,
     PredictNewest,
     PredictRow,
     RowPredicted,
-    Serving,
     TargetPrediction,
+    Values,
 )
-from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
-from ..learning.fitted_models import Model
-from ..learning.multi_model_tasks.submodel_selection import select_models
-from ..learning.score_fields import Assessment
-from .prediction import RowPredictor, are_arrays_equal, write_predictions
-from .serving import get_target_serving
+from ..learning.export.formats import serialize_model
+from ..learning.fitted_models import Classifier, Model, Transformer
+from ..learning.learned_ranges import describe_unlearned_values
+from ..learning.stats.sufficient_statistics import Floats
+from ..tabular.encoding.encoders import add_conventions
+from ..tabular.io.output_format import write_table
+from ..tabular.loader import PredictionInput, open_to_predict, read_manual_row
+from .file_prediction import predict_table
+from .served_model import ServedModel
 
 
-class MultiTargetPredictor:
-    """Runs prediction, evaluation and export jobs for a task with several target columns, using one
-    model per target.
-    """
-
-    def __init__(self, task: Task, train: Rows | None, predictors: Sequence[RowPredictor]) -> None:
-        self._task, self._train, self._predictors = task, train, predictors
-        self._statistics: Arrays = {}
-        self._models: dict[int, Model] = {}
-
-    def run_job(
-        self,
-        query: ModelQuery[JobResult],
-        serving: Serving,
-        statistics: Arrays,
-        weights: Arrays | None,
-    ) -> JobResult:
-        """Answer a query. Predictions cover all target columns. A report or export covers the
-        query's target, which defaults to the first.
-        """
-        models = self._fit_models(statistics)
-        indices = {model.task.target.name: index for index, model in models.items()}
-        settings = msgspec.structs.asdict(serving)
-        servings = {index: Serving(**get_target_serving(settings, index)) for index in models}
-
-        def run(index: int) -> JobResult:
-            return self._predictors[index].run(query, servings[index], models[index])
-
-        match query:
-            case DescribeForm():
-                return RowPredictor(self._task, self._train).describe_form(models[min(models)])
-            case PredictFile():
-                served = [
-                    self._predictors[index].select(model, servings[index])
-                    for index, model in models.items()
-                ]
-                mapping = RowPredictor(self._task, self._train).add_conventions(query.mapping)
-                return write_predictions(served[0], query, mapping, served)
-            case PredictRow() | PredictNewest():
-                results = {name: cast(RowPredicted, run(index)) for name, index in indices.items()}
-                targets = [
-                    TargetPrediction(name, each.now, each.alone) for name, each in results.items()
-                ]
-                first = msgspec.structs.replace(next(iter(results.values())), targets=targets)
-                if 0 in models:
-                    return first
-                return msgspec.structs.replace(first, now=Prediction(), alone=None)
-        name = query.target or self._task.target.name
-        if name not in indices:
-            raise DataError(
-                f"{self._task.name} has no model for {name!r}.",
-                f"choose one of the targets {', '.join(indices)}",
+def answer_query(served: ServedModel, query: ModelQuery[JobResult]) -> JobResult:
+    """Answer a query. Predictions cover all targets, and an export covers the query's target."""
+    match query:
+        case DescribeForm():
+            return served.form
+        case PredictRow():
+            return predict_values(served, query.values)
+        case PredictNewest():
+            return predict_last_row(
+                served, query.source, query.mapping, is_growing=query.is_growing
             )
-        return run(indices[name])
+        case PredictFile():
+            return _predict_file(served, query)
+        case ExportModel():
+            return _export(served, query)
+    raise TypeError(f"a model cannot answer {type(query).__name__}")
 
-    def assess(
-        self, statistics: Arrays, weights: Arrays | None, *, is_settled: bool
-    ) -> Assessment | None:
-        """Summarize the scores of the first target for status output, or return None if it has no
-        model or no test rows.
-        """
-        model, server = self._fit_models(statistics).get(0), self._predictors[0].server
-        if model is not None and server is not None:
-            return server.assess(model, is_settled=is_settled)
-        return None
 
-    def _fit_models(self, statistics: Arrays) -> dict[int, Model]:
-        if not are_arrays_equal(self._statistics, statistics):
-            self._models = select_models(self._task, statistics, self._train)
-            self._statistics = statistics
-        return self._models
+def find_target(task: Task, trained: Collection[int], name: str | None) -> int:
+    """Return the index of the target `name`, by default the first. Raises DataError unless it is
+    among those that are `trained`.
+    """
+    tasks = list_target_tasks(task)
+    indices = {tasks[index].target.name: index for index in trained}
+    name = name or task.target.name
+    if name not in indices:
+        raise DataError(
+            f"{task.name} has no model for {name!r}.",
+            f"choose one of the targets {', '.join(indices)}",
+        )
+    return indices[name]
+
+
+def predict_values(served: ServedModel, values: Values) -> RowPredicted:
+    """Predict one entered row with the served model and the local baseline. Raises DataError for an
+    invalid value.
+    """
+    model = served.first.model
+    mapping = add_conventions({}, served.conventions)
+    X, notes = read_manual_row(model.task, values, model.words(), mapping)
+    return _predict_row(served, X, notes, with_baseline=True)
+
+
+def predict_last_row(
+    served: ServedModel, source: str, mapping: Mapping[str, str], *, is_growing: bool
+) -> RowPredicted:
+    """Predict the last row of a file. Raises DataError if the file is unusable or empty."""
+    model = served.first.model
+    table = open_to_predict(model.task, source, mapping, is_growing=is_growing)
+    blocks = PredictionInput(model.task, table, mapping, model.words()).encode_blocks()
+    last = deque((X[-1:] for _, X in blocks if len(X)), maxlen=1)
+    if not last:
+        raise DataError("There is no row to predict for yet.")
+    return _predict_row(served, last[0], [], with_baseline=False)
+
+
+def _predict_row(
+    served: ServedModel, X: Floats, notes: Sequence[str], *, with_baseline: bool
+) -> RowPredicted:
+    answers = []
+    for target in served.targets.values():
+        alone = None
+        if with_baseline and target.baseline is not None:
+            alone = _predict(target.baseline, X, target.baseline_margin)
+        now = _predict(target.model, X, target.margin)
+        answers.append(TargetPrediction(target.model.task.target.name, now, alone))
+    notes = [*notes, *describe_unlearned_values(served.first.model, X)]
+    targets = answers if served.task.extra_targets else msgspec.UNSET
+    if 0 not in served.targets:
+        return RowPredicted(served.first.variant, Prediction(), None, notes, targets)
+    return RowPredicted(served.first.variant, answers[0].now, answers[0].alone, notes, targets)
+
+
+def _predict(model: Model, X: Floats, margin: float | None) -> Prediction:
+    prediction = model.predict(X)[0]
+    if isinstance(model, Classifier):
+        classes = model.task.target.classes
+        chances = dict(zip(classes, model.predict_proba(X)[0].tolist(), strict=True))
+        answer = Prediction(answer=classes[int(prediction)], chances=chances)
+        if model.regions is None:
+            return answer
+        is_unfamiliar = bool(model.regions.find_unfamiliar(model.filled(X))[0])
+        return msgspec.structs.replace(answer, unfamiliar=is_unfamiliar)
+    if isinstance(model, Transformer):
+        made = dict(zip(model.outputs, map(to_json_number, prediction), strict=True))
+        return Prediction(made=made)
+    return Prediction(answer=to_json_number(prediction), margin=margin)
+
+
+def _predict_file(served: ServedModel, query: PredictFile) -> FilePredicted:
+    """Copy the query's file with prediction columns appended."""
+    mapping = add_conventions(query.mapping, served.conventions)
+    models = [target.model for target in served.targets.values()]
+    per_target = models if served.task.extra_targets else []
+    table = predict_table(
+        models[0], query.source, mapping, query.out, "file", per_target, with_probabilities=True
+    )
+    count = write_table(query.out, table.header, table.rows, table.style)
+    return FilePredicted(served.first.variant, count, table.notes)
+
+
+def _export(served: ServedModel, query: ExportModel) -> ModelExported:
+    target = served.targets[find_target(served.task, served.targets, query.target)]
+    card = {**target.model.describe(), **query.count}
+    content = serialize_model(target.model, query.format, card, served.conventions)
+    Path(query.out).write_bytes(content)
+    return ModelExported(target.variant)
+
+
+def to_json_number(value: Any) -> float | None:
+    """Convert a number to a JSON-compatible float, or to None if it is not finite."""
+    return float(value) if np.isfinite(value) else None

@@ -12,17 +12,21 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
+from protocol.model_registry import KINDS
+
 from ..learning.embeddings import find_embedding
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier, Model
+from ..learning.local_trees import adapt_model, sample_rows
 from ..learning.metrics import compute_diagnostics
 from ..learning.model_comparison import Comparison
 from ..learning.model_diagnostics import list_coefficients
 from ..learning.model_selection import ModelVariants
 from ..learning.models import fit
 from ..learning.personalization import has_all_classes
-from ..learning.score_fields import Assessment, RareClass
+from ..learning.score_fields import Assessment, RareClass, TreeGain
+from ..learning.tree_gain import is_gain_current, measure_tree_gain
 from ..learning.unsent_statistics import Total
 from .dataset_split import DatasetSplit
 
@@ -74,7 +78,25 @@ class ModelServer:
         variants = self._get_variants(shared)
         if use == "shared" and self._has_clusters:
             return variants.cluster_default
-        return variants.best if use == "best" else use
+        return variants.resolve(use)
+
+    def measure_gain(self, shared: Model, use: str, known: TreeGain | None) -> TreeGain | None:
+        """Compare the variant `use` with `auto` on samples of the rows, unless the `known` result
+        still holds. Return None without test rows.
+        """
+        train = self.split.train
+        test = sample_rows(self.split.test)
+        if not test:
+            return None
+        present = self.select(shared, {"use": use})
+        if known is not None and is_gain_current(known, present, train, test):
+            return known
+        if use != "best" and KINDS[shared.task.model].is_one_sum:
+            adapted = ModelVariants(shared, sample_rows(train), self._fit_local).get("auto")
+        else:
+            # Choosing the base of an iterative model would train it five more times.
+            adapted = adapt_model(shared, present, train) or present
+        return measure_tree_gain(present, adapted, train, test)
 
     def assess(self, shared: Model, *, is_settled: bool) -> Assessment | None:
         """Score the federated model against the local model and a constant baseline, or return None
@@ -127,20 +149,24 @@ class ModelServer:
             return "local"
         return None
 
-    def report(self, shared: Model, serving: Mapping[str, Any]) -> dict[str, Any]:
+    def report(
+        self, shared: Model, serving: Mapping[str, Any], *, with_auto: bool = False
+    ) -> dict[str, Any]:
         """Return an evaluation report that compares the local-only, federated and personalized
         models on this device's test rows, which must exist.
 
-        It includes diagnostic plot data for the model that is selected for predictions.
+        It includes diagnostic plot data for the model that is selected for predictions. The trees
+        of `auto` are fitted only if they are served, or `with_auto`.
         """
         variants = self._get_variants(shared)
         served = self._choose_variant(shared, serving["use"])
-        models = {name: variants.get(**{**serving, "use": name}) for name in VARIANTS}
+        names = (*VARIANTS, "auto") if with_auto or served == "auto" else VARIANTS
+        models = {name: variants.get(**{**serving, "use": name}) for name in names}
         comparison = Comparison(models, self.split.train, self.split.test, self.split.test_groups)
         rivals = VARIANTS[::-1] if has_all_classes(shared, self.split.train) else VARIANTS[:0:-1]
         better = next((name for name in rivals if comparison.judge(name, served) == "better"), None)
         return {
-            **self._summarize(comparison, served, ("baseline", *VARIANTS), better),
+            **self._summarize(comparison, served, ("baseline", *names), better),
             "served": served,
             "default": self._choose_variant(shared, "shared"),
             "suggested_split": self.split.suggested,

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 use_option = click.option(
     "--use",
     type=click.Choice(VARIANTS),
-    help="Model that this device serves for the tasks accepted this way (default: best at a prompt, otherwise shared).",
+    help="Model that this device serves for the tasks accepted this way (default: auto at a prompt, otherwise shared).",
 )
 
 
@@ -155,13 +155,13 @@ def allow(
 
 
 def propose_best_model(out: CommandOutput, limits: GrantLimits, *, is_sure: bool) -> GrantLimits:
-    """Return the limits with the best model as the served one, if the owner is at a prompt and has
+    """Return the limits with the auto model as the served one, if the owner is at a prompt and has
     not chosen another. The default of scripts stays the shared model.
     """
     if limits.use is not None or is_sure or not out.is_terminal:
         return limits
     out.print_info(BEST_MODEL_NOTE)
-    return limits._replace(use="best")
+    return limits._replace(use="auto")
 
 
 @click.command(cls=Command, short_help="Revoke a device's standing consent.")
@@ -233,7 +233,7 @@ def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool
         f"Accept similar requests from {name} in future without asking?", default=False
     ):
         return
-    body: dict[str, Any] = {"like": request_id, "use": "best"}
+    body: dict[str, Any] = {"like": request_id, "use": "auto"}
     if terms.updates is not None and not terms.trees:
         body["trees"] = click.confirm(
             "Also boosted trees and k-means, which often reveal single rows?", default=False

@@ -24,6 +24,7 @@ from ...client.models import (
     load_stored_model,
     open_model_servers,
     select_target_model,
+    store_chosen_model,
 )
 from ...client.task_lookup import has_saved_task, load_saved_task, open_data_sources
 from ...local_api.api_client import ControlError, Exit
@@ -63,10 +64,11 @@ def use_model(task: str, **choices: Any) -> None:
     personalized  the shared model, corrected on this device's training rows
     local         a model of this device's training rows only
     best          whichever of these wins in cross-validation on those rows
+    auto          best, plus local trees where they clearly help (recommended)
     mixture       for a forecast, the shared model mixed with simple forecasts
 
     The choice is local and sends nothing. Class weights and the threshold change the predicted
-    class, not the probabilities. If you publish predictions, those of a personalized or local model
+    class, not the probabilities. If you publish predictions, those of any other model
     reveal more about your rows than those of the shared one.
     """
     from ...home.config import TaskTable
@@ -101,11 +103,9 @@ def use_model(task: str, **choices: Any) -> None:
             "While no cluster fits this device, a model of its own rows takes its place, except with predict --use shared."
         )
     served = None
-    if (
-        table.serving != TaskTable().serving
-        and find_published_result(saved, task_id, card) is not None
-    ):
-        stored = load_stored_model(out.home, task)
+    has_model = find_published_result(saved, task_id, card) is not None
+    if has_model and table.serving != TaskTable().serving:
+        stored = load_stored_model(out.home, task, table.use)
         servers = open_model_servers(out.home, stored, table.serving)
         abouts = {
             shared.task.target.name: server.select(shared, serving).about
@@ -115,11 +115,13 @@ def use_model(task: str, **choices: Any) -> None:
         lines += _describe_choices(stored, abouts, table.serving)
     if table != before:
         sources.save_table(task_id, card.name, table, is_name_taken=False)
+        if has_model:
+            store_chosen_model(out.home, task)
     out.print_result(
         {
             "task": card.name,
             **table.serving,
-            "served": served if table.use == "best" else table.use,
+            "served": served if table.use in ("best", "auto") else table.use,
         },
         *lines,
     )
@@ -139,7 +141,7 @@ def _describe_choices(
             lines.append(
                 f"These settings do not apply to {name}, because this device has no labels for it."
             )
-        elif serving["use"] == "best":
+        elif serving["use"] in ("best", "auto") and abouts[name].get("variant") != "auto":
             suffix = f" for {name}" if stored.per_target else ""
             lines.append(
                 f"Cross-validation currently chooses the {abouts[name].get('variant', 'shared')} model{suffix}."
@@ -193,7 +195,6 @@ def export(
 
     None of these files contains executable code, so they are safe to open.
     """
-    from ...client.training_rows import load_conventions
     from ...home.atomic_files import write_atomic
     from ...learning.export.formats import list_derived_inputs, list_encoded_inputs, serialize_model
     from ...reports.card_html import render_model_card
@@ -221,7 +222,7 @@ def export(
         load_served_model(out.home, task, resolve_variant(use, personalized)), column
     )
     card = _build_model_card(stored, out.home)
-    content = serialize_model(stored.model, form, card, load_conventions(stored))
+    content = serialize_model(stored.model, form, card, stored.conventions)
     readable_by_others = 0o666 & ~_read_umask()
     write_atomic(target, content, readable_by_others)
     write_atomic(
@@ -246,6 +247,8 @@ def export(
     )
     if not out.is_json:
         out.note(f"model: {stored.about()}")
+        if stored.fallback_note:
+            out.note(stored.fallback_note)
         if card["variant"] == "shared":
             warning = ""
         else:

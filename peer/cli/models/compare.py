@@ -28,8 +28,8 @@ LEGEND: Final = "* marks the served model, and brackets hold 95 % intervals. The
     help="Metric to show (default: AUC, accuracy or R²).",
 )
 def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> None:
-    """Show the baseline, local, shared and personalized scores of all accepted tasks, with one
-    table per dataset.
+    """Show the baseline, local, shared, personalized and auto scores of all accepted tasks, with
+    one table per dataset.
 
     Tasks in one table have the same test rows. A model is called better or worse than the local one
     only if a paired test supports it. Nothing is sent, and the daemon need not run.
@@ -117,7 +117,7 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
     from ...client.sources import resolve_source
     from ...worker.serving import require_test_rows
 
-    stored = load_stored_model(home, reference)
+    stored = load_stored_model(home, reference, use=None)
     table, task = stored.table, stored.task
     if source is not None and resolve_source(source) not in (
         table.source,
@@ -135,7 +135,7 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
     else:
         rules = rules or ([] if table.split == "dataset" else [f"drawn for {task.name}"])
     for model, server, serving in [each for each in servers if each[1].split.test] or servers:
-        report = require_test_rows(server, task.name).report(model, serving)
+        report = require_test_rows(server, task.name).report(model, serving, with_auto=True)
         target = model.task.target.name
         count = plural(report["test_rows"], "test row") + (
             f" labelled for {target}" if task.extra_targets else ""
@@ -172,6 +172,7 @@ def _format_table(
             "local",
             "shared",
             "personalized",
+            "auto",
             "served vs local",
         ]
     ]
@@ -186,7 +187,7 @@ def _format_table(
         for metric in metrics:
             cells = [
                 format_estimate(scores[name][metric]) + "*" * (name == report["served"])
-                for name in rows[0][4:7]
+                for name in rows[0][4:8]
             ]
             labels = [report["name"], report["model"]] if metric == metrics[0] else ["", ""]
             baseline = format_number(scores["baseline"][metric]["value"])

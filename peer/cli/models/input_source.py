@@ -4,9 +4,16 @@ from __future__ import annotations
 
 import shutil
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
+from typing import Final
+
+from ...tabular.io.source_spec import Source
+from ...terminal.output import CommandOutput
+
+MIN_PROGRESS_BYTES: Final = 5_000_000
+"""File size from which progress is shown. Predicting it takes about a second."""
 
 
 @contextmanager
@@ -28,3 +35,14 @@ def open_source(source: str, sheet: str | None = None) -> Iterator[str]:
         with path.open("wb") as file:
             shutil.copyfileobj(sys.stdin.buffer, file)
         yield join_sheet_source(str(path), sheet)
+
+
+def show_progress(
+    out: CommandOutput, verb: str, source: str
+) -> AbstractContextManager[Callable[[float], None] | None]:
+    """Return a context with a callback for the fraction read, or with None for a short file."""
+    parsed = Source.parse(source)
+    stamp = parsed.stat()
+    if stamp is None or stamp[1] < MIN_PROGRESS_BYTES:
+        return nullcontext()
+    return out.progress(f"{verb} {parsed.label}")

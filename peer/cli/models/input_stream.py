@@ -15,7 +15,6 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from itertools import chain, islice
 from pathlib import Path
 from queue import Empty, Queue
@@ -30,6 +29,7 @@ from ...tabular.io.output_format import OutputFormat, write_table
 from ...tabular.mapping.column_mapping import ColumnMismatch
 from ...terminal.output import CommandOutput
 from ...text.formatting import escape_unprintable, plural
+from ...worker.file_prediction import PredictedTable
 
 PAUSE_S: Final = 0.25
 """Silence after which the first lines are answered. A program that writes a whole table rarely
@@ -63,21 +63,7 @@ arrays and markup.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class PredictedTable:
-    """The rows of a table with their predictions, as text. They are read lazily, so they must be
-    used before the next prediction.
-    """
-
-    header: list[str]
-    rows: Iterator[list[str]]
-    style: OutputFormat
-    notes: tuple[str, ...]
-
-
-PredictSource = Callable[
-    [str], tuple[list[str], Iterator[list[str]], OutputFormat, tuple[str, ...]]
-]
+PredictSource = Callable[[str], PredictedTable]
 """`predict_table` with all arguments but the source."""
 
 Predict = Callable[[bytes], PredictedTable]
@@ -101,8 +87,10 @@ def answer_standard_input(
 
     def predict(content: bytes) -> PredictedTable:
         path.write_bytes(content)
-        header, rows, style, notes = predict_source(join_sheet_source(str(path), sheet))
-        return PredictedTable(header, rows, style, notes)
+        table = predict_source(join_sheet_source(str(path), sheet))
+        # A batch must fail before any of it is written. As JSON, its rows take little memory.
+        encoded = list(map(json.dumps, table.rows))
+        return table._replace(rows=map(json.loads, encoded))
 
     with tempfile.TemporaryDirectory(prefix="chinwag-") as folder:
         path = Path(folder) / "standard input"
@@ -115,7 +103,7 @@ def write_rows(
     out: CommandOutput,
     target: str,
     header: Sequence[str],
-    rows: Iterable[list[str]],
+    rows: Iterable[Sequence[str]],
     style: OutputFormat,
 ) -> int:
     """Write rows to a file or to standard output ("-"), there as JSON lines with --json. Return

@@ -37,7 +37,7 @@ from ...media.losses import describe_losses
 from ...tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
 from ...tabular.io.table import read_table
 from ...terminal.output import CommandOutput
-from ...worker.file_prediction import format_predictions
+from ...worker.file_prediction import format_predictions, list_output_names
 from ..datasets.media import load_with_spinner, obtain_task_encoder, show_progress, update_table
 from .input_source import open_source
 from .input_stream import write_rows
@@ -72,13 +72,13 @@ class _PredictionColumns:
     is_for_reader: bool
 
     def list_names(self) -> list[str]:
-        X = self.model.fill[None]
-        names, _ = format_predictions(self.model, X, self.style, self.with_probabilities)
+        names = list_output_names(self.model, self.with_probabilities)
         return [*names, "unfamiliar"] if self.model.task.is_classification else names
 
     def format(self, vectors: Sequence[NDArray[np.int16]]) -> list[list[str]]:
         X = np.array(vectors) / VECTOR_UNITS
-        _, lines = format_predictions(self.model, X, self.style, self.with_probabilities)
+        columns = format_predictions(self.model, X, self.style, self.with_probabilities)
+        lines = [list(cells) for cells in zip(*columns, strict=True)]
         if not self.model.task.is_classification:
             return lines
         if self.model.regions is None:

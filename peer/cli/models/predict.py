@@ -5,7 +5,7 @@ network.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -43,6 +43,7 @@ from .long_recordings import window_option
 if TYPE_CHECKING:
     from ...learning.encoded_dataset import Rows
     from ...learning.fitted_models import Model
+    from ...learning.metrics import Predictions
     from .media_prediction import MediaModel
 
 MAX_CONFUSION_CLASSES = 12
@@ -117,7 +118,7 @@ def predict(
     """
     from ...client.training_rows import build_input_mapping, restore_input_header
     from ...worker.file_prediction import predict_table
-    from .input_source import open_source
+    from .input_source import open_source, show_progress
     from .input_stream import answer_standard_input, write_rows
 
     out = get_output()
@@ -166,12 +167,16 @@ def predict(
             answer_standard_input(out, predict_source, sheet)
         else:
             with open_source(file, sheet) as source:
-                header, rows, style, notes = predict_source(
-                    restore_input_header(out.home, loaded, source)
+                # A progress display would mix with rows on the same terminal.
+                progress = (
+                    nullcontext() if target == "-" else show_progress(out, "Predicting", source)
                 )
-                for note in notes:
-                    out.note(note)
-                count = write_rows(out, target, header, rows, style)
+                with progress as on_progress:
+                    named = restore_input_header(out.home, loaded, source)
+                    table = predict_source(named, on_progress=on_progress)
+                    count = write_rows(out, target, table.header, table.rows, table.style)
+            for note in table.notes:
+                out.note(note)
     if target != "-":
         result = {
             "task": loaded.task.name,
@@ -245,13 +250,14 @@ def evaluate(
     rows that were not used for training, and a warning says how many of this device's training rows
     it has.
     """
+    from ...client.file_scores import predict_labelled_file
     from ...client.training_rows import (
         build_input_mapping,
         count_training_rows,
         restore_input_header,
     )
     from ...tabular.loader import read_rows
-    from .input_source import open_source
+    from .input_source import open_source, show_progress
 
     out = get_output()
     loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
@@ -269,18 +275,19 @@ def evaluate(
     media = _open_media_model(out, loaded, text, encoder, sheet)
     opened = open_source(file, sheet) if media is None else media.open_labelled(file)
     with opened as source, explain_missing_inputs(loaded, file):
-        rows = read_rows(
-            loaded.task,
-            restore_input_header(out.home, loaded, source),
-            build_input_mapping(loaded),
-            allow_missing=True,
-        )
-        n_trained = (
-            count_training_rows(out.home, loaded, rows, source) if loaded.task.has_target else 0
-        )
+        named = restore_input_header(out.home, loaded, source)
+        mapping = build_input_mapping(loaded)
+        if loaded.task.has_target:
+            with show_progress(out, "Scoring", source) as on_progress:
+                rows, predictions = predict_labelled_file(loaded.model, named, mapping, on_progress)
+            value = loaded.model.score_predictions(rows.y, predictions.predicted)
+            n_trained = count_training_rows(out.home, loaded, rows, source)
+        else:
+            rows = read_rows(loaded.task, named, mapping, allow_missing=True)
+            value = loaded.model.score(rows)
+            n_trained = 0
     for note in rows.notes:
         out.note(note)
-    value = loaded.model.score(rows)
     result: dict[str, Any] = {
         "task": loaded.task.name,
         "metric": loaded.metric,
@@ -298,7 +305,7 @@ def evaluate(
             "For scores on the held-out rows, run: chinwag compare"
         )
     if loaded.task.is_classification:
-        is_correct = loaded.model.predict(rows.X) == rows.y
+        is_correct = predictions.predicted == rows.y
         table = [["class", "rows", "right"]]
         result["classes"] = {}
         for index, label in enumerate(loaded.task.target.classes):
@@ -307,14 +314,16 @@ def evaluate(
             table.append([label, f"{count:,}", f"{100 * hits / count:.0f} %" if count else "–"])
         lines += align_columns(table)
     if loaded.task.has_target:
-        fields, details = _evaluate_predictions(loaded.model, rows)
+        fields, details = _evaluate_predictions(loaded.model, rows, predictions)
         result = result | fields | {"variant": loaded.model.about.get("variant", "shared")}
         lines = lines + details
     out.print_result(result, *lines)
     _note_model(out, loaded)
 
 
-def _evaluate_predictions(model: Model, rows: Rows) -> tuple[dict[str, Any], list[str]]:
+def _evaluate_predictions(
+    model: Model, rows: Rows, predictions: Predictions
+) -> tuple[dict[str, Any], list[str]]:
     """Score a model on labelled rows, and return its metrics and diagnostics both as JSON fields
     and as lines of text.
     """
@@ -322,7 +331,8 @@ def _evaluate_predictions(model: Model, rows: Rows) -> tuple[dict[str, Any], lis
     from ...learning.model_comparison import Comparison
     from ...learning.validation import validate_risks
 
-    comparison, classes = Comparison({"model": model}, rows, rows), model.task.target.classes
+    comparison = Comparison({"model": model}, rows, rows, predictions={"model": predictions})
+    classes = model.task.target.classes
     metrics = comparison.describe("model")
     baseline = comparison.describe("baseline")
     verdict = comparison.judge("model", "baseline")
@@ -384,10 +394,10 @@ def _note_model(out: CommandOutput, loaded: StoredModel | ExportedModel) -> None
     from ...client.task_lookup import describe_model_caveat
     from ..tasks.status import describe_waiting_classes
 
-    if isinstance(loaded, StoredModel) and (
-        caveat := describe_model_caveat(loaded.saved, loaded.task_id, loaded.task)
-    ):
-        click.echo(escape_unprintable(caveat), err=True)
+    if isinstance(loaded, StoredModel):
+        caveat = describe_model_caveat(loaded.saved, loaded.task_id, loaded.task)
+        for warning in filter(None, (caveat, loaded.fallback_note)):
+            click.echo(escape_unprintable(warning), err=True)
     if out.is_json:
         return
     out.note(f"model: {loaded.about()}")

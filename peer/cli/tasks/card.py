@@ -30,7 +30,6 @@ from ...drafting.rules import FLAGS, apply_rules
 from ...drafting.task_request import NewTarget, NewTask
 from ...home.config import Home, load_default_privacy
 from ...home.default_updates import load_default_updates
-from ...learning.trees.privacy_limits import suggest_tree_model
 from ...local_api.api_client import Control, ControlError, Exit
 from ...tabular.new_task_request import propose_card, with_secure_aggregation
 from ...terminal.output import CommandOutput
@@ -49,7 +48,7 @@ from .schema import (
     parse_ranges,
     split_values,
 )
-from .tree_options import check_own_tree_limits, recommend_trees
+from .tree_options import check_own_tree_limits, offer_better_model
 
 if TYPE_CHECKING:
     from ...web.responses import Task as TaskSummary
@@ -127,6 +126,9 @@ def draft_card(
             # Its error says how to add a second class.
             infer_schema(out, source, chosen, min_classes=2)
         raise
+    better = offer_better_model(out, draft.task, options, source, table.mapping)
+    if better is not None:
+        return draft_card(out, control, name, source, replace(chosen, model=better))
     if options.is_interactive and _ask_to_wait(out, draft.task, options, network):
         options = replace(
             options, expected=tuple(member.id for member in network.members if member.is_current)
@@ -135,8 +137,6 @@ def draft_card(
 
     check_own_tree_limits(out, draft.task)
     request = draft.request.to_json()
-    if options.model is None and suggest_tree_model(request):
-        out.print_info(*recommend_trees([draft.task.model]))
     if draft.task.epsilon is not None:
         from ...learning.differential_privacy.error_forecast import (
             describe_expected_error,

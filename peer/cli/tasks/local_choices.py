@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 SPLIT_FIELDS: Final = frozenset({"test", "holdout", "split_by", "split_time"})
 
-BEST_MODEL_NOTE: Final = "This device will predict with the best of the shared, personalized and local models (change this with --use)."
+BEST_MODEL_NOTE: Final = "This device will predict with the best of the shared, personalized and local models, plus local trees where they help (auto; change this with --use)."
 
 
 def add_local_choices(
@@ -33,7 +33,7 @@ def add_local_choices(
     """
     is_prompted = out.is_terminal and not chosen.is_sure
     if is_prompted and card.target and card.decision != "accepted" and "use" not in fields:
-        fields["use"] = "best"
+        fields["use"] = "auto"
         out.print_info(BEST_MODEL_NOTE)
     is_joining = card.decision in (None, "offered") and not is_dry_run
     # A validated task trains on all rows, unless the owner chooses a split.

@@ -68,7 +68,7 @@ def describe_served_model(task: TaskStatus, scores: ModelReport) -> list[str]:
         model = "serves the shared model of an earlier revision; the scores are the local model's"
     elif scores.served == "shared" and task.peers == 1:
         model = "serves the local model until there is a shared one"
-    elif serving.use == "best":
+    elif serving.use in ("best", "auto") and scores.served != "auto":
         model += " (chosen as the best)"
     if serving.threshold != PLAIN_SERVING["threshold"]:
         model += f", with threshold {serving.threshold:g}"

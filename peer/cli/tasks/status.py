@@ -115,9 +115,11 @@ def _describe_scores(task: TaskStatus, served: ModelReport | None) -> tuple[str,
     if served is not None:
         details = describe_served_model(task, served)
         if task.serving and task.assessment:
-            details += list_advice(
-                task.name, unwrap_response(task.assessment), unwrap_response(task.serving)
-            )
+            assessment = unwrap_response(task.assessment)
+            if task.auto_gain:  # This replaces the advice that has no number.
+                details.append(f"{task.auto_gain.text} Run: {task.auto_gain.next}")
+                assessment = assessment | {"better": None}
+            details += list_advice(task.name, assessment, unwrap_response(task.serving))
         return format_served_score(served), details
     result = format_task_scores(task)
     if task.now is None or serves_shared_model(task):

@@ -34,6 +34,8 @@ from protocol.model_registry import KINDS, PACKAGE_NAME
 from protocol.wire import WireError
 
 from ...text.install_advice import format_install_command
+from ..adapted_models import FORM as ADAPTED_FORM
+from ..adapted_models import Adaptation, AdaptedModel
 from ..encoded_dataset import InputConventions
 from ..errors import DataError
 from ..fitted_models import REGIONS, Classifier, Model, form_of
@@ -82,6 +84,11 @@ def serialize_model(
         raise DataError(
             f"A forecast needs Chinwag to compute its features, so it cannot be written as {form}.",
             "--format safetensors",
+        )
+    if isinstance(model, AdaptedModel) and form in ("skops", "lightgbm"):
+        raise DataError(
+            f"The format {form} cannot hold the local adaptation of the auto model.",
+            "--format onnx, or --use shared",
         )
     if model.task.package is not None:
         card = {**card, "package": model.task.package}
@@ -146,7 +153,7 @@ def load(path: Path) -> Model:
         arrays, text = READERS.get(path.suffix, _read_safetensors)(path)
         card = json.loads(text[:MAX_CARD_BYTES])
         _require_package(path, card)
-        return _build_model(card, arrays)
+        return build_model(_build_task(card), card, _select_about(card), arrays)
     except OSError as error:
         raise DataError(
             f"{path} cannot be read: {error.strerror or error}.",
@@ -182,13 +189,8 @@ def _require_package(path: Path, card: Card) -> None:
         )
 
 
-def _build_model(card: Card, arrays: Mapping[str, Floats]) -> Model:
-    """Reconstruct a fitted model from the JSON metadata (`card`) and parameter arrays of a model
-    file, and check that it can predict.
-    """
-    form = _model_classes()[card.get("shared_form", card["form"])]
-    task = _build_task(card)
-    fill = np.array([c["fill"] for c in card["columns"]], dtype=np.float64)
+def _select_about(card: Card) -> dict[str, Any]:
+    """Return the entries of a model card that do not define the task."""
     known = (
         "model",
         "form",
@@ -201,7 +203,41 @@ def _build_model(card: Card, arrays: Mapping[str, Floats]) -> Model:
         "classes",
         "definitions",
     )
-    about = {name: value for name, value in card.items() if name not in known}
+    return {name: value for name, value in card.items() if name not in known}
+
+
+def build_model(
+    task: Task, card: Card, about: dict[str, Any], arrays: Mapping[str, Floats]
+) -> Model:
+    """Reconstruct a fitted model from the JSON metadata (`card`) and parameter arrays of a model
+    file, and check that it can predict.
+    """
+    if card["form"] == ADAPTED_FORM:
+        shared = _build_part(task, card, arrays, "shared")
+        base = _build_part(task, card, arrays, "base")
+        model = Adaptation.restore(shared, base, arrays).build_model(about)
+    else:
+        fill = np.array([c["fill"] for c in card["columns"]], dtype=np.float64)
+        model = _instantiate(task, card, about, {**arrays, "fill": fill})
+    if task.forecast is None:  # A forecast model checks its own shape.
+        # Detect mismatched shapes now rather than at prediction time.
+        model.predict(np.zeros((1, len(task.columns))))
+    return model
+
+
+def _build_part(task: Task, card: Card, arrays: Mapping[str, Floats], part: str) -> Model:
+    """Reconstruct one of the two models inside an adapted one."""
+    prefix = f"{part}."
+    own = {name.removeprefix(prefix): arrays[name] for name in arrays if name.startswith(prefix)}
+    entry = card["parts"][part]
+    return _instantiate(task, entry, _select_about(entry), own)
+
+
+def _instantiate(
+    task: Task, card: Card, about: dict[str, Any], arrays: Mapping[str, Floats]
+) -> Model:
+    form = _model_classes()[card.get("shared_form", card["form"])]
+    fill = arrays["fill"]
     about.pop(REGIONS, None)
     regions = restore_regions(arrays, len(task.columns))
     if regions is not None:
@@ -215,11 +251,7 @@ def _build_model(card: Card, arrays: Mapping[str, Floats]) -> Model:
         about,
         **{name: a.astype(bool) if name.startswith("is_") else a for name, a in rest.items()},
     )
-    model = restore_correction(model, arrays) if "shared_form" in card else model
-    if task.forecast is None:  # A forecast model checks its own shape.
-        # Detect mismatched shapes now rather than at prediction time.
-        model.predict(np.zeros((1, len(task.columns))))
-    return model
+    return restore_correction(model, arrays) if "shared_form" in card else model
 
 
 def _model_classes() -> dict[str, type[Model]]:
@@ -268,7 +300,8 @@ def _restore_tuple(value: Any) -> Any:
 # Writers and readers
 
 
-def _arrays(model: Model) -> dict[str, Floats]:
+def list_arrays(model: Model) -> dict[str, Floats]:
+    """Return the arrays that a model file holds."""
     arrays = model.arrays()
     if model.regions is not None:
         arrays = arrays | model.regions.arrays()
@@ -278,7 +311,7 @@ def _arrays(model: Model) -> dict[str, Floats]:
 def _write_safetensors(model: Model, card: Card) -> bytes:
     from safetensors.numpy import save
 
-    return save(_arrays(model), metadata={CARD: json.dumps(card, ensure_ascii=False)})
+    return save(list_arrays(model), metadata={CARD: json.dumps(card, ensure_ascii=False)})
 
 
 def _read_safetensors(path: Path) -> tuple[dict[str, Floats], str]:
@@ -294,7 +327,7 @@ def _read_safetensors(path: Path) -> tuple[dict[str, Floats], str]:
 def _write_npz(model: Model, card: Card) -> bytes:
     file = io.BytesIO()
     text = np.frombuffer(json.dumps(card, ensure_ascii=False).encode(), dtype=np.uint8)
-    np.savez(file, allow_pickle=False, **_arrays(model), **{CARD: text})
+    np.savez(file, allow_pickle=False, **list_arrays(model), **{CARD: text})
     return file.getvalue()
 
 

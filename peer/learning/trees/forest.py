@@ -198,21 +198,21 @@ class Forest:
         )
         nodes = zeros + self._roots
         for _ in range(self._depth):
-            columns = _look_up(self._column, nodes)
+            columns = look_up(self._column, nodes)
             is_right = (
-                np.take_along_axis(values, columns, axis=1) > _look_up(self._threshold, nodes)
+                np.take_along_axis(values, columns, axis=1) > look_up(self._threshold, nodes)
             ).astype(np.int64)
             if len(self._flags):
-                is_right = is_right + _look_up(
+                is_right = is_right + look_up(
                     self._flags,
-                    _look_up(self._flag_start, nodes) + np.take_along_axis(codes, columns, axis=1),
+                    look_up(self._flag_start, nodes) + np.take_along_axis(codes, columns, axis=1),
                 )
-            nodes = _look_up(self._left, nodes) + is_right
-        margins: Floats = _look_up(self._values, nodes) @ self._to_outputs
+            nodes = look_up(self._left, nodes) + is_right
+        margins: Floats = look_up(self._values, nodes) @ self._to_outputs
         return margins
 
 
-def _look_up(table: NDArray[Any], indices: Any) -> Any:
+def look_up(table: NDArray[Any], indices: Any) -> Any:
     """Look up indices in a constant array, whether they are a NumPy array or a proxy array for ONNX
     export.
     """

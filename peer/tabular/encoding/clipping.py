@@ -8,6 +8,7 @@ rejected.
 
 from __future__ import annotations
 
+from collections import Counter
 from shlex import quote
 from typing import Final
 
@@ -45,33 +46,41 @@ def describe_heavy_clipping(
     return f"{share:.0%} of the values of {name} are outside its range, {low:g} to {high:g}. They are clipped, which distorts the result."
 
 
+def count_beyond_range(task: Task, column: Column, values: Floats) -> Counter[tuple[str, str]]:
+    """Count the values beyond the range that the task declares, by side and formatted edge."""
+    low, high = column_bounds(task, column)
+    if low is None or high is None:
+        return Counter()
+    below = "below", _format_value(column, low)
+    above = "above", _format_value(column, high)
+    return Counter({below: int((values < low).sum()), above: int((values > high).sum())})
+
+
+def describe_beyond_range(column: Column, counts: Counter[tuple[str, str]]) -> list[str]:
+    """Return the notes on prediction inputs beyond a declared range, which the model clips."""
+    return [
+        f"{column.origin}: {_format_count(count)} {side} {edge}, where the task's range ends."
+        for (side, edge), count in counts.items()
+        if count
+    ]
+
+
 def clip_to_range(
-    task: Task, column: Column, values: Floats, *, has_unit: bool = True, is_model: bool = False
+    task: Task, column: Column, values: Floats, *, has_unit: bool = True
 ) -> list[str]:
     """Clip a column's values in place to the range that the task declares, and return warnings
     about the clipped values.
 
     Raises DataError if most values are out of range, unless the task has noise: a filter could
-    leave one row to decide that. For prediction inputs (`is_model`), it only warns, because the
-    model clips them.
+    leave one row to decide that.
     """
     low, high = column_bounds(task, column)
     if low is None or high is None:
         return []
-    below, above = values < low, values > high
-    is_beyond = below | above
+    is_beyond = (values < low) | (values > high)
     if not is_beyond.any():
         return []
-    sides = (
-        (int(below.sum()), "below", _format_value(column, low)),
-        (int(above.sum()), "above", _format_value(column, high)),
-    )
-    violations = [(count, side, edge) for count, side, edge in sides if count]
-    if is_model:
-        return [
-            f"{column.origin}: {_format_count(count)} {side} {edge}, where the task's range ends."
-            for count, side, edge in violations
-        ]
+    counts = count_beyond_range(task, column, values)
     usual = np.nanquantile(values, TYPICAL_QUANTILES)
     if has_unit or (low <= usual[0] and usual[1] <= high):
         other = None
@@ -91,7 +100,8 @@ def clip_to_range(
     np.clip(values, low, high, out=values)
     notes = [
         f"{column.origin}: {_format_count(count)} {side} the task's range, clipped to {edge}."
-        for count, side, edge in violations
+        for (side, edge), count in counts.items()
+        if count
     ]
     if other is None:
         return notes

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from shlex import quote
 from typing import Any, Final
@@ -25,7 +26,7 @@ from ..mapping.column_request import list_feature_columns
 from ..mapping.mapped_table import MappedTable, Recoder
 from ..mapping.unit_conversion import guess_unit_from_range
 from ..profiling.number_format_inference import CellExamples
-from .clipping import clip_to_range
+from .clipping import clip_to_range, count_beyond_range, describe_beyond_range
 from .encoders import HOURS, build_encoders, collect_conventions
 
 _CATEGORY: Final = Text(MAX_CATEGORY_BYTES)
@@ -83,22 +84,22 @@ class FeatureBuilder:
         self._invalid: dict[str, CellExamples] = {}
         """Invalid cells that were tolerated as missing, per numeric column."""
         self._range_notes: list[str] = []
-        """Notes on out-of-range values that were tolerated."""
+        """Notes on training values that were clipped to a declared range."""
+        self._beyond_range: list[Counter[tuple[str, str]]] = [Counter() for _ in task.columns]
 
     def matrix(self) -> Floats:
-        """Return all rows added so far as a feature matrix of shape (n, d). This frees the buffers,
-        so call it only once.
-        """
+        """Return the rows added since the last call as a feature matrix of shape (n, d)."""
         X = np.empty((sum(map(len, self._values[0])), len(self._values)))
         for k, parts in enumerate(self._values):
             np.concatenate(parts, out=X[:, k])
-            parts.clear()
+            del parts[1:]
         if self._task.has_private_sums:
             for k, column in enumerate(self._task.columns):
+                if self._allow_missing:
+                    self._beyond_range[k].update(count_beyond_range(self._task, column, X[:, k]))
+                    continue
                 has_unit = self._mapped.has_unit(column.origin)
-                self._range_notes += clip_to_range(
-                    self._task, column, X[:, k], has_unit=has_unit, is_model=self._allow_missing
-                )
+                self._range_notes += clip_to_range(self._task, column, X[:, k], has_unit=has_unit)
         return X
 
     def texts(self) -> tuple[tuple[str, ...], ...]:
@@ -118,6 +119,8 @@ class FeatureBuilder:
             for name, seen in self._invalid.items()
         ]
         notes += self._range_notes
+        for column, counts in zip(self._task.columns, self._beyond_range, strict=True):
+            notes += describe_beyond_range(column, counts)
         for _, encoder in self._encoders:
             notes += encoder.notes(self._task.name, is_model=self._allow_missing)
         return notes

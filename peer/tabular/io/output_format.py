@@ -67,6 +67,12 @@ class OutputFormat:
             return f"'{cell}"
         return cell
 
+    def texts(self, cells: Sequence[str]) -> Sequence[str]:
+        """Apply `text` to a column, examining each distinct cell once."""
+        if not self.is_safe or all(self.text(cell) == cell for cell in set(cells)):
+            return cells
+        return list(map(self.text, cells))
+
     def number(self, value: str) -> str:
         """Apply the output's decimal separator to a formatted number."""
         return value.replace(".", self.decimal)

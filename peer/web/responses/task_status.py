@@ -95,6 +95,19 @@ class Assessment(ResponseModel, frozen=True):
     default: str
 
 
+class AutoGain(ResponseModel, frozen=True):
+    """The test scores of the served model and of the variant `auto`, which is clearly better.
+
+    `text` says so, and `next` is the command that serves it.
+    """
+
+    metric: str
+    served: float
+    auto: float
+    text: str
+    next: str
+
+
 class Serving(ResponseModel, frozen=True):
     """The model variant, class weighting and decision threshold with which this device makes
     predictions for a task.
@@ -346,6 +359,7 @@ class TaskStatus(ResponseModel, frozen=True):
     classes: ClassCoverage | UnsetType = UNSET
     cluster: str | UnsetType = UNSET
     suspect_cells: list[SuspectCell] | UnsetType = UNSET
+    auto_gain: AutoGain | UnsetType = UNSET
     is_worse_than_local: bool | UnsetType = UNSET
     forecast: ForecastSummary | UnsetType | None = UNSET
     submodels: Submodels | UnsetType | None = UNSET

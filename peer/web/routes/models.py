@@ -101,6 +101,12 @@ class ModelReport(Assessment, frozen=True):
     residuals: list[list[float]]
 
 
+class StoredState(ResponseModel, frozen=True):
+    """Whether the device has a stored model for the owner's present settings."""
+
+    is_stored: bool
+
+
 def _describe_count(daemon: Daemon, request: Request) -> dict[str, float | bool]:
     """Return the numbers of devices and rows in an open task's status, as model card fields."""
     task_id, card = resolve_task(daemon, request)
@@ -150,6 +156,13 @@ def routes(daemon: Daemon) -> list[Route]:
         daemon.tables.save(task, card["name"], table)
         return Serving(table.use, table.class_weight, table.threshold)
 
+    async def renew(request: Request) -> StoredState:
+        """Wait until the stored model is renewed, if that is due. The daemon also does this by
+        itself, and before every prediction.
+        """
+        task, _ = resolve_task(daemon, request)
+        return StoredState(await daemon.served_models.refresh(task) is not None)
+
     async def export(request: Request, query: ExportFormat) -> Response:
         """Download the served model. A personalized or local model is fitted to this device's rows
         and may reveal them.
@@ -181,6 +194,7 @@ def routes(daemon: Daemon) -> list[Route]:
         json_route("GET", "/models", list_families, command=None),
         json_route("GET", "/models/{id}/report", report, ModelReport, command="chinwag compare"),
         json_route("POST", "/models/{id}/use", use, command="chinwag model use"),
+        json_route("POST", "/models/{id}/renew", renew, command="chinwag predict"),
         json_route("GET", "/models/{id}/export", export, BINARY, command="chinwag model export"),
         json_route(
             "POST",

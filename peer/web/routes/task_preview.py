@@ -30,6 +30,7 @@ from ...learning.multi_model_tasks.consent_text import describe_structure
 from ...learning.trees.privacy_limits import TREE_ADVICE, suggest_tree_model
 from ...local_api.api_client import ControlError, Exit
 from ...text.user_messages import get_error_message
+from ...worker.requests import ModelSuggested, SuggestModel
 from ..noise_forecast import NoiseForecast, forecast_noise
 from ..requests import RequestModel
 from ..responses import Member, ResponseModel
@@ -58,7 +59,7 @@ class PlanRequest(RequestModel, frozen=True):
     `expected` holds the ids of the members to wait for. `clusters` takes the values of --clusters,
     and `extra_targets` names further columns of the default data file to predict. `noise` turns on
     differential privacy. `is_interactive` applies the defaults for an author who reviews the
-    result, such as automatic bins.
+    result, such as automatic bins, and bases the recommendation on the default data file.
     """
 
     card: NewTask
@@ -113,7 +114,33 @@ class Plan(ResponseModel, frozen=True):
     forecast: NoiseForecast | None
 
 
+class _Recommender:
+    """Checks drafts on the default data file. The page sends one after each change of its form, so
+    the last result is kept.
+    """
+
+    def __init__(self, daemon: Daemon) -> None:
+        self._daemon = daemon
+        self._basis: object = None
+        self._suggested = ModelSuggested()
+
+    async def find(self, task: Task) -> Recommendation | None:
+        profile = (await self._daemon.data_file.get_profile())["data"]
+        source = self._daemon.sources.load_defaults().source
+        if profile is None or source is None or task.epsilon is not None or task.has_submodels:
+            return None
+        basis = (profile, task.model, task.columns, task.target, task.definitions, task.uses_ledger)
+        if basis != self._basis:
+            job = SuggestModel(task, source, profile["said"]["map"])
+            self._suggested = await self._daemon.read_file(job)
+            self._basis = basis
+        model = self._suggested.model
+        return None if model is None else Recommendation(model, self._suggested.reason)
+
+
 def routes(daemon: Daemon) -> list[Route]:
+    recommender = _Recommender(daemon)
+
     async def plan(request: Request, params: PlanRequest) -> Plan:
         """Choose the privacy mode and start condition of a proposed task, and preview it. Nothing
         is created.
@@ -129,6 +156,9 @@ def routes(daemon: Daemon) -> list[Route]:
         card = msgspec.to_builtins(draft.request)
         enforce_tree_limits(daemon, task)
         trees = suggest_tree_model(card)
+        recommendation = Recommendation(trees, f"{TREE_ADVICE}.") if trees else None
+        if params.is_interactive:
+            recommendation = await recommender.find(task)
         record = derive_task_record(task)
         removal = describe_removal(task)
         return Plan(
@@ -141,7 +171,7 @@ def routes(daemon: Daemon) -> list[Route]:
             warnings=list(draft.warnings),
             members=msgspec.convert(status["members"], list[Member]),
             update_policies=describe_update_policies(task.quorum),
-            recommendation=Recommendation(trees, f"{TREE_ADVICE}.") if trees else None,
+            recommendation=recommendation,
             forecast=await _forecast(daemon, task, is_interactive=params.is_interactive),
         )
 

@@ -17,7 +17,7 @@ def test_clearly_worse_shared_model_is_a_warning_with_its_remedy():
     assert status["is_worse_than_local"]
     assert status["warning"].startswith("Earlier. ")
     assert "0.11 against 0.99" in status["warning"].plain
-    assert status["warning"].endswith("chinwag model use 'my pumps' best")
+    assert status["warning"].endswith("chinwag model use 'my pumps' auto")
 
 
 @pytest.mark.parametrize(

@@ -5,12 +5,16 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from peer.core.model_jobs import Serving
 from peer.learning.errors import DataError
 from peer.learning.local_statistics import compute_statistics, converge_locally
 from peer.learning.models import fit
 from peer.learning.training.local_baseline import fit_local_baseline
 from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
+from peer.worker.dataset_split import DatasetSplit
 from peer.worker.prediction import RowPredictor
+from peer.worker.served_answers import predict_last_row, predict_values
+from peer.worker.serving import ModelServer
 from protocol.cards.tasks import Column
 from protocol.model_registry import KINDS, MODELS
 
@@ -29,6 +33,14 @@ def make_rows_and_statistics(task, source):
     return rows, compute_statistics(task, rows) | {"starter": np.array(1.0)}
 
 
+def serve(task, statistics, train=None, test=None, baseline=None, weights=None):
+    servers = {}
+    if test is not None and task.has_target:
+        servers[0] = ModelServer(DatasetSplit(train, train, test), fit_local=None)
+    predictor = RowPredictor(task, train, {0: baseline}, servers)
+    return predictor.serve(predictor.fit_models(statistics, weights), Serving())
+
+
 def test_form_has_one_field_per_source_column_with_typical_values(make_task, make_file):
     task = make_task((Column("temp", True, unit="°C"), *TEXTS, *DATES))
     lines = [
@@ -38,8 +50,7 @@ def test_form_has_one_field_per_source_column_with_typical_values(make_task, mak
     rows, statistics = make_rows_and_statistics(
         task, make_file("temp,ward,came,fault\n" + "\n".join(lines))
     )
-    predictor = RowPredictor(task, rows)
-    temp, ward, came = predictor.describe_form(predictor.fit_model(statistics, None)).columns
+    temp, ward, came = serve(task, statistics, rows).form.columns
     assert (temp.name, temp.kind, temp.unit, temp.low, temp.high, temp.usual) == (
         "temp",
         "number",
@@ -83,11 +94,8 @@ def test_classifier_returns_federated_and_baseline_probabilities(make_task, make
     _, others = make_rows_and_statistics(
         task, make_file("temp,fault\n" + "21,hot\n23,hot\n11,warm\n13,warm\n" * 5, "others.csv")
     )
-    predictor = RowPredictor(task, here, None, fit(task, mine))
-    result = predictor.predict_values(
-        predictor.fit_model({name: (mine[name] + others[name]) / 2 for name in mine}, None),
-        {"temp": 22},
-    )
+    pooled = {name: (mine[name] + others[name]) / 2 for name in mine}
+    result = predict_values(serve(task, pooled, here, baseline=fit(task, mine)), {"temp": 22})
     assert (result.alone.answer, result.now.answer) == ("warm", "hot")
     assert result.alone.chances["hot"] == 0
     assert result.now.chances["hot"] > 0.99
@@ -104,15 +112,12 @@ def test_regressor_returns_error_margin(make_task, make_file):
         make_file("temp,gas\n" + "\n".join(f"{k},{2 * k + k % 11}" for k in range(11)), "test.csv"),
         {},
     )
-    predictor = RowPredictor(task, rows, test)
-    result = predictor.predict_values(predictor.fit_model(statistics, None), {"temp": 50})
+    result = predict_values(serve(task, statistics, rows, test), {"temp": 50})
     assert result.now.answer == pytest.approx(100, abs=0.01)
     assert result.now.margin == pytest.approx(8, abs=0.01)
     assert result.alone is None
     assert (
-        RowPredictor(task, rows, test.take(np.arange(3)))
-        .predict_values(fit(task, statistics), {})
-        .now.margin
+        predict_values(serve(task, statistics, rows, test.take(np.arange(3))), {}).now.margin
         is None
     )
 
@@ -123,21 +128,20 @@ def test_model_is_cached_for_unchanged_statistics(make_task, make_file):
         task, make_file("temp,fault\n1,no\n2,yes\n3,no\n4,yes\n")
     )
     predictor = RowPredictor(task)
-    model = predictor.fit_model(statistics, None)
+    model = predictor.fit_models(statistics, None)
     assert (
-        predictor.fit_model({name: np.array(value) for name, value in statistics.items()}, None)
+        predictor.fit_models({name: np.array(value) for name, value in statistics.items()}, None)
         is model
     )
-    assert predictor.fit_model(statistics | {"rows": np.array(8.0)}, None) is not model
+    assert predictor.fit_models(statistics | {"rows": np.array(8.0)}, None) is not model
 
 
 def test_transformer_returns_named_outputs(make_task, make_file):
     task = make_task(("color",), model="categories")
     rows, statistics = make_rows_and_statistics(task, make_file("color,x\ngreen,1\nred,2\nred,3\n"))
-    predictor = RowPredictor(task, rows)
-    model = predictor.fit_model(statistics, None)
-    assert predictor.describe_form(model).columns[0].texts == ["green", "red"]
-    assert predictor.predict_values(model, {"color": "red"}).now.made == {
+    model = serve(task, statistics, rows)
+    assert model.form.columns[0].texts == ["green", "red"]
+    assert predict_values(model, {"color": "red"}).now.made == {
         "color_green": 0,
         "color_red": 1,
     }
@@ -156,13 +160,12 @@ def test_every_model_family_predicts_entered_row(make_task, make_file, model):
     )
     statistics = {**statistics, "starter": np.array(1.0)}
     weights = fit_local_baseline(task, rows, statistics) if "weights" in task.parts else None
-    predictor = RowPredictor(task, rows, rows)
-    shared = predictor.fit_model(statistics, weights)
-    assert [column.name for column in predictor.describe_form(shared).columns] == [
+    shared = serve(task, statistics, rows, rows, weights=weights)
+    assert [column.name for column in shared.form.columns] == [
         "temp",
         "rpm",
     ]
-    result = predictor.predict_values(shared, {"temp": words[1], "rpm": words[0]}).now
+    result = predict_values(shared, {"temp": words[1], "rpm": words[0]}).now
     if task.has_target:
         assert result.answer == ("yes" if task.is_classification else pytest.approx(3, abs=0.3))
     else:
@@ -178,16 +181,13 @@ def test_last_complete_row_of_file_is_predicted(make_task, make_file):
     _, statistics = make_rows_and_statistics(
         task, make_file("temp,gas\n" + "\n".join(f"{k},{2 * k}" for k in range(20)))
     )
-    predictor = RowPredictor(task)
-    model = predictor.fit_model(statistics, None)
+    model = serve(task, statistics)
     file = make_file("temp,gas\n1,2\n30,\n4", "log.csv")
-    assert predictor.predict_last_row(model, file, {}, is_growing=True).now.answer == pytest.approx(
+    assert predict_last_row(model, file, {}, is_growing=True).now.answer == pytest.approx(
         60, abs=0.01
     )
-    assert predictor.predict_last_row(
+    assert predict_last_row(
         model, make_file("temp,gas\n30,1\n4,", "now.csv"), {}, is_growing=False
     ).now.answer == pytest.approx(8, abs=0.01)
     with pytest.raises(DataError):
-        predictor.predict_last_row(
-            model, make_file("temp,gas\n", "empty.csv"), {}, is_growing=False
-        )
+        predict_last_row(model, make_file("temp,gas\n", "empty.csv"), {}, is_growing=False)

@@ -14,10 +14,8 @@ from peer.relay.home_assistant import build_discovery_messages
 from peer.relay.prediction_publisher import _format_prediction
 from peer.worker.dataset_split import DatasetSplit
 from peer.worker.jobs import fit_local_model
-from peer.worker.multi_target_prediction import MultiTargetPredictor
 from peer.worker.prediction import RowPredictor
 from peer.worker.serving import ModelServer
-from protocol.cards.multi_model_tasks import list_target_tasks
 
 from ..learning.multi_model_tasks.test_submodels import (
     AUTO,
@@ -32,16 +30,17 @@ from ..learning.multi_model_tasks.test_submodels import (
 def test_other_targets_are_published_when_the_first_has_no_model():
     task = make_task(extra_targets=EXTRA)
     statistics = train_cohort(task, [label_site(task, k, [False, True, True]) for k in range(3)])
-    predictor = MultiTargetPredictor(task, None, list(map(RowPredictor, list_target_tasks(task))))
+    predictor = RowPredictor(task)
+    shared = predictor.fit_models(statistics, None)
     query = PredictRow({"a": 200, "b": 400, "c": 300})
-    payload = _format_prediction(predictor.run_job(query, Serving(), statistics, None))
+    payload = _format_prediction(predictor.run(query, Serving(), shared))
     assert payload["answer"] is None
     assert {name: each["answer"] for name, each in payload["targets"].items()} == {
         "ill": "yes",
         "z": pytest.approx(-3, abs=0.01),
     }
     with pytest.raises(DataError, match="no model for 'y'"):
-        predictor.run_job(ExportModel("json", "unused", {}), Serving(), statistics, None)
+        predictor.run(ExportModel("json", "unused", {}), Serving(), shared)
 
 
 def test_target_name_is_escaped_in_its_sensor_template():

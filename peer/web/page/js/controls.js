@@ -64,7 +64,8 @@ export const createSelect = (id, options, selected, onchange) =>
 
 /** The models that a device can serve, as options of a drop-down list. */
 export const VARIANTS = [
-	["best", "The best for its rows (recommended)"],
+	["auto", "Auto: the best, plus local trees (recommended)"],
+	["best", "The best of the three below"],
 	["shared", "The shared model"],
 	["personalized", "The shared model, personalized"],
 	["local", "A model of its own rows only"],

@@ -61,7 +61,7 @@ export function renderModelDownload(task) {
 		"Use the model elsewhere",
 		target.length > 0 && renderField("Target", target),
 		renderField("File format", format),
-		task.serving.use !== "shared" && h("p", {}, "A personalized or local model may reveal your rows to whoever you give it to."),
+		task.serving.use !== "shared" && h("p", {}, "A personalized, local or auto model may reveal your rows to whoever you give it to."),
 		h("div", {}, actionButton("Download the model", "The model was saved.", () => downloadModel(task, format.value, target.value), { class: "button plain" })),
 	);
 }

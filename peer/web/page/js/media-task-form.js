@@ -38,7 +38,7 @@ function renderTerms({ card, source, total, notes }, onBack) {
 			throw new Error("There is already a task with this name. Choose another.");
 		const id = await publish(await plan.getCard());
 		isRetry = true;
-		await accept(id, { source, use: "best" });
+		await accept(id, { source, use: "auto" });
 		await refresh(); // Otherwise Home would first show the new task as a request.
 		form = null;
 		location.hash = "#/";

@@ -48,19 +48,27 @@ function getServingFields(id, serving) {
 	return (servingFields = { key, use, balanced, threshold, button: actionButton("Apply", "The choice was saved.", apply, { class: "button plain" }) });
 }
 
+/** Say what the auto model would gain over the one in use, with a button that serves it. */
+export function renderAutoGain({ id, auto_gain: gain }) {
+	if (!gain) return null;
+	const button = actionButton("Use the auto model", "This device now answers with the auto model.", () => setServing(id, { use: "auto" }), { class: "button plain" });
+	return h("div", { class: "advice" }, h("p", {}, gain.text), button);
+}
+
 /** Render the form that selects the served model and its decision rule. `report` is undefined until it has loaded. */
-export function renderServing({ id, serving, assessment }, card, report) {
+export function renderServing({ id, serving, assessment, auto_gain: gain }, card, report) {
 	const { positive, rare_class: rare, better } = report ?? assessment ?? {};
 	const { use, balanced, threshold, button } = getServingFields(id, serving);
 	const hasRule = serving.class_weight !== "none" || serving.threshold !== 0.5;
 	return renderSection(
 		"Which model answers",
-		better && report && h("p", { class: "trouble" }, `The ${better} model is clearly better on your test rows than the one in use.`),
+		renderAutoGain({ id, auto_gain: gain }),
+		better && !gain && report && h("p", { class: "trouble" }, `The ${better} model is clearly better on your test rows than the one in use.`),
 		rare &&
 			!hasRule &&
 			h("p", { class: "trouble" }, `“${rare.name}” is rare (${digits.format(100 * rare.share)} %). To miss it less often, weight the classes.`),
 		renderField("This device answers with", use),
-		report && serving.use === "best" && h("p", {}, `Cross-validation on your training rows chose the ${report.served} model.`),
+		report && serving.use !== report.served && ["best", "auto"].includes(serving.use) && h("p", {}, `Cross-validation on your training rows chose the ${report.served} model.`),
 		card.classes.length > 0 && h("label", { class: "tick" }, balanced, "Weight all classes equally"),
 		positive && renderField(`Or answer “${positive}” when its probability exceeds`, threshold),
 		h("div", {}, button),

@@ -173,13 +173,14 @@ function createModelChoice({ card, columns }) {
 	};
 	function recommend(recommendation) {
 		advice.hidden = !recommendation || select.value !== card.model;
-		if (advice.hidden || advice.hasChildNodes()) return;
+		if (advice.hidden || advice.firstChild?.textContent === recommendation.reason) return;
 		const onclick = () => {
 			select.value = recommendation.model;
 			select.focus();
 			select.dispatchEvent(new Event("change", { bubbles: true }));
 		};
-		advice.append(h("p", {}, recommendation.reason), h("button", { type: "button", class: "button plain", onclick }, "Use boosted trees"));
+		const label = isBoosted(recommendation.model) ? "Use boosted trees" : "Use a neural network";
+		advice.replaceChildren(h("p", {}, recommendation.reason), h("button", { type: "button", class: "button plain", onclick }, label));
 	}
 	return { elements: [renderField("Model", select), advice], select, getFamily, apply, recommend };
 }

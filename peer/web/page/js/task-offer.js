@@ -112,7 +112,7 @@ async function allow(card, { proposal, useBest = true }, map) {
 	const fields = acceptanceFields.get(card.original_id);
 	checkCluster(card.cluster_names, fields);
 	if (proposal?.isWanted) await post(`/tasks/${card.id}/propose`, { classes: proposal.classes, categories: proposal.categories });
-	const { id } = await accept(card.id, { ...fields, source: getDataset(card).source, ...(Object.keys(map).length && { map }), ...(card.target && useBest && { use: "best" }) });
+	const { id } = await accept(card.id, { ...fields, source: getDataset(card).source, ...(Object.keys(map).length && { map }), ...(card.target && useBest && { use: "auto" }) });
 	await offerStandingConsent(id, card.author_name);
 }
 
@@ -132,7 +132,7 @@ function renderTaskChoices(card, result) {
 	const fields = acceptanceFields.get(card.original_id),
 		unread = result.columns.filter((name) => !result.used.includes(name));
 	const cluster = renderClusterChoice(`cluster-${card.id}`, card.cluster_names, fields);
-	const useBest = "Predict with the model that works best here: shared, personalized or local. This sends nothing more.";
+	const useBest = "Predict with the model that works best here: shared, personalized or local, with local trees if they help. This sends nothing more.";
 	const advanced = [
 		card.target && renderCheckbox(useBest, result.useBest ?? true, (isChosen) => (result.useBest = isChosen)),
 		!card.cluster_names && cluster,

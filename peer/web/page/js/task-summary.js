@@ -58,7 +58,7 @@ function getAssessment(task) {
 export function describeServedModel(task) {
 	const assessment = getAssessment(task);
 	if (!servesSharedModel(task) && !reports.get(task.id)?.report) return "This is the score of the shared model.";
-	const advice = assessment?.better ? ` The ${assessment.better} model does better here. Choose it under “How it learned”.` : "";
+	const advice = assessment?.better && !task.auto_gain ? ` The ${assessment.better} model does better here. Choose it under “How it learned”.` : "";
 	return `This device answers with the ${assessment?.served ?? "shared"} model.${advice}`;
 }
 

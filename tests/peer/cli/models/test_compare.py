@@ -52,8 +52,8 @@ def test_owner_is_advised_and_then_serves_the_best_model(chinwag, homes, tmp_pat
         lambda status: any((task["assessment"] or {}).get("better") for task in status["tasks"]),
     )
 
-    assert "chinwag model use price best" in ours("status").out
-    assert "chinwag model use price best" in ours("predict", file, "--task", "price").err
+    assert "chinwag model use price auto" in ours("status").out
+    assert "chinwag model use price auto" in ours("predict", file, "--task", "price").err
     again, price = ours("compare", "--json").json["tasks"]
     assert again["scores"]["local"]["r2"] == pytest.approx(price["scores"]["local"]["r2"])
     assert (price["served"], price["versus_local"]) == ("shared", "worse")

@@ -20,6 +20,7 @@ import pytest
 import chinwag as api
 from peer.cli import main
 from peer.drafting.feature_matrix import COLUMNS, list_modes
+from peer.home.served_files import ServedFile
 from peer.local_api.api_client import Control, ControlError, quote_segment
 from protocol.model_registry import KINDS
 from tests.peer.relay.mosquitto import Mosquitto
@@ -255,6 +256,41 @@ def test_interfaces_agree_for_option(network, tmp_path, option):
 def test_interfaces_agree_for_model(network, tmp_path, model):
     options = SECURE if "S" in list_modes(model, "Plain") else OPEN
     check_interfaces(network, tmp_path, model, model, options, [])
+
+
+def test_stored_model_serves_every_interface_until_its_rows_are_removed(network, tmp_path):
+    author = network.sites[0]
+    table = make_table(5, 400)
+    table["ill"] = np.where(abs(table.weight - 78) > 8, "yes", "no")
+    source = tmp_path / "band.csv"
+    table.to_csv(source, index=False)
+    created = author("task", "new", "band", "--data", source, "--target", "ill", *OPEN, "--yes")
+    assert "--model mlp-classifier" in created.out
+    wait_for_task(author, "band", lambda task: "auto_gain" in task)
+    [task] = [each for each in author("status", "--json").json["tasks"] if each["name"] == "band"]
+    assert task["auto_gain"]["next"] in author("status").out
+    author(*task["auto_gain"]["next"].split()[1:])
+    rows = make_table(9, 3).assign(weight=[60, 78, 96])
+    rows.to_csv(tmp_path / "new.csv", index=False)
+    expected = read_output(author("predict", tmp_path / "new.csv", "--task", "band").out, 5)
+    assert expected[:, 0].tolist() == [True, False, True]
+
+    network.peers[0].kill()
+    source.rename(tmp_path / "moved.csv")
+    assert "stored auto model" in author("predict", tmp_path / "new.csv", "--task", "band").err
+    network.peers[0].start()
+    control = network.peers[0].control(time.monotonic() + 120)
+    for interface, result in predict_everywhere(network, "band", rows, tmp_path).items():
+        np.testing.assert_allclose(np.array(result, float), expected, atol=1e-5, err_msg=interface)
+    assert "stored auto model" in control.post("/predict/band", {"values": {}})["notes"][0]
+
+    file = ServedFile(network.home, bytes.fromhex(task["id"]))
+    assert "chinwag model use band shared" in author("status").out
+    author("model", "use", "band", "shared")
+    assert file.read_index().variant == "shared"
+    author("task", "close", "band", "--yes")
+    author("leave", "band", "--erase", "--yes")
+    assert not file.path.exists()
 
 
 def test_forecast_refuses_rows_and_agrees_with_its_exported_file(network, tmp_path):

@@ -1,0 +1,192 @@
+"""The renewal and deletion of the stored models from which this device predicts.
+
+A change of the owner's settings, a taught example and a file that shrinks are taken over at once.
+Other changes of the rows or of the shared model are paced by a token bucket, because a log and a
+gossiping task never stop changing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable, Collection
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from protocol.tensors import Arrays
+
+from ..core.events import TaskId, Train, Trained
+from ..core.jobs import JobFailed, RowsOpened
+from ..core.model_jobs import Serving
+from ..home.config import TaskTable
+from ..home.served_files import (
+    Basis,
+    RowsVersion,
+    ServedFile,
+    ServedIndex,
+    hash_shared_model,
+    list_served_tasks,
+)
+from ..worker.requests import ModelRenewed, ReadSettings, RenewModel
+
+PAUSE_PER_CPU_SECOND: Final = 200.0
+"""Seconds of pause for each CPU second of a renewal, which allows seven CPU minutes a day."""
+
+MIN_PAUSE_S: Final = 60.0
+MAX_PAUSE_S: Final = 600.0
+"""Bounds on that pause. The first limits the writes, and the second the age of a model."""
+
+BURST_S: Final = 3600.0
+"""The pauses that a quiet task saves up, so that at least six renewals need not wait."""
+
+
+class ServingInputs(NamedTuple):
+    """A task's signed card, the owner's settings for it, and the arrays of its shared model."""
+
+    card: bytes
+    table: TaskTable
+    settings: ReadSettings
+    arrays: Arrays
+    is_media: bool
+
+
+class _Read(NamedTuple):
+    """A read by the trainer. With a `problem`, it has loaded an earlier snapshot or nothing."""
+
+    rows: RowsVersion
+    problem: str | None
+    is_loaded: bool
+
+
+class _TaskState:
+    def __init__(self, file: ServedFile) -> None:
+        self.file = file
+        self.lock = asyncio.Lock()
+        self.read: _Read | None = None
+        self.next_renewal = -math.inf
+        self.has_failed = False
+        self._arrays: Arrays = {}
+        self._digest = hash_shared_model({})
+
+    def hash_model(self, arrays: Arrays) -> str:
+        """Hash the shared model, unless it has the same arrays as before. Trees have megabytes."""
+        if list(map(id, arrays.values())) != list(map(id, self._arrays.values())):
+            self._arrays = arrays
+            self._digest = hash_shared_model(arrays)
+        return self._digest
+
+
+class ServedModels:
+    """Keeps each task's stored model up to date.
+
+    `get_inputs` returns None for a task that has no model to store.
+    """
+
+    def __init__(
+        self,
+        home: Path,
+        get_inputs: Callable[[TaskId], ServingInputs | None],
+        run_job: Callable[[Train], Awaitable[Trained]],
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._home = home
+        self._get_inputs = get_inputs
+        self._run_job = run_job
+        self._clock = clock
+        self._states: dict[TaskId, _TaskState] = {}
+
+    def get_file(self, task: TaskId) -> ServedFile:
+        return self._get_state(task).file
+
+    def record_read(self, task: TaskId, rows: RowsVersion, result: RowsOpened | JobFailed) -> None:
+        """Remember which rows the trainer holds. The model follows those, not a growing file."""
+        if isinstance(result, JobFailed):
+            self._get_state(task).read = _Read(rows, result.error, is_loaded=False)
+        else:
+            self._get_state(task).read = _Read(rows, result.file_problem, is_loaded=True)
+
+    def forget_read(self, task: TaskId) -> None:
+        """Stop following the trainer's rows, which a paused task does not replace after an edit."""
+        self._get_state(task).read = None
+
+    def delete_outdated(self, accepted: Collection[TaskId]) -> None:
+        """Delete the models of left and revised tasks once their rows or settings have changed.
+
+        Nothing reads the files of such tasks unless the owner asks for a prediction.
+        """
+        for task in set(list_served_tasks(self._home)).difference(accepted):
+            self.forget_read(task)
+            file = self.get_file(task)
+            if not _is_still_valid(file.read_index(), self._get_inputs(task)):
+                file.delete()
+
+    async def refresh(self, task: TaskId) -> ServedIndex | None:
+        """Renew a task's stored model if that is due. Return its index, or None if there is no
+        stored model for the owner's settings.
+        """
+        state = self._get_state(task)
+        async with state.lock:
+            inputs = self._get_inputs(task)
+            if inputs is None:
+                return None
+            job = await asyncio.to_thread(_plan_renewal, state, inputs)
+            if self._is_due(state, job, inputs):
+                await self._renew(state, Train(task, job, inputs.arrays))
+            index = state.file.read_index()
+        if index is None or not index.basis.has_settings_of(job.basis):
+            return None
+        return index
+
+    def _get_state(self, task: TaskId) -> _TaskState:
+        if task not in self._states:
+            self._states[task] = _TaskState(ServedFile(self._home, task))
+        return self._states[task]
+
+    def _is_due(self, state: _TaskState, job: RenewModel, inputs: ServingInputs) -> bool:
+        index = state.file.read_index()
+        is_rested = self._clock() >= state.next_renewal
+        if state.has_failed and not is_rested:
+            return False
+        if index is None or not index.basis.has_settings_of(job.basis):
+            return True
+        follows_read = job.settings is None or job.problem is not None
+        if follows_read and bool(index.problem) != bool(job.problem):
+            return True
+        growth_bytes = job.basis.rows.size_bytes - index.basis.rows.size_bytes
+        if not follows_read and growth_bytes > 0 and not index.problem:
+            # The task is paused, or about to read its file. A log must not be read twice.
+            return False
+        return index.basis != job.basis and (is_rested or inputs.is_media or growth_bytes < 0)
+
+    async def _renew(self, state: _TaskState, request: Train) -> None:
+        result = (await self._run_job(request)).result
+        state.has_failed = isinstance(result, JobFailed) or state.file.read_index() is None
+        pause_s = MAX_PAUSE_S
+        if isinstance(result, ModelRenewed) and not state.has_failed:
+            pause_s = min(max(PAUSE_PER_CPU_SECOND * result.cpu_s, MIN_PAUSE_S), MAX_PAUSE_S)
+        now = self._clock()
+        start = min(max(state.next_renewal, now - BURST_S), now)
+        state.next_renewal = start + pause_s
+
+
+def _plan_renewal(state: _TaskState, inputs: ServingInputs) -> RenewModel:
+    """Return the job that would store the present model, with the trainer's rows if they apply."""
+    rows = RowsVersion.observe(inputs.table)
+    basis = Basis(Serving(**inputs.table.serving), rows, state.hash_model(inputs.arrays))
+    read = state.read
+    if read is None or read.rows.settings != rows.settings:
+        return RenewModel(inputs.card, basis, inputs.settings)
+    basis = msgspec.structs.replace(basis, rows=read.rows)
+    return RenewModel(inputs.card, basis, None if read.is_loaded else inputs.settings, read.problem)
+
+
+def _is_still_valid(index: ServedIndex | None, inputs: ServingInputs | None) -> bool:
+    """Return True if the settings are unchanged, and the file is unchanged or merely missing."""
+    if index is None or inputs is None:
+        return False
+    rows = RowsVersion.observe(inputs.table)
+    basis = Basis(Serving(**inputs.table.serving), rows, index.basis.model)
+    return basis.has_settings_of(index.basis) and rows.stamp in (None, index.basis.rows.stamp)

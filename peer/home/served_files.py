@@ -1,0 +1,162 @@
+"""The files in which a device stores the models that it serves.
+
+`served/<task id>.safetensors` is an exported model with one more metadata entry, the index. The
+index says what the model was made from, and has a checksum of the whole file. The daemon reads only
+the index, so this module imports no model code. `peer/worker/served_model.py` writes the rest.
+
+The file can always be made again from the store and the rows, so a damaged one counts as missing.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import numpy as np
+
+from protocol.tensors import Arrays
+
+from ..core.events import TaskId
+from ..core.model_jobs import Serving
+from ..learning.score_fields import TreeGain
+from ..tabular.io.source_spec import FileStamp, stat_source
+from .atomic_files import make_private_folder, write_atomic
+from .config import TaskTable
+
+FOLDER: Final = "served"
+
+INDEX: Final = "chinwag.index.1"
+"""Key of the index in a file's metadata. A release with another layout must use another key."""
+
+BLANK_CHECKSUM: Final = "?" * 64
+"""The text that takes the checksum's place while the file is hashed."""
+
+
+class RowsVersion(msgspec.Struct, frozen=True):
+    """A task's data file, a digest of the settings that read it, and the state of its files."""
+
+    source: str
+    settings: str
+    stamp: FileStamp | None
+    test_stamp: FileStamp | None
+
+    @classmethod
+    def observe(cls, table: TaskTable) -> RowsVersion:
+        """Return the present version of the rows that `table` names, without reading them."""
+        reading = msgspec.structs.replace(table, **TaskTable().serving)
+        digest = hashlib.sha256(msgspec.json.encode(reading, order="sorted")).hexdigest()
+        stamp = stat_source(table.source) if table.source else None
+        test_stamp = stat_source(table.test) if table.test else None
+        return cls(table.source or "", digest, stamp, test_stamp)
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the data file, which is 0 while it is missing."""
+        return 0 if self.stamp is None else self.stamp[1]
+
+
+class Basis(msgspec.Struct, frozen=True):
+    """The inputs of a served model: the owner's choice, the rows and the shared model's digest."""
+
+    serving: Serving
+    rows: RowsVersion
+    model: str
+
+    def has_settings_of(self, other: Basis) -> bool:
+        """Return True if the owner has chosen the same variant, file, mapping and split in both."""
+        return self.serving == other.serving and self.rows.settings == other.rows.settings
+
+
+class ServedIndex(msgspec.Struct, frozen=True):
+    """The description of a stored model. `variant` names the one that the first target serves.
+
+    `problem` says why the data file could not be used for `basis`, so that the model is older.
+    `gain` is the last comparison with the variant `auto`.
+    """
+
+    basis: Basis
+    variant: str
+    problem: str | None = None
+    gain: TreeGain | None = None
+    checksum: str = BLANK_CHECKSUM
+
+
+def hash_shared_model(arrays: Arrays) -> str:
+    """Return a digest of the arrays `statistics/…` and `weights/…`."""
+    digest = hashlib.sha256()
+    for name in sorted(arrays):
+        if name.startswith(("statistics/", "weights/")):
+            digest.update(np.ascontiguousarray(arrays[name], dtype=np.float64).tobytes())
+    return digest.hexdigest()
+
+
+def describe_fallback(variant: str, problem: str) -> str:
+    """Return the note on a prediction that is made while the training file cannot be used."""
+    return f"The training file cannot be used, so the stored {variant} model is served. {problem}"
+
+
+def read_metadata(content: bytes) -> dict[str, str]:
+    """Return the metadata of a safetensors file, which starts with its JSON header's length."""
+    length = int.from_bytes(content[:8], "little")
+    return dict(json.loads(content[8 : 8 + length])["__metadata__"])
+
+
+class ServedFile:
+    """The stored model of one task. Only the owner can read it, because it can reveal rows."""
+
+    def __init__(self, home: Path | str, task: bytes) -> None:
+        self.task = TaskId(task)
+        self.path = Path(home, FOLDER, f"{task.hex()}.safetensors")
+        self._stamp: FileStamp | None = None
+        self._index: ServedIndex | None = None
+
+    def read(self) -> tuple[ServedIndex, bytes] | None:
+        """Return the index and the content of the file, or None if it is missing or damaged."""
+        try:
+            content = self.path.read_bytes()
+            index = msgspec.json.decode(read_metadata(content)[INDEX], type=ServedIndex)
+        except (OSError, ValueError, KeyError, TypeError, msgspec.DecodeError):
+            return None
+        blank = content.replace(index.checksum.encode(), BLANK_CHECKSUM.encode(), 1)
+        if hashlib.sha256(blank).hexdigest() != index.checksum:
+            return None
+        return index, content
+
+    def read_index(self) -> ServedIndex | None:
+        """Return the index, which is read again only if the file has changed."""
+        stamp = stat_source(self.path)
+        if stamp != self._stamp:
+            found = self.read()
+            self._index = None if found is None else found[0]
+            self._stamp = stamp
+        return self._index
+
+    def write(self, content: bytes) -> None:
+        """Fill in the checksum of `content`, and replace the file. Raises OSError."""
+        checksum = hashlib.sha256(content).hexdigest()
+        make_private_folder(self.path.parent)
+        write_atomic(self.path, content.replace(BLANK_CHECKSUM.encode(), checksum.encode(), 1))
+
+    def delete(self) -> None:
+        """Delete the file, and any temporary copy that a crash has left."""
+        for path in self.path.parent.glob(f"{self.path.name}*"):
+            path.unlink(missing_ok=True)
+
+
+def list_served_tasks(home: Path) -> list[TaskId]:
+    """Return the tasks that have a stored model."""
+    paths = Path(home, FOLDER).glob("[0-9a-f]" * 64 + ".safetensors")
+    return [TaskId(bytes.fromhex(path.stem)) for path in paths]
+
+
+def delete_served_files(home: Path, is_selected: Callable[[str], bool]) -> None:
+    """Delete the stored models whose data file satisfies `is_selected`, and the damaged ones."""
+    for task in list_served_tasks(home):
+        file = ServedFile(home, task)
+        index = file.read_index()
+        if index is None or is_selected(index.basis.rows.source):
+            file.delete()

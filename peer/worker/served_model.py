@@ -1,0 +1,156 @@
+"""The model that a device serves, with all that a prediction needs, and its stored form.
+
+It holds no training rows. `prediction.py` derives it from them, and `served_answers.py` uses it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from typing import Any, Final
+
+import msgspec
+from safetensors.numpy import load, save
+
+from protocol.cards.multi_model_tasks import list_target_tasks
+from protocol.cards.tasks import Task
+
+from ..core.model_jobs import InputForm
+from ..home.served_files import INDEX, ServedFile, ServedIndex, read_metadata
+from ..learning.encoded_dataset import InputConventions
+from ..learning.export.formats import CARD, build_model, list_arrays
+from ..learning.fitted_models import Model
+from ..learning.stats.sufficient_statistics import Floats
+
+CONTENTS: Final = "chinwag.contents"
+"""Key of the `_Contents` in a file's metadata."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ServedTarget:
+    """The served model of one target, and the model of this device's rows alone (`baseline`).
+
+    The margins bound the errors of both on the test rows of a regression.
+    """
+
+    model: Model
+    baseline: Model | None = None
+    margin: float | None = None
+    baseline_margin: float | None = None
+    has_labels: bool = False
+
+    @property
+    def variant(self) -> str:
+        return str(self.model.about.get("variant", "shared"))
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ServedModel:
+    """The served models of a task by the index of their target, and the way to read new rows."""
+
+    task: Task
+    targets: Mapping[int, ServedTarget]
+    form: InputForm
+    conventions: InputConventions | None = None
+
+    @property
+    def first(self) -> ServedTarget:
+        return self.targets[min(self.targets)]
+
+    def with_shared(self, shared: Model) -> ServedModel:
+        """Return a copy that serves a newer shared model of a task with one target."""
+        return replace(self, targets={0: replace(self.first, model=shared)})
+
+
+class _ModelEntry(msgspec.Struct, frozen=True):
+    """A model's card and its metadata as JSON, and the prefix of its arrays in the file."""
+
+    card: str
+    about: str
+    prefix: str
+
+
+class _TargetEntry(msgspec.Struct, frozen=True):
+    model: _ModelEntry
+    baseline: _ModelEntry | None
+    margin: float | None
+    baseline_margin: float | None
+    has_labels: bool
+
+
+class _Contents(msgspec.Struct, frozen=True):
+    targets: dict[int, _TargetEntry]
+    form: InputForm
+    conventions: InputConventions | None
+
+
+def store_served_model(file: ServedFile, served: ServedModel, index: ServedIndex) -> None:
+    """Write a served model to its file, or delete the outdated file if that is impossible.
+
+    The disk may be full, and a plug-in's model may not be restorable from its arrays. Predictions
+    then compute the model from the rows.
+    """
+    try:
+        content = _encode(served, index)
+        _decode(served.task, content)
+        file.write(content)
+    except (OSError, KeyError, TypeError, ValueError):
+        with suppress(OSError):
+            file.delete()
+
+
+def read_served_model(file: ServedFile, task: Task) -> ServedModel | None:
+    """Return the stored model of a task, or None if it is missing or damaged."""
+    found = file.read()
+    return None if found is None else _decode(task, found[1])
+
+
+def _encode(served: ServedModel, index: ServedIndex) -> bytes:
+    arrays: dict[str, Floats] = {}
+
+    def add(model: Model) -> _ModelEntry:
+        # The first model has no prefix, so the file is also an ordinary export of it.
+        prefix = f"{len(arrays)}/" if arrays else ""
+        arrays.update({prefix + name: array for name, array in list_arrays(model).items()})
+        about = json.dumps(model.describe_training())
+        return _ModelEntry(json.dumps(model.describe()), about, prefix)
+
+    entries = {}
+    for number, target in served.targets.items():
+        model = add(target.model)
+        baseline = None if target.baseline is None else add(target.baseline)
+        entries[number] = _TargetEntry(
+            model, baseline, target.margin, target.baseline_margin, target.has_labels
+        )
+    contents = _Contents(entries, served.form, served.conventions)
+    metadata = {
+        CARD: entries[min(entries)].model.card,
+        INDEX: msgspec.json.encode(index, enc_hook=str.__str__).decode(),
+        CONTENTS: msgspec.json.encode(contents).decode(),
+    }
+    return save(arrays, metadata)
+
+
+@lru_cache(maxsize=2)
+def _decode(task: Task, content: bytes) -> ServedModel:
+    arrays = load(content)
+    contents = msgspec.json.decode(read_metadata(content)[CONTENTS], type=_Contents)
+    tasks = list_target_tasks(task) if task.has_submodels else [task]
+
+    def restore(entry: _ModelEntry, number: int) -> Model:
+        names = [name for name in arrays if name.startswith(entry.prefix)]
+        own = {name.removeprefix(entry.prefix): arrays[name] for name in names}
+        about: dict[str, Any] = json.loads(entry.about)
+        return build_model(tasks[number], json.loads(entry.card), about, own)
+
+    targets = {}
+    for number, entry in contents.targets.items():
+        model = restore(entry.model, number)
+        baseline = None if entry.baseline is None else restore(entry.baseline, number)
+        targets[number] = ServedTarget(
+            model, baseline, entry.margin, entry.baseline_margin, entry.has_labels
+        )
+    return ServedModel(task, targets, contents.form, contents.conventions)

@@ -1,0 +1,168 @@
+"""The renewal and deletion of stored models, with a trainer in this process and a virtual clock."""
+
+import asyncio
+import os
+
+import msgspec
+import numpy as np
+import pytest
+
+from peer.daemon.served_models import BURST_S, MAX_PAUSE_S, MIN_PAUSE_S, ServedModels, ServingInputs
+from peer.home.config import TaskTable
+from peer.home.served_files import RowsVersion, ServedFile, delete_served_files
+from peer.worker import jobs, serving
+from peer.worker.served_model import read_served_model
+from protocol.cards.task_drafts import draft_task
+from protocol.cards.tasks import Column, Target
+
+from .test_newest_predictions import build_open_job
+
+TASK = draft_task((Column("a", False),), Target("y", ()), "ridge")
+TASK_ID = bytes(32)
+
+
+class Device:
+    def __init__(self, home):
+        self.path = home / "rows.csv"
+        self.table = TaskTable(source=str(self.path), use="local")
+        self.now = 0.0
+        self.n_renewals = 0
+        self.runner = jobs.JobRunner(str(home))
+        self.models = ServedModels(home, self.get_inputs, self.run_job, lambda: self.now)
+        self.file = self.models.get_file(TASK_ID)
+        self.write(200)
+        self.read()
+        self.refresh()
+
+    def write(self, n_rows):
+        values = np.random.default_rng(0).uniform(-3, 3, n_rows)
+        self.path.write_text("a,y\n" + "".join(f"{a:.4f},{a * a + a:.4f}\n" for a in values))
+
+    def read(self):
+        arrays, opened = self.runner.run(build_open_job(b"", source=str(self.path)), TASK_ID, {})
+        arrays["starter"] += 1.0
+        self.arrays = {f"statistics/{name}": array for name, array in arrays.items()}
+        self.models.record_read(TASK_ID, RowsVersion.observe(self.table), opened)
+
+    def choose(self, **fields):
+        self.table = msgspec.structs.replace(self.table, **fields)
+
+    def get_inputs(self, task):
+        return ServingInputs(b"", self.table, {"source": str(self.path)}, self.arrays, False)
+
+    async def run_job(self, request):
+        self.n_renewals += 1
+        return request.answer(self.runner.run(request.job, request.task, request.arrays)[1])
+
+    def refresh(self):
+        return asyncio.run(self.models.refresh(TASK_ID))
+
+    def gossip(self, n_steps):
+        for _ in range(n_steps):
+            self.arrays = self.arrays | {"statistics/sums": self.arrays["statistics/sums"] * 0.999}
+            self.refresh()
+
+    def count_rows(self):
+        return read_served_model(self.file, TASK).first.model.about["rows"]
+
+
+@pytest.fixture
+def device(tmp_path, monkeypatch):
+    monkeypatch.setattr(jobs, "open_built_in_task", lambda card: TASK)
+    return Device(tmp_path)
+
+
+def test_rows_that_the_trainer_has_not_read_cause_no_renewal(device):
+    device.write(210)
+    device.refresh()
+    assert device.n_renewals == 1
+    device.read()
+    device.refresh()
+    assert device.count_rows() == 168
+
+
+@pytest.mark.slow
+def test_gossip_is_paced_but_the_owner_is_not(device):
+    device.gossip(100)
+    n_renewals = device.n_renewals
+    assert n_renewals <= BURST_S / MIN_PAUSE_S + 1
+    device.now += MAX_PAUSE_S
+    device.refresh()
+    assert device.n_renewals == n_renewals + 1
+
+    device.gossip(20)
+    device.write(100)
+    device.read()
+    device.refresh()
+    assert device.count_rows() == 80
+    device.choose(use="auto")
+    assert device.refresh().variant == "auto"
+
+
+def test_paused_task_drops_deleted_rows(device):
+    device.write(100)
+    device.models.forget_read(TASK_ID)
+    device.refresh()
+    assert device.count_rows() == 80
+
+
+@pytest.mark.parametrize("damage", [lambda data: b"", lambda data: data[:-2] + b"\x07\x07"])
+def test_damaged_file_is_rebuilt_for_the_owner_alone(device, damage):
+    content = device.file.path.read_bytes()
+    device.file.path.write_bytes(damage(content))
+    os.utime(device.file.path, (0, 0))
+    assert device.file.read() is None
+    assert device.refresh().variant == "local"
+    assert os.name != "posix" or device.file.path.stat().st_mode & 0o777 == 0o600
+
+
+def test_model_is_kept_until_a_missing_file_returns(device):
+    device.path.unlink()
+    device.models.forget_read(TASK_ID)
+    index = device.refresh()
+    assert index.variant == "local"
+    assert "rows.csv" in index.problem
+    device.models.delete_outdated(accepted=[])
+    assert device.refresh() == index
+    assert device.n_renewals == 2
+    device.write(100)
+    assert device.refresh().problem is None
+
+
+def test_model_of_a_left_task_is_deleted_with_its_rows(device):
+    device.models.delete_outdated(accepted=[])
+    assert device.file.path.exists()
+    device.write(199)
+    device.models.delete_outdated(accepted=[])
+    assert not device.file.path.exists()
+
+
+def test_only_the_models_of_a_removed_dataset_are_deleted(device, tmp_path):
+    delete_served_files(tmp_path, lambda source: source == "other.csv")
+    assert device.file.path.exists()
+    delete_served_files(tmp_path, lambda source: source == str(device.path))
+    assert not device.file.path.exists()
+
+
+def test_full_disk_leaves_no_outdated_model(device, monkeypatch):
+    def fail(self, content):
+        raise OSError("No space left on device")
+
+    monkeypatch.setattr(ServedFile, "write", fail)
+    device.write(100)
+    device.read()
+    assert device.refresh() is None
+    assert not device.file.path.exists()
+
+
+def test_gain_of_auto_is_not_measured_for_every_update(device, monkeypatch):
+    gain = device.refresh().gain
+    assert gain.is_clear
+    assert gain.present < 0.6 < 0.95 < gain.auto
+    with monkeypatch.context() as patch:
+        patch.setattr(serving, "measure_tree_gain", None)
+        device.gossip(3)
+    assert device.refresh().gain == gain
+    device.write(300)
+    device.read()
+    assert device.refresh().gain.n_rows == 240

@@ -1,0 +1,53 @@
+"""Files are predicted and scored block by block, with the results of the whole file."""
+
+import numpy as np
+import pytest
+
+from peer.client.file_scores import predict_labelled_file
+from peer.learning.errors import DataError
+from peer.tabular.io import tokenizer
+from peer.tabular.io.output_format import write_table
+from peer.tabular.io.table import read_table
+from peer.tabular.loader import read_rows
+from peer.worker.file_prediction import predict_table
+from peer.worker.jobs import fit_local_model
+from protocol.cards.tasks import Column
+
+LINES = [f"{k % 50},{k % 7},{'yes' if k % 50 > 20 else 'no'},fine" for k in range(100)]
+
+
+def format_table(lines):
+    return "temp,rpm,fault,remark\n" + "\n".join(lines) + "\n"
+
+
+@pytest.fixture
+def model(make_task, make_file, monkeypatch):
+    monkeypatch.setattr(tokenizer, "BLOCK_CHARACTERS", 4096)
+    task = make_task(("temp", Column("rpm", False, low=0.0, high=10.0)))
+    return fit_local_model(task, read_rows(task, make_file(format_table(LINES)), {}))
+
+
+def test_each_note_counts_all_blocks(model, make_file):
+    source = make_file(format_table([*LINES, "5000,1,yes,=1+1", "warm,1,no,"] * 30), "long.csv")
+    assert len(list(read_table(source).blocks())) > 2
+    table = predict_table(model, source, {}, "out.csv", None)
+    rows = list(table.rows)
+    whole = read_rows(model.task, source, {}, allow_missing=True)
+    assert [row[4] == "yes" for row in rows] == model.predict(whole.X).tolist()
+    assert rows[-2][3] == "'=1+1"
+    assert table.notes[:-1] == list(whole.notes)
+    assert table.notes[-1].endswith("unreliable (30 rows).")
+
+    scored = predict_labelled_file(model, source, {}, None).predictions
+    np.testing.assert_array_equal(scored.truth, whole.y)
+    np.testing.assert_allclose(scored.probabilities, model.predict_proba(whole.X))
+
+
+def test_failure_in_a_late_block_leaves_the_earlier_output(model, make_file, tmp_path):
+    source = make_file(format_table([*LINES * 30, "1,12,no,fine"]), "long.csv")
+    target = tmp_path / "out.csv"
+    target.write_text("earlier")
+    table = predict_table(model, source, {}, str(target), None)
+    with pytest.raises(DataError, match="outside the task's range"):
+        write_table(str(target), table.header, table.rows, table.style)
+    assert [path.read_text() for path in tmp_path.glob("out*")] == ["earlier"]
