@@ -37,6 +37,7 @@ from .processes import read_cpu_seconds, read_rss_mib
 TASKS: Final = {
     "forecast": ["--forecast", "co2", "--horizon", "24h"],
     "ridge": ["--target", "co2", "--model", "ridge"],
+    "auto": ["--target", "co2", "--model", "ridge", "--use", "auto"],
     "trees": ["--target", "co2", "--model", "boosted-regressor"],
 }
 CELLS: Final = [*map("-".join, product(TASKS, ("immediate", "batched"), ("7", "365"))), "scaling"]

@@ -1,4 +1,4 @@
-"""Local, shared and `best` models on public tables that are split by their real sites.
+"""The variants of a model, and scikit-learn's tree ensembles, on public tables split by site.
 
     python -m benchmarks.real_sites [--tables tuning|held-out] [--classifier MODEL]
         [--regressor MODEL]
@@ -21,7 +21,6 @@ from typing import Any, Final
 import numpy as np
 
 from peer.learning.encoded_dataset import Rows
-from peer.learning.fitted_models import Model
 from peer.learning.holdout import split
 from peer.learning.metrics import Predictions, compute_metrics
 from peer.learning.model_selection import ModelVariants
@@ -32,13 +31,14 @@ from protocol.model_registry import KINDS
 from scenarios.datasets import concatenate_rows
 
 from .submodels import fit_clusters
+from .tree_baselines import BASELINES, predict_baseline
 
 MAX_SITES: Final = 12
 MIN_SITE_ROWS: Final = 28
 MAX_SITE_ROWS: Final = 400
 HOLDOUT: Final = 0.3
-VARIANTS: Final = ("local", "shared", "personalized", "best")
-COLUMNS: Final = (*VARIANTS, "clusters")
+VARIANTS: Final = ("local", "shared", "personalized", "best", "auto")
+COLUMNS: Final = (*VARIANTS, "clusters", *BASELINES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,20 +134,19 @@ def load_sites(table: SiteTable, model: str, seed: int) -> tuple[Task, list[tupl
     return task, [split(task, rows.take(indices), HOLDOUT, seed) for indices in chosen]
 
 
-def score_sites(models: Sequence[Model], tests: Sequence[Rows]) -> tuple[float, float]:
+def score_sites(parts: Sequence[Predictions]) -> tuple[float, float]:
     """Return the AUC or R² over all sites' test rows, each predicted by its site's model, and the
     same metric within sites.
 
     The second figure gives no credit for telling sites apart: it is the mean AUC of the sites,
     weighted by rows, or R² relative to each site's own mean.
     """
-    parts = [Predictions.from_model(model, test) for model, test in zip(models, tests, strict=True)]
     truth = np.concatenate([p.truth for p in parts])
     predicted = np.concatenate([p.predicted for p in parts])
     probabilities = [p.probabilities for p in parts if p.probabilities is not None]
     if not probabilities:
         within = 1.0 - ((truth - predicted) ** 2).sum() / sum(
-            len(test) * test.y.var() for test in tests
+            len(part.truth) * part.truth.var() for part in parts
         )
         return compute_metrics(Predictions(truth, predicted))["r2"], float(within)
     aucs, sizes = np.array(
@@ -164,10 +163,13 @@ def score_variants(table: SiteTable, model: str, seed: int) -> list[tuple[float,
     shared = fit_local_model(task, concatenate_rows([train for train, _ in sites]))
     variants = [ModelVariants(shared, train, partial(fit_local_model, task)) for train, _ in sites]
     models = [[each.get(name) for each in variants] for name in VARIANTS]
-    return [
-        score_sites(each, [test for _, test in sites])
-        for each in (*models, fit_clusters(task, [train for train, _ in sites]))
+    trains, tests = zip(*sites, strict=True)
+    models.append(fit_clusters(task, trains))
+    columns = [list(map(Predictions.from_model, each, tests)) for each in models]
+    columns += [
+        predict_baseline(name, len(task.target.classes), trains, tests) for name in BASELINES
     ]
+    return list(map(score_sites, columns))
 
 
 def time_personalization(model: str) -> float:

@@ -9,6 +9,7 @@ python -m benchmarks.trees daemons [TABLE …]    score, sums, traffic and time 
 python -m benchmarks.trees private [TABLE …]    scores under differential privacy, with the noise of
                                                 eight devices
 python -m benchmarks.trees sites                personalized trees against each real site's own HGB
+python -m benchmarks.trees yes-no               AUC on generated tables of few distinct rows
 """
 
 from __future__ import annotations
@@ -25,14 +26,16 @@ import numpy as np
 
 from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Classifier, Model
+from peer.learning.metrics import Predictions
 from peer.learning.model_selection import ModelVariants
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.local_api.api_client import ControlError
 from peer.tabular.loader import read_rows
 from peer.worker.jobs import fit_local_model
-from protocol.cards.task_drafts import replace_task
-from protocol.cards.tasks import Settings, Task
+from protocol.cards.task_drafts import draft_task, replace_task
+from protocol.cards.tasks import Column, Settings, Target, Task
 from protocol.cards.tree_settings import count_outputs
+from protocol.model_registry import KINDS
 from protocol.secagg.masking import hash_arrays
 from scenarios.datasets import concatenate_rows
 from scenarios.testbed.devices import Device
@@ -257,12 +260,40 @@ def measure_sites(names: Sequence[str], splits: int) -> Lines:
                 personalized,
             )
             results.append(
-                [100 * real_sites.score_sites(models, tests)[0] for models in candidates]
+                [
+                    100
+                    * real_sites.score_sites(list(map(Predictions.from_model, models, tests)))[0]
+                    for models in candidates
+                ]
             )
         yield f"{table.name}, {table.site}", *np.mean(results, axis=0)
 
 
+def measure_yes_no(names: Sequence[str], splits: int) -> Lines:
+    """Score eight tables of yes/no columns for each split and size, on 2,000 further rows."""
+    yield "columns", "rows", "trees", "HGB", "tables over 3 points behind", "tables without a tree"
+    for n_columns, n_rows in ((2, 600), (3, 1000), (6, 1000), (10, 3000)):
+        columns = tuple(Column(f"x{k}", False) for k in range(n_columns))
+        model = "boosted-classifier"
+        task = draft_task(columns, Target("y", ("no", "yes")), model, KINDS[model].alpha)
+        scores = []
+        n_empty = 0
+        for seed in range(8 * splits):
+            random = np.random.default_rng([n_columns, seed])
+            X = random.integers(0, 2, (n_rows + 2000, n_columns)).astype(float)
+            logits = (X - 0.5) @ random.normal(0, 1.2, n_columns) - 0.7
+            rows = Rows(X, (logits > random.logistic(size=len(X))).astype(np.int64))
+            models = [
+                fit(task, rows.take(slice(n_rows))) for fit in (fit_local_model, _fit_sklearn)
+            ]
+            scores.append([score_model(each, rows.take(slice(n_rows, None))) for each in models])
+            n_empty += not models[0].about["trees"]
+        n_behind = sum(ours < theirs - 3.0 for ours, theirs in scores)
+        yield n_columns, n_rows, *np.mean(scores, axis=0), n_behind, n_empty
+
+
 BENCHMARKS: Final = {
+    "yes-no": measure_yes_no,
     "quality": measure_quality,
     "bins": measure_bins,
     "daemons": measure_daemons,

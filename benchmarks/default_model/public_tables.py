@@ -76,7 +76,7 @@ def _list_variants(name: str, frame: Any) -> Iterator[Trial]:
     if len(columns) > 2:
         yield _deal("regression", name, columns, format_numbers(values))
 
-    labels = _find_labels(frame.loc[numbers.index])
+    labels = find_labels(frame.loc[numbers.index])
     if labels is not None:
         classes, indices = np.unique(labels.to_numpy(str), return_inverse=True)
         names = np.array(list("abcde")[: len(classes)], dtype=object)
@@ -95,7 +95,7 @@ def _list_variants(name: str, frame: Any) -> Iterator[Trial]:
         yield _deal("three decimals, one whole number", name, [columns[k] for k in places], cells)
 
 
-def _find_labels(frame: Any) -> Any:
+def find_labels(frame: Any) -> Any:
     """Return the last complete text column with a few frequent values, or None."""
     for name in reversed(frame.select_dtypes(exclude="number").columns):
         counts = frame[name].value_counts()
