@@ -96,6 +96,13 @@ groups:
         annotations:
           summary: "The feed of {{ $labels.dataset }} has a problem on {{ $labels.instance }}. Run chinwag status on it."
 
+      - alert: ChinwagLoopFailing
+        expr: chinwag_loop_failing > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The background loop '{{ $labels.loop }}' keeps failing on {{ $labels.instance }}. Read the daemon's log."
+
       - alert: ChinwagRequestWaiting
         expr: chinwag_requests_waiting > 0
         for: 1h

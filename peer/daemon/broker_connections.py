@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from protocol.membership.identity import Identity
 
+from ..background_loops import start_loop
 from ..core.events import (
     AddressSource,
     Event,
@@ -86,7 +87,7 @@ class BrokerConnections:
             from ..relay.mosquitto import serve
 
             self._serving = [
-                asyncio.create_task(serve(self._home.path, broker), name="own broker")
+                start_loop("local broker", partial(serve, self._home.path, broker))
                 for broker in own
             ]
         if brokers:

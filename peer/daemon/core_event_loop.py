@@ -44,6 +44,7 @@ from ..core.events import (
     Train,
     Trained,
 )
+from ..core.jobs import JobFailed
 from ..home.store import StoreError
 from ..local_api.api_client import ControlError, Exit
 from .fair_event_queue import TIME_SLICE_S, Inbox
@@ -313,7 +314,13 @@ class Driver:
         self._on_persisted(records)
 
     async def _run_job(self, job: Train) -> None:
-        self.enqueue(await self._train(job))
+        try:
+            response = await self._train(job)
+        except Exception:
+            # Without a response, the job's task would wait forever.
+            log.exception("the job %s failed", type(job.job).__name__)
+            response = job.answer(JobFailed("An internal error occurred; see the daemon's log."))
+        self.enqueue(response)
 
     def _set_timer(self) -> None:
         deadline = None if self._is_tick_due else self._core.next_deadline()

@@ -14,7 +14,7 @@ import asyncio
 import logging
 import os
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -25,6 +25,7 @@ from protocol.membership.peer_records import format_address
 from protocol.membership.recovery import refound_network
 
 from .. import __version__
+from ..background_loops import list_failing_loops, start_loop
 from ..core.events import Address, AddressSource, Event, Notify, TaskId
 from ..core.jobs import Job, JobFailed, R_co, RowsOpened
 from ..core.model_jobs import ModelQuery
@@ -144,8 +145,8 @@ class Daemon:
         continue.
         """
         with handle_signals(self.stop, self._reload_soon):
-            watchdog = asyncio.create_task(self._supervisor.run_watchdog(), name="watchdog")
-            clock_watch = asyncio.create_task(self._follow_clock(), name="clock")
+            watchdog = start_loop("watchdog", self._supervisor.run_watchdog)
+            clock_watch = self._start_essential("clock", self._follow_clock())
             try:
                 await self._start_runtime(self.sources.config.peer.port)
                 await self._synchronize_feeds()
@@ -161,7 +162,7 @@ class Daemon:
                     },
                 )
                 self._supervisor.ready(self._format_status_line())
-                self._migrating = asyncio.create_task(self._migrate_datasets(), name="datasets")
+                self._migrating = start_loop("dataset registration", self._migrate_datasets)
                 await self._wait()
                 self.publish("peer.stopped", {"name": self.sources.config.peer.name})
             finally:
@@ -217,6 +218,10 @@ class Daemon:
             ),
             "updates": self._active_runtime.updates.describe(),
             "published": self._active_runtime.brokers.published(),
+            "failing_loops": [
+                {"name": failure.name, "error": failure.error, "n_failures": failure.n_failures}
+                for failure in list_failing_loops()
+            ],
             **self.node.extensions.get(VerticalCoordinator).describe_status(),
         }
         if self._feeds is not None:
@@ -455,7 +460,9 @@ class Daemon:
 
             await save_inviter_broker(self.home.path, invite)
         # Finish switching networks even if the client disconnects.
-        await asyncio.shield(asyncio.create_task(self._switch_identity(identity)))
+        await asyncio.shield(
+            self._start_essential("network change", self._switch_identity(identity))
+        )
         if invite is None:
             return
         # Without multicast, the invite and the owner are the only sources of peer addresses.
@@ -497,7 +504,7 @@ class Daemon:
                 if settings.peer == self.sources.config.peer:
                     await self.read_appended_rows()
                     return await self._active_runtime.connect_brokers()
-                await asyncio.shield(asyncio.create_task(self._apply_config(settings)))
+                await asyncio.shield(self._start_essential("reload", self._apply_config(settings)))
                 return True
             except ConfigError as error:
                 raise ControlError(
@@ -601,13 +608,34 @@ class Daemon:
         if self._feeds is not None:
             await self._feeds.close()
 
+    def _start_essential(self, name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Start a task that runs or replaces the runtime.
+
+        An unexpected exception may leave the daemon without a runtime, so the daemon then exits
+        with an error, and its service restarts it.
+        """
+        task = asyncio.create_task(work, name=name)
+        task.add_done_callback(self._stop_if_crashed)
+        return task
+
+    def _stop_if_crashed(self, task: asyncio.Task[None]) -> None:
+        error = None if task.cancelled() else task.exception()
+        if error is None or isinstance(error, ControlError | ConfigError):
+            return
+        log.error("the daemon's %s failed; stopping", task.get_name(), exc_info=error)
+        self._failure = ControlError(
+            "This peer stopped because of an internal error.", "chinwag start", Exit.FAILED
+        )
+        self.stop()
+
     async def _start_runtime(self, port: int) -> None:
         runtime = PeerRuntime(
             self.home, self.sources, self.clock, self.publish, f"chinwag/{self._version}"
         )
         await runtime.start(port)
         runtime.node.extensions.get(TaskLifecycle).is_declined = self.declined.includes
-        self._runtime, self._running = runtime, asyncio.create_task(runtime.run(), name="runtime")
+        self._runtime = runtime
+        self._running = self._start_essential("runtime", runtime.run())
         self._has_runtime.set()
         self._running.add_done_callback(
             lambda task: self._stop.set() if not task.cancelled() else None

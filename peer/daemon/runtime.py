@@ -25,6 +25,7 @@ from protocol.membership.identity import Identity
 from protocol.membership.peer_records import format_address
 from protocol.wire import WireError
 
+from ..background_loops import start_loop
 from ..consent.audit_log import AuditEntry
 from ..consent.signed_grant import SignedGrant
 from ..core.events import (
@@ -134,7 +135,8 @@ class PeerRuntime:
         """Process protocol events and poll for local changes until cancelled. Raises ControlError
         if the peer cannot continue.
         """
-        polling = asyncio.create_task(self._poll(), name="poll")
+        # The owner's battery and network terms depend on this loop, so failures must not slow it.
+        polling = start_loop("local changes", self._poll, max_delay_s=POLL_S)
         driving = asyncio.create_task(self._driver.run(), name="driver")
         updating = asyncio.create_task(
             self.updates.run(self.node.extensions.get(Releases), self._driver.submit),
@@ -400,12 +402,7 @@ class PeerRuntime:
         to the protocol state machine.
         """
         while True:
-            try:
-                await self._poll_once()
-            except Exception:
-                # The owner's battery and network terms depend on this loop, so it must outlive any
-                # one failure.
-                log.exception("checking for local changes failed")
+            await self._poll_once()
             await asyncio.sleep(POLL_S)
 
     async def _poll_once(self) -> None:

@@ -22,6 +22,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
@@ -31,6 +32,7 @@ import numpy as np
 
 from protocol.tensors import Arrays
 
+from ..background_loops import start_loop
 from ..core.events import TaskId, Train, Trained
 from ..core.jobs import (
     ComputeStatistics,
@@ -185,7 +187,7 @@ class Trainer:
         idle_s = STATEFUL_IDLE_S if is_stateful else IDLE_S
         self._needed_until[request.task, _get_kind(request.job)] = time.monotonic() + idle_s
         if not self._is_closed and (self._idle_timer is None or self._idle_timer.done()):
-            self._idle_timer = asyncio.create_task(self._stop_when_idle(), name="idle trainer")
+            self._idle_timer = start_loop("idle trainer", self._stop_when_idle)
         if self._memory_mb is not None and isinstance(result, JobFailed) and result.is_memory_short:
             failure = msgspec.structs.replace(
                 result,
@@ -282,7 +284,9 @@ class Trainer:
                 f"The trainer cannot be started: {error.strerror or error}."
             ) from None
         self._stderr_tail = b""
-        self._stderr_reader = asyncio.create_task(self._read_stderr(self._process))
+        self._stderr_reader = start_loop(
+            "trainer output", partial(self._read_stderr, self._process)
+        )
         if self._is_closed:
             await self._stop_worker(is_killed=True)
             raise _CannotStart("The trainer has been stopped.")
@@ -379,7 +383,8 @@ class Trainer:
         if process.stdout is not None:
             await process.stdout.read()  # An unread partial response would keep the pipe open.
         if self._stderr_reader is not None:
-            await asyncio.wait([self._stderr_reader])
+            await asyncio.wait([self._stderr_reader], timeout=CLOSE_S)
+            self._stderr_reader.cancel()
         self._process, self._is_ending = None, False
 
 

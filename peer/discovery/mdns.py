@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Protocol
 from zeroconf import DNSQuestionType, Error, Zeroconf
 from zeroconf.asyncio import AsyncServiceInfo
 
+from ..background_loops import start_loop
 from .discovered_peers import (
     SERVICE,
     Candidates,
@@ -169,7 +170,7 @@ class Discovery:
                 "The configuration names the interface %s, which this device does not have.", name
             )
         await self._start_multicast()
-        self._spawn(self._watch())
+        self._tasks.add(start_loop("mDNS interfaces", self._watch))
 
     async def stop(self) -> None:
         """Send mDNS goodbyes and stop all background tasks. This takes about 0.25 s."""
@@ -319,7 +320,7 @@ class Discovery:
     def _restart_queries(self) -> None:
         if self._query_task is not None:
             self._query_task.cancel()
-        self._query_task = self._spawn(self._query_periodically())
+        self._query_task = self._spawn(start_loop("mDNS queries", self._query_periodically))
 
     async def _query_periodically(self) -> None:
         await asyncio.sleep(random.uniform(*FIRST_QUERY_DELAY_S))

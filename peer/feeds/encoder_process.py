@@ -7,12 +7,13 @@ import hashlib
 import os
 import sys
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from ..background_loops import start_loop
 from ..learning.embeddings import VECTOR_UNITS
 from ..local_api.api_client import ControlError, Exit
 from .encoder_requests import Answer, Encode, EncodedContent, Request, Update
@@ -97,7 +98,7 @@ class EncoderProcess:
     async def _exchange(self, request: Request) -> Answer:
         if self._process is None or self._process.returncode is not None:
             self._process = await self._start()
-            self._keeper = asyncio.create_task(self._stop_when_idle(self._process), name="encoder")
+            self._keeper = start_loop("idle encoder", partial(self._stop_when_idle, self._process))
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write(msgspec.json.encode(request) + b"\n")

@@ -8,6 +8,7 @@ import time
 from contextlib import suppress
 from typing import Final
 
+from ..background_loops import start_loop
 from ..local_api.api_client import ControlError, Exit
 from ..relay.mqtt_client import MqttClient
 from ..text.user_messages import UserMessage, get_cause
@@ -114,7 +115,7 @@ class MqttFeed:
 
     async def _listen(self) -> None:
         while True:
-            connection = asyncio.create_task(self._client.run(), name="feed client")
+            connection = start_loop(f"broker of the feed {self.name}", self._client.run)
             try:
                 await self._flood.wait()
             finally:

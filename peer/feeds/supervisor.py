@@ -10,9 +10,11 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from ..background_loops import start_loop
 from ..home.datasets import Dataset, DatasetRegistry, find_by_source, find_successor
 from ..local_api.api_client import ControlError
 from .storage import (
@@ -47,6 +49,7 @@ class Runner(Protocol):
 class _Running:
     runner: Runner
     task: asyncio.Task[None]
+    has_started: bool = False
     logged_problem: str | None = None
 
 
@@ -59,7 +62,7 @@ class FeedSupervisor:
         self._unreadable: dict[Feed, dict[str, Any]] = {}
         """The status of each feed whose settings cannot be read."""
         self._lock = asyncio.Lock()
-        self._polling = asyncio.create_task(self._poll(), name="feeds")
+        self._polling = start_loop("feeds", self._poll)
 
     def describe(self) -> list[dict[str, Any]]:
         """Return the status of every feed as JSON values."""
@@ -114,13 +117,22 @@ class FeedSupervisor:
             return
         self._unreadable.pop(feed, None)
         running = self._running.get(feed)
-        if running is not None and running.runner.settings == settings and not running.task.done():
+        if running is not None and running.runner.settings == settings:
             running.runner.name = name
             _log_change(running)
             return
         await self._stop(feed)
         runner = _create_runner(feed, settings, name)
-        self._running[feed] = _Running(runner, asyncio.create_task(runner.run(), name="feed"))
+        task = start_loop(f"feed {name}", partial(self._run_feed, feed))
+        self._running[feed] = _Running(runner, task)
+
+    async def _run_feed(self, feed: Feed) -> None:
+        running = self._running[feed]
+        if running.has_started:
+            # The runner that failed may hold the state that made it fail.
+            running.runner = _create_runner(feed, running.runner.settings, running.runner.name)
+        running.has_started = True
+        await running.runner.run()
 
     async def _stop(self, feed: Feed) -> None:
         running = self._running.pop(feed, None)
@@ -128,12 +140,6 @@ class FeedSupervisor:
             return
         running.task.cancel()
         await asyncio.wait([running.task])
-        if not running.task.cancelled():
-            log.error(
-                "the feed %s stopped unexpectedly",
-                running.runner.name,
-                exc_info=running.task.exception(),
-            )
 
 
 def _is_abandoned(feed: Feed, datasets: Sequence[Dataset]) -> bool:

@@ -23,11 +23,13 @@ import socket
 import time
 from collections import Counter
 from collections.abc import Callable, Container, Coroutine
+from functools import partial
 from typing import Any, Final
 
 from protocol.membership.identity import BadCertificate, Identity, PeerId, format_short_id
 from protocol.messages import MAX_PAYLOAD_BYTES
 
+from ..background_loops import start_loop
 from ..core.events import Address, Connected, DialFailed, Disconnected, Event, LinkId, Received
 from ..core.node import MAX_LINKS
 from .connection_errors import classify_handshake_error, clear_traceback, describe_connection_error
@@ -139,7 +141,7 @@ class Transport:
         opened = await carrier_of(host).listen(host, port)
         self._listeners += opened
         for listener in opened:
-            self._spawn(self._accept(listener))
+            self._start_accepting(listener)
         return opened[0].port
 
     async def add_carrier(self, kind: str, carrier: Carrier) -> None:
@@ -149,7 +151,10 @@ class Transport:
         self._own_carriers[kind] = carrier
         for listener in await carrier.listen(None, 0):
             self._listeners.append(listener)
-            self._spawn(self._accept(listener))
+            self._start_accepting(listener)
+
+    def _start_accepting(self, listener: Listener) -> None:
+        self._tasks.add(start_loop("incoming connections", partial(self._accept, listener)))
 
     async def _accept(self, listener: Listener) -> None:
         while True:

@@ -29,6 +29,7 @@ from protocol.relay.topics import (
 )
 from protocol.wire import WireError
 
+from ..background_loops import start_loop
 from ..core.events import Address
 from ..home.mqtt_settings import BrokerSettings
 from .mqtt_client import MqttClient
@@ -138,8 +139,8 @@ class RelayCarrier:
                 p, topic, message
             )  # type: ignore[misc]
             self._sessions.append(session)
-            self._tasks.append(asyncio.create_task(broker.run(), name=f"broker {settings.url}"))
-        self._tasks.append(asyncio.create_task(self._poll(), name="relay"))
+            self._tasks.append(start_loop(f"broker {settings.url}", broker.run))
+        self._tasks.append(start_loop("relay", self._poll))
 
     async def stop(self) -> None:
         """Close all relayed connections, withdraw this device's announcement from the MQTT brokers
@@ -252,7 +253,7 @@ class RelayCarrier:
 
         keeper = MqttClient(session.broker.settings, lambda: will)
         keeper.on_connect = publish_again
-        session.will_keeper = asyncio.create_task(keeper.run(), name="will")
+        session.will_keeper = start_loop(f"will at {keeper.settings.url}", keeper.run)
 
     def _on_connect(self, session: _BrokerSession) -> None:
         """Renew this device's subscriptions and announcement after connecting to an MQTT broker,

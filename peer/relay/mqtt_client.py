@@ -110,6 +110,7 @@ class MqttClient:
                 await asyncio.sleep(wait * (0.5 + secrets.randbelow(1000) / 2000))
                 wait = min(2 * wait, LONGEST_WAIT_S)
         finally:
+            self.is_connected = False
             await self.close()
 
     async def connect(self) -> bool:
@@ -252,7 +253,7 @@ class MqttClient:
         try:
             async with asyncio.timeout(CONNACK_TIMEOUT_S):
                 return await session.__aenter__()
-        except (OSError, ValueError, aiomqtt.MqttError, asyncio.CancelledError):
+        except BaseException:
             await session.close()
             raise
 

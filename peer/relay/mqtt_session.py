@@ -150,7 +150,7 @@ async def open_socket(settings: BrokerSettings) -> BrokerSocket:
     def connect() -> None:
         try:
             result.set_result(_connect_blocking(settings))
-        except (OSError, ValueError) as error:
+        except Exception as error:  # The caller would otherwise wait forever.
             result.set_exception(error)
 
     threading.Thread(target=connect, name="broker", daemon=True).start()

@@ -25,6 +25,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from ..background_loops import start_loop
 from ..consent.grants import PublishTarget
 from ..core.events import Publish, PublishToBroker, TaskId
 from ..core.jobs import JobFailed
@@ -228,8 +229,8 @@ class _TaskPublisher:
         self._broker = MqttClient(settings, lambda: (self._topic("available"), b"offline"))
         self._broker.on_connect, self._broker.on_message = self._on_connect, self._on_message
         self._work = [
-            asyncio.create_task(self._broker.run(), name="outlet"),
-            asyncio.create_task(self._run(), name="speaker"),
+            start_loop(f"broker of the task {card['name']}", self._broker.run),
+            start_loop(f"predictions of {card['name']}", self._run),
         ]
 
     def status(self) -> dict[str, Any]:

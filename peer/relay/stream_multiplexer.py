@@ -7,6 +7,7 @@ encrypted broker messages.
 from __future__ import annotations
 
 import asyncio
+import logging
 import secrets
 import socket
 from collections import OrderedDict
@@ -24,6 +25,8 @@ from protocol.relay.stream import (
 from protocol.relay.topics import NONCE_BYTES, BadMessage, TopicNamespace
 
 from .mqtt_client import MqttClient
+
+log = logging.getLogger(__name__)
 
 MAX_STREAMS: Final = 96
 """Maximum concurrent streams: the limit of 64 links plus 32 unauthenticated handshakes
@@ -257,7 +260,9 @@ class _Stream:
     async def _reset_on_error(self, work: Coroutine[Any, Any, None]) -> None:
         try:
             await work
-        except OSError:
+        except Exception as error:
+            if not isinstance(error, OSError):
+                log.exception("a relayed connection failed")
             self.close(EnvelopeType.GONE)
 
     async def _send(self) -> None:

@@ -21,6 +21,7 @@ from typing import Any
 
 import uvicorn
 
+from ..background_loops import start_loop
 from ..home.atomic_files import write_atomic
 from ..home.config import DEFAULT_PAGE_PORT
 from ..local_api.api_client import LAUNCH_ID_VARIABLE, ControlError, Exit
@@ -62,6 +63,9 @@ class _EmbeddedServer(uvicorn.Server):
         self.is_listening.set()
 
     async def main_loop(self) -> None:
+        await start_loop("web server", self._refresh_date)
+
+    async def _refresh_date(self) -> None:
         """Refresh the Date header until asked to exit. Uvicorn's own loop would wake an idle device
         ten times a second.
         """

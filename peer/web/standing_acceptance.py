@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from ..background_loops import start_loop
 from ..consent.standing_consent import StandingTerms, Subscription, find_excess
 from ..core.events import ExtensionCommand
 from ..core.studies.coordinator import Studies
@@ -79,7 +80,7 @@ class StandingAcceptor:
             return
         try:
             if self.load():
-                self._running = asyncio.create_task(self._run(), name="standing consent")
+                self._running = start_loop("standing consent", self._run)
         except ControlError as error:
             log.error("%s", error.sentence)
 
@@ -138,8 +139,8 @@ class StandingAcceptor:
                 self._daemon.publish("standing.reviewed", {"waiting": len(reasons)})
 
     async def _run(self) -> None:
-        watching = asyncio.create_task(
-            self._watch_events(self._daemon.ring.newest), name="standing consent events"
+        watching = start_loop(
+            "standing consent events", partial(self._watch_events, self._daemon.ring.newest)
         )
         try:
             while True:

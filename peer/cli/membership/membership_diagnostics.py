@@ -1,4 +1,4 @@
-"""Detection of membership problems that stop a running peer from participating, shared by `status`
+"""Detection of the problems that stop a running peer from participating, shared by `status`
 and `doctor`.
 """
 
@@ -7,6 +7,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from ...terminal.output import format_time
+from ...text.formatting import plural
 
 if TYPE_CHECKING:
     from ...web.responses import Status
@@ -33,7 +34,7 @@ class MembershipProblem(NamedTuple):
 
 def find_membership_problems(status: Status, now: float) -> list[MembershipProblem]:
     """Return the problems in a GET /status response: a revoked membership, a cloned identity, an
-    expired certificate or a warning.
+    expired certificate, a warning or a failing background loop.
     """
     if status.is_revoked:
         message = "This device's membership was revoked; it can no longer take part in tasks."
@@ -67,4 +68,12 @@ def find_membership_problems(status: Status, now: float) -> list[MembershipProbl
         problems.append(
             MembershipProblem(warning.message, warning.next, warning.hint, warning.kind)
         )
+    for loop in status.failing_loops or ():
+        message = (
+            f"The daemon's background loop '{loop.name}' has failed "
+            f"{plural(loop.n_failures, 'time')} ({loop.error}). It is restarted automatically."
+        )
+        remedy = "read the error in the daemon's log"
+        hint = "daemon.log in the home folder, or systemd's journal"
+        problems.append(MembershipProblem(message, remedy, hint, "failing-loop"))
     return problems

@@ -216,6 +216,16 @@ class LostForwarder(ResponseModel, frozen=True):
     next: str
 
 
+class FailingLoop(ResponseModel, frozen=True):
+    """A background loop of the daemon that has failed `n_failures` times in a row, and has not run
+    for a minute since. `error` is the type of the last exception.
+    """
+
+    name: str
+    error: str
+    n_failures: int
+
+
 class Status(ResponseModel, frozen=True, kw_only=True):
     """The status of this device. Times are Unix timestamps in seconds.
 
@@ -252,6 +262,7 @@ class Status(ResponseModel, frozen=True, kw_only=True):
     vertical: VerticalStatus | UnsetType = UNSET
     updates: UpdateStatus | UnsetType = UNSET
     feeds: list[FeedStatus] | UnsetType = UNSET
+    failing_loops: list[FailingLoop] | UnsetType = UNSET
     published: list[Published]
     tasks: list[TaskStatus]
 

@@ -134,6 +134,13 @@ def _render_device_metrics(status: Status, peer_states: Sequence[str]) -> Iterat
         yield from _render_value(
             "release_expiry_time_seconds", "When the newest release expires.", updates.expires
         )
+    # Loops can share a name, and Prometheus rejects duplicate series.
+    failing_names = sorted({loop.name for loop in status.failing_loops or ()})
+    yield from _render_metric(
+        "loop_failing",
+        "A background loop that has failed and not yet recovered; always 1.",
+        [({"loop": name}, 1) for name in failing_names],
+    )
 
     membership = status.membership
     warnings = [({"kind": warning.kind}, 1) for warning in membership.warnings]

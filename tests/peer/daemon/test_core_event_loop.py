@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -28,7 +29,7 @@ from peer.core.events import (
     Train,
     Trained,
 )
-from peer.core.jobs import ComputeStatistics, JobDone
+from peer.core.jobs import ComputeStatistics, JobDone, JobFailed, LoadRows
 from peer.core.notifications import SharingPaused, TaskAccepted
 from peer.core.persisted_records import KeepSequence
 from peer.daemon.core_event_loop import Driver, MonotonicWallClock
@@ -356,3 +357,18 @@ def test_clock_jumps_forward_but_never_backward() -> None:
     assert clock.now() == 5010.0
     clocks.wall = 5011.0
     assert clock.now() == 5011.0
+
+
+def test_job_that_raises_an_exception_is_answered_with_a_failure(monkeypatch):
+    monkeypatch.setattr(DriverHarness, "train", AsyncMock(side_effect=KeyError))
+    core = ScriptedCore(lambda event: [Train(TASK, LoadRows())] if event is HELLO else [])
+
+    async def run_scenario():
+        harness = DriverHarness(core)
+        running = asyncio.create_task(harness.driver.run())
+        harness.driver.enqueue(HELLO)
+        await wait_until(lambda: len(core.events) == 2)
+        running.cancel()
+
+    asyncio.run(run_scenario())
+    assert isinstance(core.events[1].result, JobFailed)

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock
-
-import pytest
+from unittest.mock import Mock
 
 from peer.core.events import RowsChanged, TaskId, Train, Trained
 from peer.core.jobs import LoadRows, RowsOpened, ScoreModel
 from peer.daemon.core_event_loop import MonotonicWallClock
 from peer.daemon.data_sources import DataSources
 from peer.daemon.data_watcher import MAX_DEBOUNCE_S, DataFileWatcher
-from peer.daemon.runtime import PeerRuntime
 from peer.daemon.trainer import OUT_OF_MEMORY
 from peer.daemon.trainer_jobs import TrainerJobs
 from peer.home.config import Config, Home, PeerTable, TaskTable
@@ -63,12 +60,3 @@ def test_queued_load_of_a_superseded_revision_is_skipped(tmp_path):
     jobs._run_open_job = load
     asyncio.run(load_all())
     assert loaded == [b"first", b"third"]
-
-
-def test_polling_continues_after_an_error(tmp_path, monkeypatch):
-    monkeypatch.setattr("peer.daemon.runtime.POLL_S", 0)
-    runtime = PeerRuntime(Mock(path=tmp_path), Mock(), Mock(), Mock(), "test")
-    runtime._poll_once = AsyncMock(side_effect=[OSError, None, asyncio.CancelledError])
-    with pytest.raises(asyncio.CancelledError):
-        asyncio.run(runtime._poll())
-    assert runtime._poll_once.await_count == 3

@@ -5,6 +5,7 @@ import hashlib
 import os
 import socket
 import time
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -141,3 +142,16 @@ def test_unresponsive_broker_does_not_delay_shutdown():
 
         began = asyncio.run(work())
     assert time.monotonic() - began < 2
+
+
+def test_unexpected_error_closes_the_stream_at_both_ends(mosquitto, caplog):
+    async def work():
+        async with Endpoint(mosquitto.url, ADA) as ada, Endpoint(mosquitto.url, BOB) as bob:
+            client, server = await open_stream(ada, bob)
+            ada.broker.publish_throttled = AsyncMock(side_effect=KeyError)
+            client.send(b"hello")
+            for pipe in (client, server):
+                assert await hash_until_eof(pipe) == hashlib.sha256().digest()
+
+    run(work())
+    assert "KeyError" in caplog.text
