@@ -153,7 +153,11 @@ class Discovery:
         self._on_change = on_change
         self._candidates = Candidates()
         self._choices: Sequence[InterfaceChoice] = ()
+        self._reported: Sequence[InterfaceChoice] = ()
+        """The choices that the caller knows. They lag behind if `on_change` has failed."""
         self._multicast: Multicast | None = None
+        self._announced_indexes: list[int] = []
+        self._is_announcement_due = True
         self._announced = float("-inf")
         self._last_round_at = 0.0
         self._tasks: set[asyncio.Task[None]] = set()
@@ -163,6 +167,7 @@ class Discovery:
     async def start(self) -> None:
         """Announce the service, start querying and monitor the interfaces."""
         self._choices = self._poll_interfaces()
+        self._reported = self._choices
         for name in find_unknown_interfaces(
             [choice.interface for choice in self._choices], self._wanted
         ):
@@ -218,10 +223,16 @@ class Discovery:
                 f"mDNS could not be started, so neighbours cannot be found ({error}); static addresses work."
             )
             return
+        self._finish_announcement()
+
+    def _finish_announcement(self) -> None:
         self._announced = asyncio.get_running_loop().time()
+        self._announced_indexes = _list_indexes(self._choices)
+        self._is_announcement_due = False
         self._restart_queries()
 
     async def _close(self) -> None:
+        self._announced_indexes = []
         multicast, self._multicast = self._multicast, None
         if multicast is not None:
             await multicast.close()
@@ -264,55 +275,59 @@ class Discovery:
             return self._choices
 
     async def _watch(self) -> None:
+        """Keep the responder on the current interfaces.
+
+        Addresses can vanish during any wait, so they are read again before each use. An
+        announcement that is too early or fails stays due for a later poll.
+        """
         while True:
             await asyncio.sleep(POLL_S)
-            choices = self._poll_interfaces()
-            if _has_changed(self._choices, choices):
-                await self._adopt_when_stable(choices)
-            elif self._multicast is None:
+            await self._adopt_when_stable()
+            now = asyncio.get_running_loop().time()
+            if self._multicast is None:
                 await self._start_multicast()
-            else:
+            elif not self._is_announcement_due:
                 await self._multicast.retry_unbound_addresses()
+            elif now >= self._announced + ANNOUNCE_GAP_S and not await self._update_multicast():
+                await self._close()
+                await self._adopt_when_stable()
+                await self._start_multicast()
 
-    async def _adopt_when_stable(self, choices: Sequence[InterfaceChoice]) -> None:
-        """Wait until changed interfaces are stable, then report them and announce the new
-        addresses.
-        """
+    async def _adopt_when_stable(self) -> None:
+        """Read the interfaces. If they have changed, wait until they are stable and report them."""
+        choices = self._poll_interfaces()
+        if not _has_changed(self._reported, choices):
+            return
         # Containers may come and go without pause, so only the interfaces in use must settle.
         while True:
+            # Even a link that comes back unchanged may have missed its neighbours' announcements.
+            if _snapshot_interfaces(choices) != _snapshot_interfaces(self._choices):
+                self._is_announcement_due = True
             await asyncio.sleep(SETTLE_S)
             previous = choices
             choices = self._poll_interfaces()
             if _snapshot_interfaces(previous) == _snapshot_interfaces(choices):
                 break
-        before = self._choices
         self._choices = choices
         if self._on_change is not None:
             self._on_change(choices)
-        if _snapshot_interfaces(before) == _snapshot_interfaces(choices):
-            return
-        if self._multicast is not None:
-            now = asyncio.get_running_loop().time()
-            await asyncio.sleep(self._announced + ANNOUNCE_GAP_S - now)
-            if _list_indexes(before) == _list_indexes(choices) and await self._update_multicast():
-                return
-            await self._close()
-        await self._start_multicast()
+        self._reported = choices
 
     async def _update_multicast(self) -> bool:
         """Move the running responder to new addresses of the same interfaces, which needs no
         goodbye. Return False if it must be restarted instead.
         """
+        if self._announced_indexes != _list_indexes(self._choices):
+            return False
         sources = self._list_sources()
         if self._multicast is None or not self._multicast.can_update(sources):
             return False
         try:
             for announcing in await self._multicast.update(sources, self._describe):
                 self._spawn(announcing)
-        except (Error, OSError):
+        except (Error, OSError, RuntimeError):
             return False
-        self._announced = asyncio.get_running_loop().time()
-        self._restart_queries()
+        self._finish_announcement()
         return True
 
     # Browsing

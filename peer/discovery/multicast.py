@@ -84,6 +84,10 @@ class Multicast:
             except OSError as error:
                 errors.append(error)
                 continue
+            except RuntimeError as error:
+                # zeroconf raises this for an IPv6 address that has just vanished.
+                errors.append(OSError(str(error)))
+                continue
             # Register before the first await. A record cached before that would count as a known
             # answer and go unreported for a minute.
             zeroconf.zeroconf.async_add_listener(_InstanceListener(on_instance), None)

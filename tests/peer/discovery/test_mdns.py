@@ -9,6 +9,7 @@ import socket
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from zeroconf import DNSIncoming, DNSOutgoing, DNSPointer, DNSQuestion
@@ -316,3 +317,82 @@ def test_address_families_use_separate_sockets(monkeypatch: pytest.MonkeyPatch) 
     with pytest.raises(OSError, match="refused"):
         Multicast(["10.0.0.1", "fe80::1", "10.1.0.1"], lambda *_: None)
     assert opened == [["10.0.0.1", "10.1.0.1"], ["fe80::1"]]
+
+
+@pytest.mark.parametrize("outcome", [True, False, OSError], ids=["answer", "timeout", "error"])
+def test_finished_lookup_frees_its_slot(tag, monkeypatch, outcome):
+    n_slots = discovery.MAX_LOOKUPS
+    info = Mock(port=None)
+    info.load_from_cache.return_value = False
+    info.async_request = AsyncMock(side_effect=[outcome] * 2 * n_slots)
+    monkeypatch.setattr(discovery, "AsyncServiceInfo", lambda *_: info)
+
+    async def work() -> None:
+        browser = Discovery(tag, None, fail_on_discovery, LOOPBACK)
+        for n_bursts in (1, 2):
+            for _ in range(n_slots + 1):
+                browser._on_instance(Mock(), generate_instance_name(), True)
+            await wait_until(lambda: not browser._tasks)
+            assert info.async_request.await_count == n_bursts * n_slots
+
+    run(work)
+
+
+@pytest.fixture
+def move_to(monkeypatch):
+    """Provide a function that sets the only address of this device."""
+    monkeypatch.setattr(discovery, "POLL_S", 0.01)
+    monkeypatch.setattr(discovery, "SETTLE_S", 0.01)
+
+    def set_address(address):
+        interface = Interface("lo", "lo", 1, (ipaddress.ip_interface(f"{address}/8"),))
+        monkeypatch.setattr(discovery, "read_interfaces", lambda: [interface])
+
+    set_address("127.0.0.1")
+    return set_address
+
+
+def test_delayed_announcement_uses_the_current_address(tag, monkeypatch, move_to):
+    monkeypatch.setattr(discovery, "ANNOUNCE_GAP_S", 2 * TIMEOUT_S)
+    update = AsyncMock(return_value=[])
+    monkeypatch.setattr(Multicast, "update", update)
+
+    async def work() -> None:
+        a = Discovery(tag, 1001, fail_on_discovery, ["lo"])
+        await a.start()
+        move_to("127.0.0.2")
+        await wait_until(lambda: a.addresses() == ("127.0.0.2",))
+        move_to("127.0.0.3")
+        await wait_until(lambda: a.addresses() == ("127.0.0.3",))
+        monkeypatch.setattr(discovery, "ANNOUNCE_GAP_S", 0.0)
+        await wait_until(lambda: update.called)
+        await a.stop()
+
+    run(work)
+    assert [call.args[0] for call in update.call_args_list] == [["127.0.0.3"]]
+
+
+def test_change_is_reported_and_announced_despite_errors(tag, monkeypatch, move_to):
+    monkeypatch.setattr(discovery, "ANNOUNCE_GAP_S", 0.0)
+    monkeypatch.setattr("peer.background_loops.FIRST_DELAY_S", 0.01)
+    update = AsyncMock(side_effect=[KeyError, []])
+    monkeypatch.setattr(Multicast, "update", update)
+    on_change = Mock(side_effect=[KeyError, None])
+
+    async def work() -> None:
+        a = Discovery(tag, 1001, fail_on_discovery, ["lo"], on_change)
+        await a.start()
+        move_to("127.0.0.2")
+        await wait_until(lambda: update.call_count == 2)
+        await a.stop()
+
+    run(work)
+    assert on_change.call_count == 2
+
+
+def test_vanished_ipv6_address_is_an_ordinary_failure():
+    async def work() -> None:
+        with pytest.raises(OSError, match="fe80::dead:beef"):
+            Multicast(["fe80::dead:beef"], lambda *_: None)
+
+    run(work)
