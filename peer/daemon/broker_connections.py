@@ -67,6 +67,8 @@ class BrokerConnections:
         """Replace the connections from addresses that this device no longer has."""
         if self._relay is not None:
             self._relay.reconnect_from(vanished)
+        if self._publishers is not None:
+            self._publishers.reconnect_from(vanished)
 
     def publish(self, prediction: PublishToBroker) -> None:
         """Send a prediction that has passed the egress gate."""
@@ -136,6 +138,7 @@ class BrokerConnections:
                 self._state,
                 self._source,
                 self._jobs.forecasts.peek,
+                id_secret=self._node.membership.identity.key.private_bytes_raw(),
             )
         if self._publishers is not None:
             await self._publishers.reconcile(cards, self._brokers)

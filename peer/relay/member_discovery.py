@@ -119,6 +119,7 @@ class RelayCarrier:
         wall: Callable[[], float] = time.time,
     ) -> None:
         self._me, self._network = identity.peer, identity.network
+        self._id_secret = identity.key.private_bytes_raw()
         self._record = record
         self._on_discovered = on_discovered
         self._is_linked = is_linked
@@ -131,7 +132,7 @@ class RelayCarrier:
         """Start the background tasks that maintain the broker connections and discover members."""
         names = StreamIds()
         for settings in brokers:
-            broker = MqttClient(settings, self._make_will)
+            broker = MqttClient(settings, self._make_will, id_secret=self._id_secret)
             session = _BrokerSession(broker, StreamMultiplexer(broker, self._on_stream, names))
             broker.on_connect = lambda p=session: self._on_connect(p)  # type: ignore[misc]
             broker.on_disconnect = session.pipes.close
@@ -237,7 +238,8 @@ class RelayCarrier:
         """Make sure that a crash clears today's record.
 
         MQTT fixes the will at CONNECT, but the presence topic changes daily. Reconnecting would
-        break all relayed links at midnight, so a second, idle connection holds the new will.
+        break all relayed links at midnight, so a second, idle connection holds the new will. The
+        next main connection inherits its client id with the will, and so replaces it.
         """
         will = self._make_will()
         if will[0] == session.will_topic:
@@ -245,14 +247,9 @@ class RelayCarrier:
         session.will_topic = will[0]
         if session.will_keeper is not None:
             session.will_keeper.cancel()
-
-        def publish_again() -> None:
-            # If only the second connection was lost, its will has cleared a valid record.
-            if session.published is not None:
-                session.published = (session.published[0], b"")
-
-        keeper = MqttClient(session.broker.settings, lambda: will)
-        keeper.on_connect = publish_again
+        if will[0] == session.broker.will_topic:
+            return  # The clock was set back to the day of the main connection.
+        keeper = MqttClient(session.broker.settings, lambda: will, id_secret=self._id_secret)
         session.will_keeper = start_loop(f"will at {keeper.settings.url}", keeper.run)
 
     def _on_connect(self, session: _BrokerSession) -> None:
@@ -312,7 +309,10 @@ class RelayCarrier:
         if name not in session.namespaces:
             return
         namespace, local_mailbox = session.namespaces[name]
-        if not rest:
+        if topic == session.will_topic and not message and session.published is not None:
+            # The will of another connection has cleared the record. The next poll publishes it.
+            session.published = (session.published[0], b"")
+        elif not rest:
             self._handle_presence(session, namespace, topic, mailbox_hex, message)
         elif mailbox_hex == local_mailbox.hex() and message == ECHO:
             session.is_echo_due = False

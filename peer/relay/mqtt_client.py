@@ -9,6 +9,7 @@ The dependency stays at aiomqtt 2, because version 3 drops MQTT 3.1.1.
 from __future__ import annotations
 
 import asyncio
+import hmac
 import secrets
 import ssl
 import sys
@@ -41,6 +42,14 @@ FIRST_WAIT_S: Final = 1.0
 LONGEST_WAIT_S: Final = 60.0
 """Bounds in seconds of the exponential backoff between connection attempts."""
 
+STABLE_CONNECTION_S: Final = 5.0
+"""Seconds that a connection must last to reset the backoff. Two copies of one device share their
+client ids, and would otherwise displace each other every second.
+"""
+
+CLIENT_ID_LENGTH: Final = 23
+"""Every broker must accept a client id of up to this many letters and digits (MQTT-3.1.3-5)."""
+
 FINAL_PUBACK_TIMEOUT_S: Final = 0.8
 """Seconds to wait for the last PUBACK before disconnecting. This is below the daemon's shutdown
 timeout per component.
@@ -65,6 +74,9 @@ class MqttClient:
     on the event loop. `will` returns the topic and payload that the broker retains if this client
     disconnects unexpectedly. With `ignores_retained`, only messages that are published after
     subscribing are delivered.
+
+    A client with a will needs an `id_secret` that survives restarts; see `derive_client_id`. The
+    default is random, so a probe never displaces a connection of the daemon.
     """
 
     def __init__(
@@ -72,6 +84,7 @@ class MqttClient:
         settings: BrokerSettings,
         will: Callable[[], tuple[str, bytes] | None] = lambda: None,
         *,
+        id_secret: bytes | None = None,
         ignores_retained: bool = False,
     ) -> None:
         self.settings = settings
@@ -88,6 +101,7 @@ class MqttClient:
         self.will_topic: str | None = None
         """The topic of the current connection's will."""
         self._will = will
+        self._id_secret = id_secret or secrets.token_bytes(32)
         self._ignores_retained = ignores_retained
         self._loop = asyncio.get_running_loop()
         self._io_loop = _start_selector_thread() if NEEDS_SELECTOR_THREAD else self._loop
@@ -105,8 +119,10 @@ class MqttClient:
         try:
             while True:
                 if await self.connect():
-                    wait = FIRST_WAIT_S
+                    connected_at = time.monotonic()
                     await self.wait_closed()
+                    if time.monotonic() - connected_at > STABLE_CONNECTION_S:
+                        wait = FIRST_WAIT_S
                 await asyncio.sleep(wait * (0.5 + secrets.randbelow(1000) / 2000))
                 wait = min(2 * wait, LONGEST_WAIT_S)
         finally:
@@ -246,6 +262,7 @@ class MqttClient:
         session = MqttSession(
             self.settings,
             sock,
+            derive_client_id(self._id_secret, self.settings.url, self.will_topic or ""),
             will,
             self._forward_message,
             ignores_retained=self._ignores_retained,
@@ -275,6 +292,19 @@ class MqttClient:
         self.progress_at = time.monotonic()
         if self.is_connected:
             self.on_message(topic, message)
+
+
+def derive_client_id(secret: bytes, url: str, will_topic: str) -> str:
+    """Return the client id of a device's connection that has a will on `will_topic`.
+
+    A broker ends an older connection with the same id before it accepts the new one (MQTT-3.1.4-2),
+    so the old will cannot overwrite newer messages. The id changes with the topic, and therefore
+    links no connections that the topic does not link already. Without `secret`, another client
+    cannot compute it. The URL separates two connections to one broker under different names.
+    """
+    message = f"chinwag mqtt client id\0{url}\0{will_topic}".encode()
+    digest = hmac.digest(secret, message, "sha256")
+    return f"chinwag{digest.hex()}"[:CLIENT_ID_LENGTH]
 
 
 @cache

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import secrets
 import socket
 import ssl
 import sys
@@ -29,8 +28,8 @@ from ..text.user_messages import UserMessage
 from .web_proxy import find_proxy, open_tunnel
 
 KEEPALIVE_S: Final = 30
-"""MQTT keepalive interval in seconds. The connection counts as lost after 1.5 intervals without
-traffic.
+"""MQTT keepalive interval in seconds. The broker drops a silent connection after 1.5 intervals,
+and this client after at most two.
 """
 
 CONNECT_TIMEOUT_S: Final = 5.0
@@ -66,6 +65,7 @@ class MqttSession(aiomqtt.Client):
         self,
         settings: BrokerSettings,
         sock: BrokerSocket,
+        client_id: str,
         will: tuple[str, bytes] | None,
         deliver: Callable[[str, bytes], None],
         *,
@@ -75,7 +75,7 @@ class MqttSession(aiomqtt.Client):
             *settings.address,
             username=settings.user,
             password=settings.password,
-            identifier=f"chinwag-{secrets.token_hex(8)}",
+            identifier=client_id,
             clean_session=True,
             will=aiomqtt.Will(*will, qos=1, retain=True) if will is not None else None,
             keepalive=KEEPALIVE_S,

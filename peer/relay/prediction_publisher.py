@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -86,6 +86,8 @@ class PredictionPublishers:
         Returns the file whose newest row is predicted for a task.
     get_forecast
         Returns the current forecast of a forecast task, if there is one.
+    id_secret
+        The device's secret from which the MQTT client ids are derived.
     """
 
     def __init__(
@@ -100,7 +102,10 @@ class PredictionPublishers:
         state: Callable[[TaskId], Mapping[str, Any] | None],
         rows: Callable[[TaskId], LocalRows],
         get_forecast: Callable[[TaskId], EncodedReport | None] = lambda task: None,
+        *,
+        id_secret: bytes,
     ) -> None:
+        self.id_secret = id_secret
         self.get_forecast = get_forecast
         self.device = device
         self.submit = submit
@@ -155,6 +160,11 @@ class PredictionPublishers:
         """
         if (publisher := self._publishers.get(action.task)) is not None:
             publisher.publish(action)
+
+    def reconnect_from(self, hosts: Container[str]) -> None:
+        """Replace the connections from lost local addresses before the broker times them out."""
+        for publisher in self._publishers.values():
+            publisher.reconnect_from(hosts)
 
     def status(self) -> list[dict[str, Any]]:
         """Return the connection status of each publisher, for display."""
@@ -226,7 +236,12 @@ class _TaskPublisher:
         """The version of each series' forecast that was last published."""
         self._requests: asyncio.Queue[bytes] = asyncio.Queue(MAX_WAITING_ROWS)
         self._error: str | None = None
-        self._broker = MqttClient(settings, lambda: (self._topic("available"), b"offline"))
+        # The owner may give two tasks the same topic, but their client ids must differ.
+        self._broker = MqttClient(
+            settings,
+            lambda: (self._topic("available"), b"offline"),
+            id_secret=outlets.id_secret + task,
+        )
         self._broker.on_connect, self._broker.on_message = self._on_connect, self._on_message
         self._work = [
             start_loop(f"broker of the task {card['name']}", self._broker.run),
@@ -285,12 +300,17 @@ class _TaskPublisher:
         """Publish "offline" on the task's MQTT availability topic, then stop publishing and
         disconnect from the broker.
         """
+        self._model = None
         self._broker.publish(self._topic("available"), b"offline", retain=True)
         for work in self._work:
             work.cancel()
         await asyncio.gather(*self._work, return_exceptions=True)
 
     # Broker connection
+
+    def reconnect_from(self, hosts: Container[str]) -> None:
+        if self._broker.is_connected_from(hosts):
+            self._broker.force_reconnect()
 
     def _topic(self, name: str) -> str:
         return f"{self._outlet.topic}/{name}"
@@ -308,6 +328,9 @@ class _TaskPublisher:
     def _on_message(self, topic: str, message: bytes) -> None:
         if topic == self._topic("available"):
             self._is_confirmed |= message == b"online"
+            if message == b"offline" and self._model is not None:
+                # This is the late will of a connection with another id, as after an upgrade.
+                self._broker.publish(topic, b"online", retain=True)
             return
         with suppress(asyncio.QueueFull):
             self._requests.put_nowait(message)

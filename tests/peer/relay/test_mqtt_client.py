@@ -77,7 +77,7 @@ async def start_publishing(home, settings):
 
     state = dict.fromkeys(("rows_total", "now", "metric", "peers"))
     publishers = prediction_publisher.PredictionPublishers(
-        home, "cd" * 32, "pi", submit, AsyncMock(), lambda task: state, None
+        home, "cd" * 32, "pi", submit, AsyncMock(), lambda task: state, None, id_secret=b"pi"
     )
     grant = {
         "publish": {"broker": settings.url, "topic": "home/pump", "is_asked": True},
@@ -115,7 +115,7 @@ def test_retained_messages_are_deleted_after_a_restart_and_an_outage(
         await publishers.stop()
 
         restarted = prediction_publisher.PredictionPublishers(
-            tmp_path, "cd" * 32, "pi", None, None, None, None
+            tmp_path, "cd" * 32, "pi", None, None, None, None, id_secret=b"pi"
         )
         with monkeypatch.context() as outage:
             outage.setattr(
