@@ -10,7 +10,7 @@ from typing import Final
 
 from ..background_loops import start_loop
 from ..local_api.api_client import ControlError, Exit
-from ..relay.mqtt_client import MqttClient
+from ..relay.mqtt_client import CERTIFICATE_REMEDIES, MqttClient
 from ..text.user_messages import UserMessage, get_cause
 from .mqtt_rows import RowAssembler
 from .reading_log import ReadingLog
@@ -66,6 +66,8 @@ def _explain_failure(settings: MqttSettings, name: str, reason: str) -> ControlE
         advice = "allow this user to read the topic at the broker"
     elif cause == "certificate":
         advice = "pass the certificate of the broker's authority with --ca"
+    elif cause in CERTIFICATE_REMEDIES:
+        advice = CERTIFICATE_REMEDIES[cause]
     return ControlError(
         f"Cannot read from the broker {settings.address}: {reason}.", advice, Exit.FAILED
     )

@@ -24,7 +24,7 @@ from ..home.mqtt_settings import (
 )
 from ..local_api.api_client import ControlError, Exit
 from ..text.user_messages import UserMessage, get_cause
-from .mqtt_client import MqttClient
+from .mqtt_client import CERTIFICATE_REMEDIES, MqttClient
 from .web_proxy import remember_proxy
 
 ECHO_S: Final = 5.0
@@ -164,6 +164,8 @@ def _suggest_remedy(error: str, settings: BrokerSettings) -> str:
         return "check the path, and that this port of the broker has the protocol websockets"
     if cause == "certificate":
         return f"chinwag relay use {shlex.quote(settings.url)} --ca FILE, with the certificate of the broker's authority"
+    if cause in CERTIFICATE_REMEDIES:
+        return CERTIFICATE_REMEDIES[cause]
     if cause == "login":
         return f"chinwag relay use {shlex.quote(settings.url)} --user NAME"
     if cause == "delivery":

@@ -66,6 +66,22 @@ FIRST_FAILURE_CODE: Final = 0x80
 LOGIN_REFUSALS: Final = ("Not authorized", "Bad user name or password")
 """The names of the reason codes with which a broker refuses credentials."""
 
+CERTIFICATE_CAUSES: Final = {
+    9: "certificate dates",  # X509_V_ERR_CERT_NOT_YET_VALID
+    10: "certificate dates",  # X509_V_ERR_CERT_HAS_EXPIRED
+    62: "certificate name",  # X509_V_ERR_HOSTNAME_MISMATCH
+    64: "certificate name",  # X509_V_ERR_IP_ADDRESS_MISMATCH
+}
+"""The causes of OpenSSL's verification errors that trusting an authority would not repair."""
+
+CERTIFICATE_REMEDIES: Final = {
+    "certificate dates": "check this device's clock, or renew the broker's certificates",
+    "certificate name": (
+        "use the host name in the broker's certificate, or add this one to its subjectAltName"
+    ),
+    "certificate pin": "check the address, or ask the broker's owner for its current settings",
+}
+
 
 class MqttClient:
     """A connection to one MQTT broker.
@@ -323,7 +339,9 @@ def _describe_failure(error: Exception) -> str:
             return UserMessage("it refuses this user and password", cause="login")
         return f"it refuses: {error.rc}"
     if isinstance(error, ssl.SSLCertVerificationError):
-        return UserMessage("its certificate is not trusted", cause="certificate")
+        reason = error.verify_message.rstrip(".")
+        cause = CERTIFICATE_CAUSES.get(error.verify_code, "certificate")
+        return UserMessage(f"its certificate is not trusted ({reason})", cause=cause)
     if isinstance(error, ProxyError):
         return UserMessage(str(error), cause="proxy")
     message = get_error_message(error)

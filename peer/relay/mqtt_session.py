@@ -195,7 +195,11 @@ def _connect_socket(settings: BrokerSettings) -> socket.socket:
         and sha256(secured.getpeercert(True) or b"").hexdigest() != settings.pin
     ):
         secured.close()
-        raise ssl.SSLCertVerificationError("another certificate")
+        raise ValueError(
+            UserMessage(
+                "its certificate is not trusted (it is not the pinned one)", cause="certificate pin"
+            )
+        )
     return secured
 
 
@@ -208,6 +212,9 @@ def _create_tls_context(settings: BrokerSettings) -> ssl.SSLContext | None:
     if not settings.uses_tls:
         return None
     context = ssl.create_default_context(cafile=settings.authority)
+    # Python 3.13 demands extensions that certificates made by mosquitto-tls(7) lack. The chain, the
+    # dates and the host name are verified without this flag too.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if settings.certificate is not None:
         context.load_cert_chain(settings.certificate, settings.key)
     return context

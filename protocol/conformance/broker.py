@@ -88,7 +88,10 @@ class BrokerConnector:
         if url.username:
             client.username_pw_set(url.username, url.password)
         if url.scheme == "mqtts":
-            client.tls_set_context(ssl.create_default_context())
+            context = ssl.create_default_context()
+            # Python 3.13 would refuse the certificates that mosquitto-tls(7) describes.
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+            client.tls_set_context(context)
         try:
             client.connect(url.hostname or "", url.port or PORTS.get(url.scheme, PORTS["mqtt"]))
         except (OSError, ValueError) as error:

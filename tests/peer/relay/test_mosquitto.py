@@ -52,7 +52,7 @@ def test_broker_requires_password_and_pinned_certificate(tmp_path, own):
         )
         assert (
             await probe_broker(msgspec.structs.replace(own, pin="00" * 32))
-            == "its certificate is not trusted"
+            == "its certificate is not trusted (it is not the pinned one)"
         )
         assert "hung up" in str(
             await probe_broker(
