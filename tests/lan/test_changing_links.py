@@ -5,13 +5,15 @@ import random
 import sys
 import time
 from itertools import combinations, count
+from pathlib import Path
+from subprocess import PIPE
 
 import pytest
 
 from scenarios.lan import NETWORK
 from scenarios.testbed.devices import Device, provision_network, until
 
-from .test_networks import make_devices, run_script, start
+from .test_networks import run_script, start
 
 N_CHANGES = 10
 INTERVAL_RANGES_S = ((0.1, 2.0), (2.0, 6.0), (6.0, 15.0))
@@ -19,12 +21,23 @@ INTERVAL_RANGES_S = ((0.1, 2.0), (2.0, 6.0), (6.0, 15.0))
 
 RECOVERY_S = 30.0
 
-BROWSE = """
-import asyncio, json
-from peer.discovery.mdns import browse
-found = asyncio.run(browse(None, "auto"))
-print(json.dumps([addresses[0][0] for addresses in found]))
-"""
+
+class WarmDevice(Device):
+    """A device whose commands share one interpreter. On a busy machine, starting one for each
+    command would take longer than the recovery that is being timed.
+    """
+
+    def __init__(self, host, home):
+        super().__init__(host, home)
+        script = Path(__file__).with_name("command_runner.py")
+        argv = [sys.executable, str(script), str(home)]
+        self._runner = host.popen(argv, stdin=PIPE, stdout=PIPE, text=True)
+
+    def ask(self, *words):
+        print(*words, file=self._runner.stdin, flush=True)
+        answer = json.loads(self._runner.stdout.readline())
+        assert "error" not in answer, answer
+        return answer
 
 
 class UnstableHost:
@@ -110,23 +123,22 @@ def list_connections(host) -> set[frozenset[str]]:
     return connections
 
 
-def are_connected(members: list[Device]) -> bool:
+def are_connected(members: list[WarmDevice]) -> bool:
     """Ask the kernels as well as the daemons, which may still believe in a dead connection."""
     for one, other in combinations(members, 2):
         if list_connections(one.host).isdisjoint(list_connections(other.host)):
             return False
-    return all(member.status()["live_peers"] == len(members) - 1 for member in members)
+    return all(member.ask("status")["live_peers"] == len(members) - 1 for member in members)
 
 
-def are_announced(members: list[Device], observer: Device) -> bool:
-    output = observer.host.run([sys.executable, "-c", BROWSE], check=True).stdout
-    return set(json.loads(output)) == {member.host.address for member in members}
+def are_announced(members: list[Device], observer: WarmDevice) -> bool:
+    return set(observer.ask("browse")) == {member.host.address for member in members}
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_network_recovers_from_changing_links(lan, tmp_path, seed):
     # With two members, no third one can pass on an address that mDNS has missed.
-    *members, newcomer = make_devices(lan(3).hosts, tmp_path)
+    *members, newcomer = [WarmDevice(host, tmp_path / host.name) for host in lan(3).hosts]
 
     def read_logs():
         return "\n".join(member.read_log_tail() for member in members)
@@ -134,6 +146,9 @@ def test_network_recovers_from_changing_links(lan, tmp_path, seed):
     provision_network(members)
     start(*members)
     until(lambda: are_connected(members), read_logs, every_s=1.0)
+    # These commands load their modules before the clock starts.
+    members[0].ask("invite")
+    newcomer.ask("init")
 
     change_links(members, seed)
     changed_at = time.monotonic()
@@ -141,11 +156,13 @@ def test_network_recovers_from_changing_links(lan, tmp_path, seed):
     until(lambda: are_connected(members), read_logs, RECOVERY_S, every_s=1.0)
     print(f"connected after {time.monotonic() - changed_at:.1f} s")
     until(lambda: are_announced(members, newcomer), read_logs, RECOVERY_S, every_s=1.0)
-    link = members[0].chinwag("invite", "--json").json["link"]
-    newcomer.chinwag("join", link)
+    print(f"announced after {time.monotonic() - changed_at:.1f} s")
+    link = members[0].ask("invite")["link"]
+    newcomer.ask("join", link)
     elapsed_s = time.monotonic() - changed_at
     print(f"joined after {elapsed_s:.1f} s")
 
+    assert newcomer.identity().network == members[0].identity().network
     assert elapsed_s < RECOVERY_S, read_logs()
     for member in members:
         assert "Traceback" not in member.log.read_text(), read_logs()

@@ -217,8 +217,8 @@ class LostForwarder(ResponseModel, frozen=True):
 
 
 class FailingLoop(ResponseModel, frozen=True):
-    """A background loop of the daemon that has failed `n_failures` times in a row, and has not run
-    for a minute since. `error` is the type of the last exception.
+    """A background loop of the daemon that has failed `n_failures` times in a row, and has not yet
+    recovered. `error` is the type of the last exception.
     """
 
     name: str
