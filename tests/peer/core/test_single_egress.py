@@ -51,6 +51,7 @@ NETWORK_ALLOWLIST = {
     "peer/discovery/": "addresses",
     "peer/doctor/": "whether neighbours can be reached",
     "peer/daemon/": "carries the core's bytes to peer/links",
+    "peer/background_loops.py": "restarts asyncio tasks, and opens no connection",
     "peer/cli/": "starts daemons and waits for them",
     "peer/software_updates/sd_notify_proxy.py": "the local notification socket of the service manager",
     "peer/demo/": "serves the demo page and drives its daemons, on loopback",

@@ -72,7 +72,8 @@ needs_promtool = pytest.mark.skipif(
 
 def render_blocked_task():
     feed = {"dataset": "power", "error": None, "warning": None, "updated_at": NOW, "rows": 5}
-    status = view_response(STATUS | {"tasks": [BLOCKED], "feeds": [feed]})
+    loops = [{"name": "relay", "error": "KeyError", "n_failures": 3}]
+    status = view_response(STATUS | {"tasks": [BLOCKED], "feeds": [feed], "failing_loops": loops})
     return render_metrics(status, [], [], 0, 1, {PUMPS["id"]: NOW - 60}, NOW)
 
 
