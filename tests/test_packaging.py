@@ -158,11 +158,12 @@ def test_requirements_have_only_lower_bounds() -> None:
     extras = METADATA["options.extras_require"]
     required = METADATA["options"]["install_requires"].strip().splitlines()
     lines = [*required, *extras["units"].split(), *extras["test"].split()]
-    # aiomqtt 3 drops MQTT 3.1.1.
+    # aiomqtt 3 drops MQTT 3.1.1, and the MQTT session uses private names of paho.
     lines = [line for line in lines if line not in ("chinwag[sql]", "chinwag[units]")]
     assert [line for line in lines if not re.fullmatch(r"[a-z-]+>=[\d.]+", line)] == [
         "aiomqtt>=2.5.1,<3",
         'cryptography<49; sys_platform == "darwin" and platform_machine == "x86_64"',
+        "paho-mqtt>=2.1,<2.3",
         'tzdata>=2025.2; sys_platform == "win32"',
     ]
 
