@@ -178,7 +178,8 @@ def test_each_loop_is_restarted_and_reported(tmp_path, starts, broker, monkeypat
     home = make_home(tmp_path / "one", ONE, discovery=("mdns",))
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
     monkeypatch.setenv("WATCHDOG_USEC", "60000000")
-    # The registration would otherwise finish before it can be interrupted.
+    # These loops could otherwise finish before they are interrupted.
+    monkeypatch.setattr("peer.daemon.trainer.IDLE_S", 600.0)
     monkeypatch.setattr(Daemon, "_migrate_datasets", lambda self: asyncio.Event().wait())
     monkeypatch.setattr("peer.doctor.checks.run_checks", AsyncMock(return_value=[]))
 
