@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import secrets
 import socket
 import ssl
 import sys
@@ -29,8 +28,8 @@ from ..text.user_messages import UserMessage
 from .web_proxy import find_proxy, open_tunnel
 
 KEEPALIVE_S: Final = 30
-"""MQTT keepalive interval in seconds. The connection counts as lost after 1.5 intervals without
-traffic.
+"""MQTT keepalive interval in seconds. The broker drops a silent connection after 1.5 intervals,
+and this client after at most two.
 """
 
 CONNECT_TIMEOUT_S: Final = 5.0
@@ -66,6 +65,7 @@ class MqttSession(aiomqtt.Client):
         self,
         settings: BrokerSettings,
         sock: BrokerSocket,
+        client_id: str,
         will: tuple[str, bytes] | None,
         deliver: Callable[[str, bytes], None],
         *,
@@ -75,7 +75,7 @@ class MqttSession(aiomqtt.Client):
             *settings.address,
             username=settings.user,
             password=settings.password,
-            identifier=f"chinwag-{secrets.token_hex(8)}",
+            identifier=client_id,
             clean_session=True,
             will=aiomqtt.Will(*will, qos=1, retain=True) if will is not None else None,
             keepalive=KEEPALIVE_S,
@@ -150,7 +150,7 @@ async def open_socket(settings: BrokerSettings) -> BrokerSocket:
     def connect() -> None:
         try:
             result.set_result(_connect_blocking(settings))
-        except (OSError, ValueError) as error:
+        except Exception as error:  # The caller would otherwise wait forever.
             result.set_exception(error)
 
     threading.Thread(target=connect, name="broker", daemon=True).start()
@@ -195,7 +195,11 @@ def _connect_socket(settings: BrokerSettings) -> socket.socket:
         and sha256(secured.getpeercert(True) or b"").hexdigest() != settings.pin
     ):
         secured.close()
-        raise ssl.SSLCertVerificationError("another certificate")
+        raise ValueError(
+            UserMessage(
+                "its certificate is not trusted (it is not the pinned one)", cause="certificate pin"
+            )
+        )
     return secured
 
 
@@ -208,6 +212,9 @@ def _create_tls_context(settings: BrokerSettings) -> ssl.SSLContext | None:
     if not settings.uses_tls:
         return None
     context = ssl.create_default_context(cafile=settings.authority)
+    # Python 3.13 demands extensions that certificates made by mosquitto-tls(7) lack. The chain, the
+    # dates and the host name are verified without this flag too.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if settings.certificate is not None:
         context.load_cert_chain(settings.certificate, settings.key)
     return context
