@@ -20,12 +20,21 @@ def measure_tree_gain(present: Model, adapted: Model | None, train: Rows, test: 
     """Compare a model with its `adapted` version, which is None if there is nothing to adapt."""
     models = {"present": present, "adapted": adapted or present}
     comparison = Comparison(models, train, test, test.sequence)
-    scores = [comparison.values[name][comparison.metric] for name in models]
+    gain = _judge_gain(comparison, len(train))
+    if gain.is_clear or gain.metric != "auc":
+        return gain
+    # Trees can halve the mistakes while the AUC of a few positive rows stays uncertain.
+    comparison.metric = "accuracy"
+    by_accuracy = _judge_gain(comparison, len(train))
+    return by_accuracy if by_accuracy.is_clear else gain
+
+
+def _judge_gain(comparison: Comparison, n_rows: int) -> TreeGain:
+    scores = [comparison.values[name][comparison.metric] for name in ("present", "adapted")]
     before, after = np.nan_to_num(scores).tolist()
-    is_clear = (
-        after - before >= MIN_SCORE_GAP and comparison.judge("adapted", "present") == "better"
-    )
-    return TreeGain(comparison.metric, before, after, is_clear, len(train))
+    is_better = comparison.judge("adapted", "present") == "better"
+    is_clear = is_better and after - before >= MIN_SCORE_GAP
+    return TreeGain(comparison.metric, before, after, is_clear, n_rows)
 
 
 def is_gain_current(gain: TreeGain, present: Model, train: Rows, test: Rows) -> bool:

@@ -52,6 +52,8 @@ class Clinics:
             # A task moves to any later upload that has one of its targets.
             columns["stay" if device == 1 else "days"] = 2 * dose
         columns[self.target] = np.where(age > 55, "ill", "well")
+        if self.target == "sepsis":  # A linear model cannot learn this.
+            columns[self.target] = np.where(abs(age - 55) > 18, "ill", "well")
         columns.pop(without, None)
         path = self.folder / f"{self.target}-{device}.csv"
         np.savetxt(

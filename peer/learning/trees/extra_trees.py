@@ -74,12 +74,19 @@ class ExtraTrees:
             return np.concatenate([self.predict(X[k : k + size]) for k in range(0, len(X), size)])
         nodes = (X[:, :1] * 0.0).astype(np.int64) + self.roots
         for _ in range(MAX_DEPTH):
-            values = np.take_along_axis(X, look_up(self.feature, nodes), axis=1)
+            values = _select_columns(X, look_up(self.feature, nodes))
             is_right = values > look_up(self.threshold, nodes)
             nodes = look_up(self.left, nodes) + is_right.astype(np.int64)
         leaves = look_up(self._leaf_numbers, nodes)
         sums = [look_up(output, leaves).sum(axis=1, keepdims=True) for output in self.values]
         return np.concatenate(sums, axis=1)
+
+
+def _select_columns(X: Any, columns: Any) -> Any:
+    """Return each row's values in its own `columns`. Flat indices are faster, but not traceable."""
+    if type(X) is np.ndarray:
+        return X.take(columns + X.shape[1] * np.arange(len(X))[:, None])
+    return np.take_along_axis(X, columns, axis=1)
 
 
 def combine_trees(parts: Sequence[ExtraTrees], weights: Floats) -> ExtraTrees:

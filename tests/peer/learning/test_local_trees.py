@@ -1,5 +1,6 @@
 """The variant `auto`, scored on untouched rows."""
 
+from dataclasses import replace
 from functools import partial
 
 import numpy as np
@@ -18,6 +19,7 @@ from peer.learning.local_trees import assign_blocks
 from peer.learning.model_selection import ModelVariants
 from peer.learning.models import kind_of
 from peer.learning.models.boosted import NO_TREE_NOTICE
+from peer.learning.tree_gain import measure_tree_gain
 from peer.learning.trees.extra_trees import ExtraTrees, grow_trees
 from peer.worker import linear_shortfall
 from peer.worker.dataset_split import load_split
@@ -60,6 +62,14 @@ def test_auto_matches_a_forest_where_the_linear_model_fails():
     assert GossipClassifier(personalize="best").fit(own.X, own.y).score(test.X, test.y) < 0.75
     ours = GossipClassifier(personalize="auto").fit(own.X, own.y)
     assert ours.score(test.X, test.y) > forest.score(test.X, test.y) - 0.02
+
+
+def test_gain_in_accuracy_counts_if_the_ranking_is_the_same(make_task):
+    train, test = (draw(lambda X: (X[:, 0] > 0).astype(int), 200, seed) for seed in (0, 1))
+    right = fit_local_model(make_task(), train)
+    shifted = replace(right, intercept=right.intercept + np.array([0.0, 5.0]))
+    gain = measure_tree_gain(shifted, right, train, test)
+    assert (gain.metric, gain.is_clear) == ("accuracy", True)
 
 
 def test_auto_is_best_without_a_gain(make_task):
