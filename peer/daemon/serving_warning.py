@@ -75,6 +75,6 @@ def add_stored_model_notices(status: dict[str, Any], models: ServedModels) -> di
     notice = add_hint(
         f"The stored {index.variant} model is kept for predictions while the file cannot be used. "
         "Choosing the shared model removes any adaptation to the file's rows.",
-        f"To remove it: {shlex.join(words)}",
+        f"If you have deleted the file for good: {shlex.join(words)}",
     )
     return status | {"notice": join_messages(*filter(None, (status["notice"], notice)))}
