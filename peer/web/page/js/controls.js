@@ -64,7 +64,7 @@ export const createSelect = (id, options, selected, onchange) =>
 
 /** The models that a device can serve, as options of a drop-down list. */
 export const VARIANTS = [
-	["auto", "Auto: the best, plus local trees (recommended)"],
+	["auto", "Auto (recommended)"],
 	["best", "The best of the three below"],
 	["shared", "The shared model"],
 	["personalized", "The shared model, personalized"],
