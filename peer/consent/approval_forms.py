@@ -109,7 +109,7 @@ def _describe_correction(approval: ApprovalRequest) -> _Wording:
     if smallest == 1:
         risk = "This exposes the changed rows' totals, down to the values of 1 row."
     elif smallest:
-        risk = f"This exposes totals of groups as small as {smallest:,} rows; small groups reveal values."
+        risk = f"This exposes the total of a group of {smallest:,} rows, and possibly single ones."
     return _Wording("approve a change to your rows", f"{cause}. The update cannot hide this.", risk)
 
 

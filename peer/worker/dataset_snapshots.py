@@ -81,7 +81,7 @@ class View(msgspec.Struct):
     `scope` is the id of that task or study. `names` and `hashes` hold the encoded rows, and the
     five fields after `is_compacted` hold the `SourceRows`, which release 0.3.0 did not store. A
     view that `is_compacted` holds released rows, but not exactly one release. Older views also lack
-    `packed_minority`.
+    `packed_minority` and `class_columns`.
     """
 
     id: str
@@ -99,6 +99,7 @@ class View(msgspec.Struct):
     packed_positions: PackedArray = b""
     packed_held_out: PackedArray = b""
     packed_minority: bytes = b""
+    class_columns: tuple[str, ...] = ()
 
     @property
     def cells(self) -> Cells:
@@ -347,6 +348,7 @@ class SnapshotStore:
         digest.update(hashes.data)
         key = digest.hexdigest()[:32]
         view = View(key, scope, origin, snapshot, own, mapping, cells.names, self._pack(hashes))
+        view.class_columns = cells.class_columns
         if cells.source is not None:
             view = self._add_source(view, cells.source)
         if cells.is_minority is not None:

@@ -3,7 +3,8 @@
 Owners add, edit, delete and restore rows, approve forms, sleep and leave, on tables or taught
 examples, under `batched` or `per-site`. After every total, `total_observer.py` looks for rows that
 it can newly isolate. They must number at least `min_rows`, or as many as the smallest group in a
-form that their owner approved.
+form that their owner approved. The observer also gets the sums of each class, for which only a form
+promises a size.
 
 A form excuses only the next new contribution to each task or study, so an approval of one row does
 not blind the check for the rest of the history. Run it with
@@ -24,7 +25,7 @@ from unittest.mock import patch
 from peer.worker import dataset_split
 from peer.worker.release_rule import history_checkpoints
 from protocol.release_rule.planner import ReleasePlanner
-from protocol.release_rule.plans import Absences, Decision, Plan, Terms
+from protocol.release_rule.plans import Absences, Decision, Plan, Role, Terms
 from protocol.release_rule.policies import POLICIES
 from protocol.release_rule.statements import Status, get_owner
 from protocol.release_rule.waivers import WaiverGraph
@@ -32,7 +33,7 @@ from tests.soak.simulated_month import InvariantViolation
 
 from .edited_datasets import MIN_ROWS, CsvTable, MemoryTable, TaughtTable
 from .editing_owner import Owner, Scope
-from .total_observer import Total, adds_information, find_isolated_rows
+from .total_observer import Total, adds_information, find_isolated_rows, split_by_class
 
 STEPS: Final = 8
 QUORUM: Final = 3
@@ -61,6 +62,10 @@ class Consent:
     n_used: int = 0
     """The number of those forms that preceded the last new contribution."""
 
+    @property
+    def unused(self) -> list[int]:
+        return self.approved[self.n_used :]
+
     def take_limit(self, *, is_new: bool) -> int:
         """Return the number of rows below which a contribution must isolate none. It `is_new`
         unless it follows from the owner's earlier ones.
@@ -68,7 +73,7 @@ class Consent:
         if not is_new:
             # Another owner's correction can still uncover a group that this one approved earlier.
             return min([MIN_ROWS, *self.approved])
-        unused = self.approved[self.n_used :]
+        unused = self.unused
         self.n_used = len(self.approved)
         return min([MIN_ROWS, *unused])
 
@@ -206,6 +211,11 @@ class ApprovalHistory:
             self._contributions[owner.number].append(rows)
             is_new = adds_information(self._contributions[owner.number])
             consent = self._consents[owner.number, scope.terms.scope]
+            is_batch = permit.role == Role.NEW
+            if self._is_per_site:
+                is_batch = state.comparison.is_fresh
+            if consent.unused and not is_batch:
+                self._observe_classes(owner.number, min(consent.unused))
             limits[owner.number] = consent.take_limit(is_new=is_new)
             state.record.number = latest + 1
             state.record.members = permit.members
@@ -214,6 +224,16 @@ class ApprovalHistory:
         self.counts["totals"] += 1
         for number, limit in limits.items():
             self._observe(number, limit)
+
+    def _observe_classes(self, owner: int, limit: int) -> None:
+        """Compare an owner's sums of each class, as if no other device had that class."""
+        self.counts["totals by class"] += 1
+        for totals in split_by_class(self._contributions[owner]):
+            if rows := find_isolated_rows(totals, owner, limit):
+                raise InvariantViolation(
+                    f"safety: a class's sum isolates {[row.values for row in rows]} of device "
+                    f"{owner} under {self._policy}, although the form named {limit} rows"
+                )
 
     def _observe(self, owner: int, limit: int) -> None:
         """Let every other member, who can subtract their own rows, attack an owner's rows."""

@@ -69,7 +69,7 @@ class MemoryTable:
         source = SourceRows(Cells.from_hashes(hashes), names, positions, held_out)
         rows = table[positions]
         cells = Cells.from_columns({"number": rows[:, 0], "label": rows[:, 1]})
-        return rows, replace(cells, source=source)
+        return rows, replace(cells, source=source, class_columns=("label",))
 
 
 class CsvTable:

@@ -71,17 +71,18 @@ class Owner:
 
     def add_rows(self, count: int) -> None:
         labels = dict(self._revisions[-1])
+        classes = self._draw_classes()
         for _ in range(count):
             self._n_drawn += 1
-            labels[self._n_drawn] = self._random.choice(LABELS)
-        self._write(labels)
+            labels[self._n_drawn] = self._random.choice(classes)
+        self.write(labels)
 
     def delete_rows(self, count: int) -> None:
         labels = dict(self._revisions[-1])
         if len(labels) - count >= 3 * MIN_ROWS:
             for number in self._choose_rows(count):
                 del labels[number]
-            self._write(labels)
+            self.write(labels)
 
     def relabel_rows(self, count: int) -> None:
         labels = dict(self._revisions[-1])
@@ -89,11 +90,17 @@ class Owner:
             labels[number] = self._random.choice(
                 [each for each in LABELS if each != labels[number]]
             )
-        self._write(labels)
+        self.write(labels)
 
     def undo_edits(self) -> None:
         """Restore one of the last few revisions of the dataset."""
-        self._write(self._random.choice(self._revisions[1:][-4:]))
+        self.write(self._random.choice(self._revisions[1:][-4:]))
+
+    def _draw_classes(self) -> list[str]:
+        """Return the classes of new rows. With all classes, most forms would name one row."""
+        if not self._n_drawn:
+            return list(LABELS)
+        return self._random.sample(LABELS, self._random.choice((1, 1, 2, 3)))
 
     def _choose_rows(self, count: int) -> list[int]:
         """Return any rows, some of the newest ones, or a run of consecutive ones."""
@@ -106,7 +113,7 @@ class Owner:
         start = self._random.randint(0, len(numbers) - count)
         return numbers[start : start + count]
 
-    def _write(self, labels: dict[int, str]) -> None:
+    def write(self, labels: dict[int, str]) -> None:
         self._revisions.append(labels)
         self._source.write(labels)
 

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from peer.worker.release_rule.release_history import ReleaseHistory
-from tests.soak.approval_histories import check_approvals
+from tests.soak.approval_histories import ApprovalHistory, check_approvals
 from tests.soak.simulated_month import InvariantViolation
 from tests.soak.total_observer import SummedRow, find_isolated_rows
 
@@ -47,5 +47,14 @@ def test_sample_of_histories_reveals_nothing():
 def test_approved_rows_that_may_differ_singly_are_found(monkeypatch):
     monkeypatch.setattr(ReleaseHistory, "_shares_approved_file", lambda self, view: True)
     monkeypatch.setattr(ReleaseHistory, "count_isolable", lambda self, candidate: 1000)
+    monkeypatch.setattr(ReleaseHistory, "count_in_class", lambda self, candidate, base: 0)
+    monkeypatch.setattr(ApprovalHistory, "_observe_classes", lambda self, owner, limit: None)
     with pytest.raises(InvariantViolation, match=r"^safety"):
-        check_approvals(2)
+        list(map(check_approvals, range(30)))
+
+
+@pytest.mark.slow
+def test_form_that_counts_across_classes_is_found(monkeypatch):
+    monkeypatch.setattr(ReleaseHistory, "count_in_class", lambda self, candidate, base: 0)
+    with pytest.raises(InvariantViolation, match="a class's sum"):
+        list(map(check_approvals, range(12)))

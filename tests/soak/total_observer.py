@@ -15,7 +15,9 @@ from numpy.typing import NDArray
 
 
 class SummedRow(NamedTuple):
-    """A row as it entered a total. Its first value identifies it across edits."""
+    """A row as it entered a total. Its first value identifies it across edits, and its last
+    value is its class.
+    """
 
     owner: int
     values: tuple[float, ...]
@@ -46,6 +48,13 @@ def find_isolated_rows(totals: Sequence[Total], owner: int, limit: int) -> list[
         if _follows_from_earlier_totals(np.delete(matrix, indices, axis=1)):
             return [row for index in indices for row in small[index]]
     return []
+
+
+def split_by_class(totals: Sequence[Total]) -> Iterator[list[Total]]:
+    """Yield the totals of each class."""
+    labels = {row.values[-1] for total in totals for row in total}
+    for label in sorted(labels):
+        yield [frozenset(row for row in total if row.values[-1] == label) for total in totals]
 
 
 def adds_information(totals: Sequence[Total]) -> bool:

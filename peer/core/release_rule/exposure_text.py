@@ -66,6 +66,7 @@ def describe_correction(change: Mapping[str, int] | None) -> str:
         sentences.append(
             f"With older totals, they could also single out as few as {isolable} of the rows shared so far."
         )
-    elif not change["left_alone"]:
-        sentences.append("The other rows stay protected.")
+    if in_class := change.get("in_class"):
+        sentences.append(f"Each class has its own sums, which can expose a group of {in_class}.")
+    sentences.append("Categories and products of values can single out still fewer rows.")
     return " ".join(sentences)

@@ -51,13 +51,15 @@ class Cells:
 
     Two tables are compared as multisets of rows, in the columns that both have. `source` tells
     where the rows stand in their file, if they were read from one. `is_minority` is the result of
-    `mark_minority_rows` in a task with several targets.
+    `mark_minority_rows` in a task with several targets. `class_columns` names the targets whose
+    classes a task sums separately.
     """
 
     names: tuple[str, ...]
     arrays: Sequence[NDArray[np.uint32]] | NDArray[np.uint32]
     source: SourceRows | None = None
     is_minority: NDArray[np.bool_] | None = None
+    class_columns: tuple[str, ...] = ()
 
     @classmethod
     def from_columns(cls, columns: Mapping[str, NDArray[Any] | Sequence[str]]) -> Cells:
@@ -106,6 +108,9 @@ class Cells:
         if rows.weight is not None:
             columns[WEIGHT_COLUMN] = rows.weight
         cells = cls.from_columns(columns)
+        # Only labels are text, and `from_columns` gives text columns a name of their own.
+        class_columns = tuple(name for name in cells.names if name not in columns)
+        cells = replace(cells, class_columns=class_columns)
         if rows.targets is None:
             return cells
         return replace(cells, is_minority=mark_minority_rows(rows.targets))

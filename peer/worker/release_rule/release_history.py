@@ -18,6 +18,7 @@ import numpy as np
 
 from ...learning.secagg.table_cell_hashes import Indices
 from ..dataset_snapshots import View
+from .class_groups import ClassGroups
 from .row_blocks import RowBlocks
 from .row_changes import (
     FileEdits,
@@ -180,6 +181,16 @@ class ReleaseHistory:
         divided = self.count_divided(candidate, includes_approved=True)
         return max(candidate.new_rows, divided) or self.blocks.count_smallest_block()
 
+    def count_in_class(self, candidate: Candidate, base: Remembered | None) -> int:
+        """Return a lower bound on the rows that the sum of one class can isolate, or 0 if no such
+        sum changes. Every classifier on the dataset counts, because it may repeat the rows.
+        """
+        selections = (candidate, *self.remembered)
+        columns = {name for each in selections for name in each.view.class_columns}
+        groups = (ClassGroups(name, self.blocks, self.tables, self.remembered) for name in columns)
+        sizes = [each.count_smallest(candidate, base) for each in groups]
+        return min(filter(None, sizes), default=0)
+
     def repeats(
         self,
         candidate: Candidate,
@@ -240,7 +251,10 @@ class ReleaseHistory:
         for release in own[-1:] or releases:
             difference = np.setxor1d(candidate.ids, release.ids, assume_unique=True)
             group = self.blocks.find_approved_group(difference)
-            if group is not None and (is_known or isolable >= group):
+            if group is None:
+                continue
+            in_class = self.count_in_class(candidate, release) or isolable
+            if is_known or min(isolable, in_class) >= group:
                 corrected.append(release)
         return corrected
 
@@ -300,11 +314,12 @@ class ReleaseHistory:
         Edits of rows that the candidate does not use count too, so that one approval serves every
         task and study on the file.
         """
+        in_class = self.count_in_class(candidate, base)
         if base is None:
             return Change(
                 candidate.ids[candidate.ids != UNKNOWN],
                 None,
-                RowCounts(added=len(candidate.ids)),
+                RowCounts(added=len(candidate.ids), in_class=in_class),
                 False,
             )
         is_removed = ~np.isin(base.ids, candidate.ids)
@@ -342,6 +357,8 @@ class ReleaseHistory:
             isolable = self.count_isolable(candidate)
             if isolable < min(min_rows, counts.smallest_group):
                 counts = replace(counts, isolable=isolable)
+        if in_class < counts.smallest_group:
+            counts = replace(counts, in_class=in_class)
         # Rows without a block and approved rows hide nobody, so any number of them may go.
         n_lost = self.blocks.count_hiding(base.ids[is_removed]) + is_altered.sum()
         return Change(ids, edits, counts, bool(2 * n_lost < len(base.ids)))
@@ -462,8 +479,8 @@ class ReleaseHistory:
             unused_ids = self.identify_file_rows(view, unused, ids)
             exposed.append(self._add_rows(_build_file_table(view, unused), unused_ids))
         exposed.append(self._add_rows(RowTable.from_cells(view.cells), ids))
-        # The forms of versions up to 0.8 lacked `isolable`, and their approvals are replayed too.
-        named = replace(change.counts, isolable=0)
+        # The forms of earlier versions lacked these counts, and their approvals are replayed too.
+        named = replace(change.counts, isolable=0, in_class=0)
         self.blocks.approve(np.concatenate(exposed), named.smallest_group)
 
     def _forget_old_releases(self) -> None:
@@ -516,7 +533,8 @@ class RowCounts:
     the smallest number of rows that differ in any one column, whose totals can be compared
     separately. `edited_in_use` is the smallest nonzero number of changed, removed or added rows
     among those that this task or study sums. Unlike the first three counts, it omits held-out rows.
-    `isolable` is set if older totals may narrow the exposure to fewer rows than all other counts.
+    `isolable` is set if older totals may narrow the exposure to fewer rows than all other counts,
+    and `in_class` if the sum of one class may narrow it further.
     """
 
     changed: int = 0
@@ -528,6 +546,7 @@ class RowCounts:
     altered_in_column: int = 0
     edited_in_use: int = 0
     isolable: int = 0
+    in_class: int = 0
 
     @property
     def smallest_group(self) -> int:

@@ -93,7 +93,7 @@ def test_removing_a_batch_names_the_edit_that_it_has_hidden(site):
     change = site.find_change(without(range(190), 1, *range(150, 170)), STUDY)
     assert change["removed"] == 20
     assert count_smallest_group(change) == 1
-    assert "stay protected" not in describe_correction(change)
+    assert "older totals" in describe_correction(change)
 
 
 @pytest.mark.parametrize(("n_undone", "is_asked"), [(10, True), (20, False)])

@@ -40,14 +40,14 @@ async function waitForApproval(card) {
 	throw error;
 }
 
-/** Say how few examples the others would see as one sum. They see the sum of each class, which may be smaller than the form's groups. */
-function describeSum({ waiting = [], fewest_waiting: fewest }, approval, noun) {
-	const count = fewest ?? approval?.smallest_group;
-	const subject = waiting.length === 1 ? `${pluralize(count, noun)} of ${waiting[0]}` : `as few as ${pluralize(count, noun)}`;
+/** Say how few examples the others would see as one sum. The form counts the changes to every class. */
+function describeSum({ waiting = [] }, approval, noun) {
+	const count = approval?.smallest_group;
 	return [
 		!waiting.length && "Your latest changes are not in the shared model yet.",
-		count && `The others would see ${subject} as one sum.`,
-		count && count < FEW_EXAMPLES && "A sum of so few says much about each, so consider adding more first.",
+		count === 1 && `The others could work out a single ${noun}, because each class has its own sum.`,
+		count > 1 && `The others would see ${pluralize(count, noun)} of one class as one sum.`,
+		count > 1 && count < FEW_EXAMPLES && "A sum of so few says much about each.",
 	]
 		.filter(Boolean)
 		.join(" ");
