@@ -258,6 +258,10 @@ def _list_groups(task: Task) -> list[Disclosure]:
         )
     else:
         return []
+    if task.thresholds.min_peers > task.quorum:
+        detail += (
+            f" The minimum of {task.thresholds.min_peers} devices applies to all groups together."
+        )
     return [Disclosure(Kind.GROUP_TOTALS, detail)]
 
 
@@ -324,7 +328,14 @@ def _list_masking_caveats(task: Task) -> list[str]:
         f"If {spell_number(task.colluders + 1)} other participants share what they know, they may be able to work out this device's "
         "own sums.",
     ]
-    if task.thresholds.min_peers <= 3:
+    fewest = task.thresholds.min_peers
+    if task.has_submodels and fewest > task.quorum:
+        caveats.append(
+            f"The minimum of {fewest} devices applies to the task as a whole. The total of one target, column or cluster may cover "
+            f"as few as {task.quorum}."
+        )
+        fewest = task.quorum
+    if fewest <= 3:
         caveats.append(
             "With only three devices, a participant can subtract its own sums and get the total of the other two."
         )

@@ -112,7 +112,7 @@ def admit_targets(
     is_labelled = [bool(column.any()) for column in _find_labels(rows).T]
     holders = yield from count_devices(is_labelled)
     if cohort.is_protected:
-        if cohort.may_sit_out and _must_sit_out(is_labelled, holders, cohort.size, task.quorum):
+        if cohort.may_sit_out and _must_sit_out(is_labelled, holders, cohort.size, task):
             partition.is_left_out = True
             rows = rows.take(np.arange(0))
         # A target that stays local must not make rows look rare, and withholding rows may change
@@ -130,16 +130,17 @@ def admit_targets(
     return rows, holders
 
 
-def _must_sit_out(is_labelled: list[bool], holders: list[int], size: int, quorum: int) -> bool:
+def _must_sit_out(is_labelled: list[bool], holders: list[int], size: int, task: Task) -> bool:
     """Return True if this device is among the few whose lack of a target would withhold it from
-    all, and a quorum of devices is sure to remain without them.
+    all, and the task's minimum of devices is sure to remain without them.
 
     Each device decides for itself from the counts `holders`, so the others need not know this rule.
     """
+    floor = max(task.quorum, task.thresholds.min_peers)
     n_left_out = 0  # This is an upper bound, because one device may lack several targets.
     for index in sorted(range(len(holders)), key=lambda k: -holders[k]):
         n_lacking = size - holders[index]
-        if n_lacking - n_left_out < quorum <= holders[index] - n_left_out:
+        if n_lacking - n_left_out < task.quorum and holders[index] - n_left_out >= floor:
             if not is_labelled[index]:
                 return True
             n_left_out += n_lacking

@@ -443,3 +443,13 @@ def test_standing_form_names_the_encoder_instead_of_numbered_columns():
     form = build_standing_form(terms, None)
     assert form.columns == ["pictures encoded by facebook/dinov2-small", "class"]
     assert VECTOR_WARNING in form.risk
+
+
+@pytest.mark.parametrize("has_subsets", [False, True])
+def test_form_says_that_subsets_may_have_fewer_devices_than_the_minimum(has_subsets):
+    task = replace_task(make_task("lda", "batched"), thresholds=Thresholds(1, 5))
+    if has_subsets:
+        task = replace_task(task, extra_targets=(Target("stay", ("long", "short")),))
+    caveats = " ".join(derive_task_record(task).caveats)
+    assert ("as few as 3" in caveats) == has_subsets
+    assert ("With only three devices" in caveats) == has_subsets

@@ -251,6 +251,14 @@ def test_few_devices_that_lack_a_target_sit_out(summed_rows, held, devices, fiel
     assert count_hiding_devices(summed_rows) >= 3
 
 
+@pytest.mark.parametrize(("n_complete", "devices"), [(3, [4, 4, 0]), (4, [4, 4, 4])])
+def test_device_sits_out_only_if_min_peers_remain(n_complete, devices):
+    task = replace(make_task(extra_targets=EXTRA), updates="batched", thresholds=Thresholds(1, 4))
+    sites = [label_site(task, k, [True, True, k < n_complete]) for k in range(n_complete + 1)]
+    overall = group_submodels(task, train_cohort(task, sites, may_sit_out=True))[0]
+    assert [each.devices if each.parts else 0 for each in overall] == devices
+
+
 @pytest.mark.parametrize(("approving", "is_used"), [({}, False), ({0, 1, 2}, False), ({3}, True)])
 def test_protected_device_must_approve_a_column_that_only_it_lacks(approving, is_used):
     task = replace(make_task(optional_columns=True), updates="batched")
