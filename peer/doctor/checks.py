@@ -32,6 +32,7 @@ from ..discovery.interfaces import (
     list_multicast_sources,
     read_interfaces,
 )
+from ..home.phone_files import read_phone_port
 from ..learning.model_plugins import list_plugin_problems
 from ..software_updates.installation import Installation, UpdateError
 from ..text.clock_sync_advice import clock_sync_command
@@ -137,6 +138,9 @@ async def run_checks(
         command = ["sudo", sys.executable, "-B", "-m", "chinwag", "--home", str(home), "doctor"]
         verdict = replace(verdict, next=shlex.join(command))
     checks.append(check_firewall(verdict))
+    if (phone_port := read_phone_port(home)) is not None:
+        for_phones = await asyncio.to_thread(firewall.inspect_firewall, phone_port, names, run)
+        checks.append(check_phones(phone_port, for_phones, verdict))
     if sys.platform == "darwin" and daemon is not None:
         message = "These checks use the permissions of this terminal. A service needs its own Local Network permission."
         checks.append(Check("permissions", True, message, "chinwag peers", is_verified=False))
@@ -382,6 +386,21 @@ def check_firewall(verdict: firewall.FirewallVerdict) -> Check:
         verdict.next,
         is_verified=verdict.answer != "unknown",
     )
+
+
+def check_phones(
+    port: int, for_phones: firewall.FirewallVerdict, for_peers: firewall.FirewallVerdict
+) -> Check:
+    """Report that access from phones is on, and whether the firewall blocks their port."""
+    message = f"Access from phones is on, at port {port}."
+    # An obstacle that does not depend on the port, such as blocked mDNS, is reported only once.
+    is_reported = for_phones.answer == "shut" and for_phones.says == for_peers.says
+    if for_phones.answer == "open" or is_reported:
+        return Check("phones", True, message)
+    check = replace(check_firewall(for_phones), name="phones", says=f"{message} {for_phones.says}")
+    if check.next == firewall.ROOT_DOCTOR_COMMAND:
+        return replace(check, next=for_peers.next)
+    return check
 
 
 # System probes

@@ -174,13 +174,15 @@ class Api:
     async def log_in(self, request: Request, params: Entry) -> Response:
         """Exchange a login link's token, a phone's code or the password for a session cookie."""
         if request.url.scheme == "https":
-            return self._build_login_response(self._log_in_remotely(request, params))
+            # The page key protects the session on loopback, so no other device gets it.
+            headers = {"Set-Cookie": self._log_in_remotely(request, params)}
+            return self._build_login_response(headers)
         cookie = self._sessions.redeem_token(params.word)
         if cookie is None:
             raise RequestRefused(
                 401, "This link has expired or was already used.", "chinwag open", Exit.REFUSED
             )
-        return self._build_login_response(cookie)
+        return self._build_login_response(self._sessions.build_login_headers(cookie))
 
     def _log_in_remotely(self, request: Request, params: Entry) -> str:
         try:
@@ -201,11 +203,8 @@ class Api:
             raise RequestRefused(401, problem, remedy, Exit.REFUSED)
         return cookie
 
-    def _build_login_response(self, cookie: str) -> Response:
-        return JsonResponse(
-            Entered(name=self._daemon.status()["name"]),
-            headers=self._sessions.build_login_headers(cookie),
-        )
+    def _build_login_response(self, headers: Mapping[str, str]) -> Response:
+        return JsonResponse(Entered(name=self._daemon.status()["name"]), headers=headers)
 
     # Read-only endpoints
 

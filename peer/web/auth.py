@@ -38,6 +38,9 @@ METRICS_PATH = f"{API}/metrics"
 PASSWORD_SESSION = "chinwag.password_session"
 """The key in the ASGI scope that is true if a request has only a password or a phone's session."""
 
+PHONE_SESSION = "chinwag.phone_session"
+"""The key in the ASGI scope that is true if that session is a phone's."""
+
 LOOPBACK_NAMES = frozenset({"127.0.0.1", "localhost", "[::1]"})
 
 
@@ -151,6 +154,8 @@ class AuthMiddleware:
         else:
             has_token = self._has_token(Headers(scope=scope), scope["method"], scope["path"])
             scope[PASSWORD_SESSION] = scope["scheme"] == "https" and not has_token
+            phone = self._sessions.phones.find(Headers(scope=scope))
+            scope[PHONE_SESSION] = scope[PASSWORD_SESSION] and phone is not None
             await self._app(scope, receive, send)
 
     def _check(

@@ -9,7 +9,7 @@ owner-only file `page.json`, so an open page survives a daemon restart.
 
 Remote browsers log in with a password instead (see `remote_access.py`). Their cookie is derived
 from it and becomes invalid when it changes. A phone has a session of its own (see
-`phone_sessions.py`), with the same rights.
+`phone_sessions.py`), with fewer rights (see `file_access.py`).
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from starlette.datastructures import Headers
 from starlette.requests import cookie_parser
 
 from ..home.atomic_files import write_atomic
+from ..home.phone_files import SESSIONS_FILE
 from .phone_sessions import PhoneSessions
 from .remote_access import Password
 
@@ -72,7 +73,7 @@ class Sessions:
         self._clock = clock
         self._login_tokens: dict[str, float] = {}
         self._secret, self._page_key, self.port = _read(path)
-        self.phones = PhoneSessions(path.with_name("phones.json"), clock)
+        self.phones = PhoneSessions(path.with_name(SESSIONS_FILE), clock)
 
     def create_login_token(self) -> str:
         """Create a single-use token for a login link."""

@@ -1,4 +1,4 @@
-"""The rule on who may name a file by its path, or create a login link.
+"""The rule on who may name a file by its path, create a login link or control the daemon.
 
 The daemon reads files with its owner's rights. The bearer token and the link of `chinwag open` come
 from a file that only the owner can read, so their holders could read those files anyway. The
@@ -16,7 +16,7 @@ from ..home.config import Home, load_config
 from ..home.datasets import DatasetRegistry
 from ..local_api.api_client import Exit
 from ..tabular.io.source_spec import Source
-from .auth import PASSWORD_SESSION, RequestRefused
+from .auth import PASSWORD_SESSION, PHONE_SESSION, RequestRefused
 
 PATH_FIELDS: Final = ("source", "test")
 """The fields of request bodies that can hold the path of a table."""
@@ -25,6 +25,26 @@ CERTIFICATE_FIELDS: Final = ("authority", "certificate", "key")
 """The fields that hold the path of a broker's certificate or key. The daemon would otherwise log in
 to any server with any key of its owner.
 """
+
+PROGRAM_PATHS: Final = (
+    "/stop",
+    "/reload",
+    "/custom-tasks",
+    "/tasks/{id}/app-rounds",
+    "/tasks/{id}/initial-weights",
+    "/tasks/{id}/script",
+    "/tasks/{id}/step",
+    "/tasks/{id}/turn",
+    "/tasks/{id}/update",
+)
+"""The routes that control the daemon or serve a training script. The page uses none of them."""
+
+
+def check_phone_rights(request: Request, path: str) -> None:
+    """Raise RequestRefused if a phone calls a route that is meant for programs."""
+    if request.scope.get(PHONE_SESSION) and path in PROGRAM_PATHS:
+        message = "A phone can do only what the page can. Do this on the device itself."
+        raise RequestRefused(403, message, None, Exit.REFUSED)
 
 
 def require_owner(request: Request) -> None:
@@ -61,6 +81,8 @@ def _is_known(home: Home, reference: str) -> bool:
     known = [config.rows.source, *(dataset.source for dataset in registry.list_current())]
     for table in config.tasks.values():
         known += [table.source, table.test]
+    # Adding one sheet or table grants no access to the others in its file.
+    tables = [Source.parse(each) for each in known if each]
     return source.is_bundled or any(
-        Source.parse(each).location == source.location for each in known if each
+        each.location == source.location and each.part == source.part for each in tables
     )

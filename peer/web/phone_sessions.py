@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import logging
 import re
 import secrets
 from collections.abc import Callable
@@ -23,8 +24,11 @@ from starlette.requests import cookie_parser
 
 from ..home.atomic_files import write_atomic
 from ..home.config import DEFAULT_PAGE_PORT
+from ..home.phone_files import CERTIFICATE_FILE, delete_phone_files
 from ..local_api.api_client import ControlError, Exit
 from .remote_access import GuessLimit
+
+log = logging.getLogger(__name__)
 
 CODE_TTL_S: Final = 300
 """Lifetime of a code in seconds. It leaves time to get past the browser's certificate warning."""
@@ -73,7 +77,7 @@ class PhoneSessions:
 
     def __init__(self, path: Path, clock: Callable[[], float]) -> None:
         self._path = path
-        self.certificate = path.with_suffix(".pem")
+        self.certificate = path.with_name(CERTIFICATE_FILE)
         self._clock = clock
         self._limit = GuessLimit()
         self._lock = asyncio.Lock()
@@ -131,6 +135,7 @@ class PhoneSessions:
         session = PhoneSession(secrets.token_hex(3), system, address, int(self._clock()))
         self._access.sessions[_hash(secret)] = session
         self._save()
+        log.info("phone %s (%s) logged in from %s", session.id, system, address)
         attributes = f"Path=/; Max-Age={SESSION_TTL_S}; HttpOnly; SameSite=Strict; Secure"
         return f"{self._cookie_name}={secret}; {attributes}"
 
@@ -155,14 +160,15 @@ class PhoneSessions:
         self._codes.clear()
         self._is_serving = False
         self.server.stop_serving_phones()
-        self._path.unlink(missing_ok=True)
-        self.certificate.unlink(missing_ok=True)
+        delete_phone_files(self._path.parent)
+        log.info("access from phones is off")
 
     async def _serve(self, access: _Access) -> None:
         access.port = await self.server.serve_phones(access.host, access.port, self.certificate)
         self._access = access
         self._is_serving = True
         self._save()
+        log.info("access from phones is on, at port %d", access.port)
 
     def _drop_expired_codes(self) -> None:
         now = self._clock()

@@ -21,7 +21,7 @@ from ..local_api.api_client import API, ControlError, Exit, match_tasks
 from ..text.formatting import format_sentence
 from ..text.user_messages import UserMessage, get_plain_text
 from .auth import PASSWORD_SESSION, JsonResponse, NotFound, read_bounded_body
-from .file_access import require_known_files
+from .file_access import check_phone_rights, require_known_files
 from .requests import RequestModel, parse_body
 from .responses import ResponseModel
 
@@ -64,6 +64,7 @@ class ApiRoute(Route):
         body_type = next(iter(types.values()), None)
 
         async def respond(request: Request) -> Response:
+            check_phone_rights(request, path)
             request.state.route = self
             arguments = []
             if query_type is not None:

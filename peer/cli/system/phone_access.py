@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+from pathlib import Path
+
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...home.phone_files import delete_phone_files
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, format_time
 from ...text.formatting import format_duration
@@ -33,6 +37,9 @@ def connect_phone(out: CommandOutput, control: Control) -> None:
 
 def manage_phones(out: CommandOutput, ended: str | None, *, ends_access: bool) -> None:
     """End one session or all access if asked to, and print the remaining sessions."""
+    if ends_access and Control.find(out.home) is None and _end_access_if_stopped(out.home):
+        out.print_result({"port": None, "sessions": []}, "Access from phones is off.")
+        return
     control = Control.of(out.home)
     if ends_access:
         phones = routes.END_PHONE_ACCESS.call(control)
@@ -50,3 +57,19 @@ def manage_phones(out: CommandOutput, ended: str | None, *, ends_access: bool) -
     out.print_result(unwrap_response(phones), f"Access is on, at port {phones.port}.", *lines)
     if phones.sessions:
         out.next("chinwag open --end-phone ID", "to end one session")
+
+
+def _end_access_if_stopped(home: Path) -> bool:
+    """Switch access off and return True, unless a daemon is running or there is no peer."""
+    from ...home.config import Home
+    from ...home.database import StoreBusy, acquire_writer_lock
+
+    if not Home(home).identity.exists():
+        return False
+    # A daemon that is too busy to answer still holds the lock, and would keep its port open.
+    try:
+        with closing(acquire_writer_lock(home)):
+            delete_phone_files(home)
+    except StoreBusy:
+        return False
+    return True

@@ -3,6 +3,7 @@
 import asyncio
 import http.client
 import logging
+import sqlite3
 import ssl
 from contextlib import closing
 from unittest.mock import AsyncMock, Mock
@@ -11,7 +12,13 @@ from urllib.parse import urlsplit
 import pytest
 from starlette.datastructures import Headers
 
+from peer.cli.system.phone_access import manage_phones
+from peer.doctor.checks import check_phones
+from peer.doctor.firewall import inspect_ufw
+from peer.home.database import acquire_writer_lock
+from peer.home.phone_files import read_phone_port
 from peer.local_api.api_client import ControlError
+from peer.web.file_access import PROGRAM_PATHS
 from peer.web.phone_sessions import CODE_TTL_S, SESSION_TTL_S, PhoneSessions
 from peer.web.remote_access import MAX_FAILED_LOGINS, TooManyGuesses
 from tests.peer.daemon.test_process_lifecycle import ONE, get, make_home, post, running
@@ -69,6 +76,34 @@ def test_each_session_ends_by_itself(phones, clock):
     assert phones.find(second) is None
 
 
+def test_ended_session_stays_ended_after_a_restart(phones, tmp_path, clock):
+    lost = log_in(phones, create_code(phones))
+    kept = log_in(phones, create_code(phones))
+    phones.end(phones.find(lost))
+    restarted = PhoneSessions(tmp_path / "phones.json", clock)
+    assert restarted.find(lost) is None
+    assert restarted.find(kept)
+
+
+def test_access_is_switched_off_without_a_daemon_but_not_behind_its_back(phones, tmp_path):
+    make_home(tmp_path, ONE)
+    create_code(phones)
+    out = Mock(home=tmp_path)
+    with closing(acquire_writer_lock(tmp_path)), pytest.raises(ControlError):
+        manage_phones(out, None, ends_access=True)
+    assert read_phone_port(tmp_path) == 8787
+    manage_phones(out, None, ends_access=True)
+    assert not list(tmp_path.glob("phones.*"))
+
+
+@pytest.mark.parametrize(("ports", "is_ok"), [("8786", False), ("8786:8787", True)])
+def test_doctor_names_a_firewall_that_admits_only_peers(ports, is_ok):
+    rules = f"Status: active\nDefault: deny (incoming)\n{ports}/tcp  ALLOW IN  Anywhere"
+    check = check_phones(8787, inspect_ufw(rules, 8787), inspect_ufw(rules, 8786))
+    assert check.is_ok == is_ok
+    assert check.next == (None if is_ok else "sudo ufw allow 8787/tcp")
+
+
 def test_nothing_from_before_access_was_off_works_again(phones, tmp_path):
     headers = log_in(phones, create_code(phones))
     code = create_code(phones)
@@ -117,6 +152,9 @@ async def tour_phone_routes(folder):
         assert await phone.send("/datasets", {"source": str(home.control)}) == 403
         assert await phone.send("/phones/link", {}) == 403
         assert await phone.send("/links", {}) == 403
+        for path in PROGRAM_PATHS:
+            body = None if path.endswith("/turn") else {}
+            assert await phone.send(path.format(id="any"), body) == 403, path
     secrets = [phone.code, phone.headers["Cookie"].partition("=")[2]]
     stored = b"".join(path.read_bytes() for path in home.path.rglob("*") if path.is_file())
     assert not any(secret.encode() in stored for secret in secrets)
@@ -147,3 +185,29 @@ def test_secrets_of_a_phone_reach_no_log(tmp_path, caplog):
     secrets = asyncio.run(tour_phone_routes(tmp_path))
     assert caplog.text
     assert not any(secret in caplog.text for secret in secrets)
+
+
+@pytest.mark.slow
+def test_phone_gets_neither_the_page_key_nor_another_table_of_a_database(tmp_path):
+    path = tmp_path / "home.db"
+    with closing(sqlite3.connect(path)) as database, database:
+        for table in ("meter", "diary"):
+            database.execute(f"create table {table} (amount, kind)")
+            database.executemany(f"insert into {table} values (?, ?)", enumerate("ab" * 30))
+
+    async def main():
+        home = make_home(tmp_path / "hub", ONE)
+        async with running(home) as daemon:
+            await post(daemon, "/datasets", {"source": f"{path}#meter", "name": "meter"})
+            phone = Phone(home, await post(daemon, "/phones/link"))
+            with closing(phone.connect()) as connection:
+                body = f'{{"word": "{phone.code}"}}'
+                await asyncio.to_thread(connection.request, "POST", "/api/v1/session", body, PAGE)
+                login = await asyncio.to_thread(connection.getresponse)
+            assert login.getheader("X-Chinwag-Key") is None
+            phone.headers["Cookie"] = login.getheader("Set-Cookie").partition(";")[0]
+            for source in (f"{path}#diary", "meter#diary", str(path)):
+                assert await phone.send("/datasets", {"source": source}) == 403
+            assert await phone.send("/datasets", {"source": "meter"}) == 200
+
+    asyncio.run(main())
