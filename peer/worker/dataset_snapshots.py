@@ -344,9 +344,7 @@ class SnapshotStore:
     ) -> View:
         hashes = cells.hashes
         mapping = dict(self._readers[scope][0].get("map") or {})
-        digest = hashlib.sha256(scope + snapshot.encode())
-        digest.update(hashes.data)
-        key = digest.hexdigest()[:32]
+        key = compute_view_id(scope, snapshot, hashes)
         view = View(key, scope, origin, snapshot, own, mapping, cells.names, self._pack(hashes))
         view.class_columns = cells.class_columns
         if cells.source is not None:
@@ -531,6 +529,13 @@ def get_store(folder: str | None) -> SnapshotStore:
     None.
     """
     return SnapshotFolder(Path(folder)) if folder else SnapshotStore()
+
+
+def compute_view_id(scope: bytes, snapshot: str, hashes: Words) -> str:
+    """Return the id of the encoded rows that a task or study reads from a snapshot."""
+    digest = hashlib.sha256(scope + snapshot.encode())
+    digest.update(hashes.data)
+    return digest.hexdigest()[:32]
 
 
 def _compress_in_pieces(content: bytes) -> list[bytes | memoryview]:

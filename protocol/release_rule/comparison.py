@@ -62,3 +62,5 @@ class Comparison:
     """
     site: LocalRuleOutcome | None = None
     """The outcome under the per-site policy, if that protects the dataset."""
+    inherited: list[str] = field(default_factory=list)
+    """The scope's views that hold the same input as a release of the task that it revises."""

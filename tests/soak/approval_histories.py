@@ -6,6 +6,9 @@ it can newly isolate. They must number at least `min_rows`, or as many as the sm
 form that their owner approved. The observer also gets the sums of each class, for which only a form
 promises a size.
 
+Owners also teach new classes. Such a revision of a task must cost nobody an approval, or the rows
+that they could contribute without one.
+
 A form excuses only the next new contribution to each task or study, so an approval of one row does
 not blind the check for the rest of the history. Run it with
 `python -m tests.soak.study_privacy_soak approvals FIRST_SEED COUNT`.
@@ -14,7 +17,7 @@ not blind the check for the rest of the history. Run it with
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -44,6 +47,7 @@ EVENTS: Final = {
     "add": 6,
     "delete": 5,
     "relabel": 3,
+    "teach": 3,
     "undo": 2,
     "batches": 2,
     "sleep": 1,
@@ -145,6 +149,13 @@ class ApprovalHistory:
                 owner.delete_rows(count)
             case "relabel":
                 owner.relabel_rows(count)
+            case "teach":
+                # The revision often meets an edit or an approval that still waits.
+                self._play(self._random.choice(("add", "delete", "nothing")), owner)
+                if self._random.random() < 0.5:
+                    self._approve_at_random(self._scopes[0])
+                label = self._add_class()
+                self._random.choice(self._owners).add_rows(count, label)
             case "undo":
                 owner.undo_edits()
             case "batches":
@@ -155,6 +166,28 @@ class ApprovalHistory:
             case "leave":
                 leaver = self._random.choice(self._owners)
                 self._random.choice(list(leaver.states.values())).status = Status.LEFT
+
+    def _add_class(self) -> str:
+        """Revise the first task, and return the name of its new class."""
+        label = f"new{self.counts['teach']}"
+        old = self._scopes[0]
+        key = label.encode().ljust(32)
+        new = Scope(replace(old.terms, scope=key), old.holdout)
+        self._scopes[0] = new
+        for owner in self._owners:
+            self._consents[owner.number, key] = self._consents[owner.number, old.terms.scope]
+            if owner.is_asleep:
+                owner.revise(old, new, label)
+                continue
+            before = owner.find_standing(old)
+            owner.revise(old, new, label)
+            after = owner.find_standing(new)
+            self.counts["kept approvals"] += before.is_approved
+            if any(had and not has for had, has in zip(before, after, strict=True)):
+                raise InvariantViolation(
+                    f"liveness: a new class took device {owner.number} from {before} to {after}"
+                )
+        return label
 
     def _plan(self, scope: Scope) -> tuple[Decision, int, WaiverGraph]:
         """Return the planner's decision, the number of the latest aggregate and the waivers."""

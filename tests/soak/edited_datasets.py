@@ -42,6 +42,8 @@ Values = NDArray[np.float64]
 class MemoryTable:
     """A table whose revisions stay in memory, each under the name of its content."""
 
+    classes: tuple[str, ...] = LABELS
+
     def __init__(self, home: Path) -> None:
         self.store = SnapshotStore()
         self._revisions: dict[str, Values] = {}
@@ -49,7 +51,7 @@ class MemoryTable:
 
     def write(self, labels: Labels) -> None:
         self._name = repr(labels)
-        rows = [(number, LABELS.index(label)) for number, label in labels.items()]
+        rows = [(number, self.classes.index(label)) for number, label in labels.items()]
         self._revisions[self._name] = np.array(rows, dtype=np.float64)
 
     def open(self, scope: bytes, holdout: float) -> tuple[Values, str]:
@@ -76,6 +78,7 @@ class CsvTable:
     """A CSV file that is rewritten after every edit."""
 
     columns: tuple[str, ...] = ("number", "x")
+    classes: tuple[str, ...] = LABELS
 
     def __init__(self, home: Path) -> None:
         home.mkdir()
@@ -98,7 +101,8 @@ class CsvTable:
     def open(self, scope: bytes, holdout: float) -> tuple[Values, str]:
         """Return the training rows of the current file, and the id of their view."""
         settings = {"source": str(self._path), "holdout": holdout, "plans": str(self._plans)}
-        split, view = open_split(self.store, scope, self._task, settings)
+        task = replace(self._task, target=Target("label", self.classes))
+        split, view = open_split(self.store, scope, task, settings)
         return _list_values(split), view
 
     def load(self, view: str) -> Values:

@@ -9,6 +9,8 @@ from random import Random
 from typing import Final, NamedTuple
 from unittest.mock import patch
 
+import msgspec
+
 from peer.consent.approval_forms import ApprovalRequest, build_approval_form
 from peer.core.release_rule.checked_release import check_and_record
 from peer.core.release_rule.exposure_text import (
@@ -39,6 +41,13 @@ class Scope(NamedTuple):
     holdout: float
 
 
+class Standing(NamedTuple):
+    """Whether an owner has rows that need no approval, and whether an approval waits."""
+
+    has_rows: bool
+    is_approved: bool
+
+
 class Owner:
     """A device with one dataset and the production ledger."""
 
@@ -64,14 +73,15 @@ class Owner:
         self._revisions: list[dict[int, str]] = [{}]
         self._opened: dict[bytes, int] = {}
         self._loaded: dict[bytes, Values] = {}
+        self._successors: dict[bytes, bytes] = {}
         self._n_drawn = 0
         self.add_rows(FIRST_ROWS)
 
     # Edits
 
-    def add_rows(self, count: int) -> None:
+    def add_rows(self, count: int, label: str | None = None) -> None:
         labels = dict(self._revisions[-1])
-        classes = self._draw_classes()
+        classes = [label] if label else self._draw_classes()
         for _ in range(count):
             self._n_drawn += 1
             labels[self._n_drawn] = self._random.choice(classes)
@@ -100,7 +110,7 @@ class Owner:
         """Return the classes of new rows. With all classes, most forms would name one row."""
         if not self._n_drawn:
             return list(LABELS)
-        return self._random.sample(LABELS, self._random.choice((1, 1, 2, 3)))
+        return self._random.sample(self._source.classes, self._random.choice((1, 1, 2, 3)))
 
     def _choose_rows(self, count: int) -> list[int]:
         """Return any rows, some of the newest ones, or a run of consecutive ones."""
@@ -132,6 +142,23 @@ class Owner:
             self.states[key] = ScopeState(self.peer, scope.terms, self._datasets)
         self.states[key].status = Status.READY
 
+    def revise(self, old: Scope, new: Scope, label: str) -> None:
+        """Replace a task with a revision that adds the class `label`."""
+        self._source.classes += (label,)
+        self.join(new)
+        self.states[new.terms.scope].status = self.states.pop(old.terms.scope).status
+        earlier = [key for key, newest in self._successors.items() if newest == old.terms.scope]
+        self._successors |= dict.fromkeys([*earlier, old.terms.scope], new.terms.scope)
+
+    def find_standing(self, scope: Scope) -> Standing:
+        state = self.compare(scope)
+        comparison = state.comparison
+        has_rows = bool(comparison.unchanged or comparison.copies)
+        if comparison.site is not None:
+            has_rows = comparison.site.view is not None
+        is_approved = state.record.approves_correction(state.view) and not state.is_current
+        return Standing(has_rows, is_approved)
+
     def compare(self, scope: Scope) -> ScopeState:
         """Read the dataset if it has changed, and compare its rows with the earlier releases."""
         key = scope.terms.scope
@@ -148,7 +175,15 @@ class Owner:
             min_rows=MIN_ROWS,
             is_per_site=self.dataset.wants_local_rule,
         )
+        job = msgspec.structs.replace(
+            job,
+            retired=list(self._successors),
+            replaced=list(self._successors),
+            successors=self._successors,
+            approvers=self.dataset.list_approvers(key, self._successors),
+        )
         result = compare_rows(self._source.store, job)
+        self.dataset.inherit_approval(key, state.view, result.former_views)
         self._datasets.forget_releases(self.dataset, result.forgettable)
         state.comparison = result.comparison
         state.progress = result.progress

@@ -4,7 +4,9 @@ from collections import Counter
 
 import pytest
 
+from peer.core.release_rule.ledger import DatasetLedger
 from peer.worker.release_rule.release_history import ReleaseHistory
+from peer.worker.release_rule.row_comparison import RowComparison
 from tests.soak.approval_histories import ApprovalHistory, check_approvals
 from tests.soak.simulated_month import InvariantViolation
 from tests.soak.total_observer import SummedRow, find_isolated_rows
@@ -39,7 +41,7 @@ def test_new_rows_of_another_owner_hide_an_edit():
 def test_sample_of_histories_reveals_nothing():
     counts = sum(map(check_approvals, range(12)), Counter())
     kinds = ("batched", "per-site", "MemoryTable", "CsvTable", "TaughtTable")
-    events = ("add", "delete", "relabel", "undo", "sleep", "leave", "approvals")
+    events = ("add", "delete", "relabel", "teach", "undo", "sleep", "leave", "approvals")
     assert all(counts[key] for key in (*kinds, *events))
 
 
@@ -58,3 +60,13 @@ def test_form_that_counts_across_classes_is_found(monkeypatch):
     monkeypatch.setattr(ReleaseHistory, "count_in_class", lambda self, candidate, base: 0)
     with pytest.raises(InvariantViolation, match="a class's sum"):
         list(map(check_approvals, range(12)))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("holder", "method"), [(RowComparison, "_inherit_release"), (DatasetLedger, "inherit_approval")]
+)
+def test_revision_that_forgets_rows_or_approvals_is_found(monkeypatch, holder, method):
+    monkeypatch.setattr(holder, method, lambda *arguments: {})
+    with pytest.raises(InvariantViolation, match=r"^liveness"):
+        list(map(check_approvals, range(30)))

@@ -35,6 +35,7 @@ def check_and_record(
     if state.terms.is_exempt or permit.role == Role.LEAVING:
         return
 
+    is_inherited = permit.view in history.comparison.inherited
     if permit.role == Role.WAIVED:
         # Rows that the per-site policy holds back have passed only by the owner's approval, so
         # their edits count as exposed.
@@ -44,7 +45,11 @@ def check_and_record(
         )
         is_correction = is_held_back and permit.view == history.view and history.may_skip_local_rule
         state.datasets.add_release(
-            state.terms.scope, permit.view, None, is_correction=is_correction
+            state.terms.scope,
+            permit.view,
+            None,
+            is_correction=is_correction,
+            is_inherited=is_inherited,
         )
     else:
         entered = state.dataset.versions
@@ -57,6 +62,7 @@ def check_and_record(
             permit.view,
             permit.version,
             is_correction=permit.role == Role.CORRECTION,
+            is_inherited=is_inherited,
         )
 
 

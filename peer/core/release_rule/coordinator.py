@@ -43,6 +43,7 @@ from . import accounts
 from .approval_notices import ApprovalNotices
 from .blocking_reasons import LedgerReporter
 from .checked_release import check_and_record
+from .class_revisions import find_successors
 from .interrupted_versions import InterruptedVersions
 from .jobs import CompareRows, DeleteCopies, LoadLegacyRows, RelatedScopes, RowsCompared
 from .ledger import DatasetLedger
@@ -625,6 +626,7 @@ class LedgerCoordinator(Extension):
         left = [scope for scope, other in self.state.scopes.items() if other.status == Status.LEFT]
         lineage = self.context.table.lineage
         replaced = [scope for scope in state.dataset.record.scopes if lineage.is_superseded(scope)]
+        successors = find_successors(self.context.table, replaced)
         return CompareRows(
             view=view,
             min_rows=state.terms.min_rows,
@@ -635,6 +637,8 @@ class LedgerCoordinator(Extension):
             idle=idle,
             retired=[*left, *replaced],
             replaced=replaced,
+            successors=successors,
+            approvers=state.dataset.list_approvers(state.terms.scope, successors),
         )
 
     def _store_comparison(self, state: ScopeState, event: Trained, now: Seconds) -> list[Action]:
@@ -660,6 +664,8 @@ class LedgerCoordinator(Extension):
             state.has_current_copy = result.has_current_copy
             state.dataset.record.has_copy = result.has_copy
             state.record.has_lost_rows = result.has_lost_rows
+            assert isinstance(event.job, CompareRows)
+            state.dataset.inherit_approval(event.task, event.job.view, result.former_views)
             self.state.datasets.forget_releases(state.dataset, result.forgettable)
         state.comparing = None
         state.retry_at = now + RETRY_S if event.error else math.inf

@@ -33,6 +33,8 @@ class RowsCompared(JobResult, frozen=True, kw_only=True):
     """True if the task must read its rows again, because it now trains on its test rows too."""
     has_lost_rows: bool = False
     """True if the scope's last release holds rows that have since been deleted or edited."""
+    former_views: Mapping[bytes, str] = {}
+    """The id that the current rows had in each scope of `CompareRows.approvers`."""
 
 
 class CompareRows(Job[RowsCompared | RelatedScopes], frozen=True, kw_only=True):
@@ -52,6 +54,10 @@ class CompareRows(Job[RowsCompared | RelatedScopes], frozen=True, kw_only=True):
     retired: Sequence[bytes]
     replaced: Sequence[bytes] = ()
     """The retired scopes that a revision has replaced. They never read their rows again."""
+    successors: Mapping[bytes, bytes] = {}
+    """The newest revision of each replaced scope, if it has only added classes."""
+    approvers: Sequence[bytes] = ()
+    """The predecessors of the compared scope in `successors` that hold an unused approval."""
 
 
 class DeleteCopies(Job[JobDone], frozen=True):

@@ -216,6 +216,22 @@ class DatasetLedger:
             if record.correctable_view != released_view:
                 record.correctable_view = ""
 
+    def list_approvers(self, scope: bytes, successors: Mapping[bytes, bytes]) -> list[bytes]:
+        """Return the predecessors of a scope that hold an unused approval of a correction."""
+        return [
+            key
+            for key, record in self.record.scopes.items()
+            if successors.get(key) == scope and record.correctable_view not in ("", record.view)
+        ]
+
+    def inherit_approval(self, scope: bytes, view: str, former_views: Mapping[bytes, str]) -> None:
+        """Move an approval to a scope from a predecessor, if it names the same rows as `view`."""
+        for predecessor, former_view in former_views.items():
+            record = self.record.scopes[predecessor]
+            if record.correctable_view == former_view:
+                record.correctable_view = ""
+                self.record.scopes[scope].correctable_view = view
+
     def set_local_rule(self, *, is_per_site: bool, has_immediate_scope: bool) -> None:
         """Turn the per-site policy on or off. A change outdates all comparisons of rows and all
         permits.
@@ -396,9 +412,10 @@ class DatasetTable:
         *,
         is_correction: bool = False,
         is_repeatable: bool = True,
+        is_inherited: bool = False,
     ) -> None:
         """Record that the rows `view` enter an aggregate of a scope, within `version` or else
-        without protection.
+        without protection. A view that `is_inherited` was released before under another id.
         """
         dataset = self.get(scope)
         if version is None:
@@ -416,7 +433,7 @@ class DatasetTable:
         if version is not None and (is_correction or version.id not in dataset.versions):
             dataset.record.highest = max(dataset.record.highest, version.number)
             dataset.generation += 1
-        if all(release.view != view for release in dataset.releases):
+        if not is_inherited and all(release.view != view for release in dataset.releases):
             dataset.withdraw_approvals(view)
         release = Release(self._next_index, scope, view, encoded, is_correction, is_repeatable)
         self._next_index += 1

@@ -15,7 +15,7 @@ from ...core.jobs import JobDone, JobResult
 from ...core.release_rule.jobs import CompareRows, DeleteCopies, RelatedScopes, RowsCompared
 from ...learning.errors import DataError
 from ...learning.secagg.table_cell_hashes import Cells
-from ..dataset_snapshots import REREAD_ADVICE, SnapshotStore, View, get_store
+from ..dataset_snapshots import REREAD_ADVICE, SnapshotStore, View, compute_view_id, get_store
 from ..last_reads import LastReads, get_last_reads
 from .history_checkpoints import HistoryTracker, read_released_rows, track_history
 from .log_progress import find_log_progress
@@ -64,7 +64,8 @@ def compare_rows(store: SnapshotStore, job: CompareRows) -> RowsCompared | Relat
     if related := find_related_scopes(store, current, scopes, min_rows, is_new=not releases):
         return RelatedScopes(related)
     tracker = track_history(store, scopes, releases, current, min_rows)
-    rows = RowComparison(store, tracker.history, current, min_rows)
+    predecessors = [old for old, new in job.successors.items() if new == current.scope]
+    rows = RowComparison(store, tracker.history, current, min_rows, predecessors)
     comparison = rows.compare(is_per_site=job.is_per_site)
     kept = _select_copies(tracker, job)
     _prune(store, tracker, current, kept, job)
@@ -81,6 +82,10 @@ def compare_rows(store: SnapshotStore, job: CompareRows) -> RowsCompared | Relat
         progress = find_log_progress(last.view, current)
         has_lost_rows = rows.lacks_rows_of(last)
     forgettable = tracker.included.difference(each.release for each in tracker.history.remembered)
+    former_views = {
+        scope: compute_view_id(scope, current.snapshot, current.cells.hashes)
+        for scope in job.approvers
+    }
     return RowsCompared(
         comparison=comparison,
         has_copy=not kept.isdisjoint(store.copies),
@@ -89,6 +94,7 @@ def compare_rows(store: SnapshotStore, job: CompareRows) -> RowsCompared | Relat
         progress=progress,
         must_reload=must_reload,
         has_lost_rows=has_lost_rows,
+        former_views=former_views,
     )
 
 
@@ -99,10 +105,9 @@ def _select_copies(tracker: HistoryTracker, job: CompareRows) -> set[str]:
     protected = [
         each.view for each in tracker.history.remembered if each.release.version or job.is_per_site
     ]
-    last_by_scope = {
-        view.scope: view.snapshot for view in protected if view.scope not in job.retired
-    }
-    return {*last_by_scope.values(), *(view.snapshot for view in protected[-1:])}
+    last_by_scope = {job.successors.get(view.scope, view.scope): view for view in protected}
+    active = [view.snapshot for scope, view in last_by_scope.items() if scope not in job.retired]
+    return {*active, *(view.snapshot for view in protected[-1:])}
 
 
 def _offers_deleted_copy(store: SnapshotStore, comparison: Comparison, current: View) -> bool:

@@ -18,11 +18,16 @@ from .release_history import Candidate, ReleaseHistory, Remembered
 
 class RowComparison:
     """Compares the `current` rows of a task or study with everything that its dataset has
-    released.
+    released. `predecessors` are the earlier revisions to which a task has only added classes.
     """
 
     def __init__(
-        self, store: SnapshotStore, history: ReleaseHistory, current: View, min_rows: int
+        self,
+        store: SnapshotStore,
+        history: ReleaseHistory,
+        current: View,
+        min_rows: int,
+        predecessors: Sequence[bytes] = (),
     ) -> None:
         self._store = store
         self._history = history
@@ -30,6 +35,7 @@ class RowComparison:
         self._view = current
         self._restore_sources()
         self._current = history.resolve(current)
+        self._inherited = self._inherit_release(predecessors)
 
     def compare(self, *, is_per_site: bool) -> Comparison:
         """Return the comparison. With `is_per_site`, it includes the outcome under that policy."""
@@ -40,6 +46,7 @@ class RowComparison:
         equal = [other.id for other in own if other.id == view.id or other.cells.equals(view.cells)]
         is_fresh = not equal and self._count_hidden() >= self._min_rows
         report = Comparison(False, equal)
+        report.inherited = [each.id for each in self._inherited.values()]
         # This also applies with `is_per_site`, because other devices rely on these rows until the
         # waiver is in effect.
         if not self._uncovers_others():
@@ -164,6 +171,21 @@ class RowComparison:
 
     # Earlier rows
 
+    def _inherit_release(self, predecessors: Sequence[bytes]) -> dict[str, View]:
+        """Map the view that a predecessor released last to this scope's view of the same input.
+
+        The result is empty once the scope has a release of its own, or if the kept copy now yields
+        other rows.
+        """
+        views = (release.view for release in reversed(self._history.remembered))
+        base = next((view for view in views if view.scope in predecessors), None)
+        if base is None or self._history.find_last(self._view.scope) is not None:
+            return {}
+        derived = self._store.derive(self._view.scope, base)
+        if derived is None or not derived.cells.equals(base.cells):
+            return {}
+        return {base.id: derived}
+
     def _find_previous(self, releases: Sequence[Remembered], *, hides_totals: bool) -> View | None:
         """Return the scope's rows in a kept copy of the file, if they repeat one of `releases`.
 
@@ -172,7 +194,7 @@ class RowComparison:
         repeat a version while the log moves on.
         """
         scope = self._view.scope
-        newest_first = [release.view for release in reversed(releases)]
+        newest_first = [self._inherited.get(each.view.id, each.view) for each in reversed(releases)]
         own = next((view for view in newest_first if view.scope == scope), None)
         for base in newest_first:
             derived = (
