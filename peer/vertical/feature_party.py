@@ -299,7 +299,8 @@ class Partner(Party):
         outdated = self._find_outdated(model, stored, identifiers)
         due = [identifier for identifier in identifiers if identifier not in stored]
         if self.task.renews_scores:
-            due += outdated
+            # The oldest come first, so that the same rows do not take the quota every day.
+            due += sorted(outdated, key=lambda identifier: stored[identifier].day)
         allowance = self._count_allowance(batch, due, stored, answers)
         if due and allowance > 0:
             fresh = self._compute_answers(model, due, stored, allowance)

@@ -458,6 +458,17 @@ def test_changed_rows_are_scored_again_within_the_quota(split_table):
     assert (result.outcome.notes, partner.status["report"]["note"]) == ([], None)
 
 
+def test_oldest_scores_are_renewed_first(split_table):
+    table = split_table(classes=0)
+    table.train(VerticalTerms("2/day"))
+    outdated = []
+    for value in (19.0, 11.0, 15.0, 19.0):
+        change_row(table, slice(4), value)
+        outdated.append(list_outdated(table.predict(slice(4))))
+        table.simulation.now += 86_400
+    assert outdated[1:] == [[0, 1], [2, 3], [0, 1]]
+
+
 def test_each_renewal_needs_its_own_approval(split_table):
     table = split_table(classes=0)
     partner = table.simulation.partners[0]
