@@ -33,9 +33,10 @@ bound, at most one in 2,500 can.
 def compute_learned_ranges(task: Task, statistics: Arrays) -> dict[str, list[float]]:
     """Return the range of each measured feature that varies.
 
-    Trees do not extrapolate, and a model with noise clips its inputs, so they get none.
+    Trees do not extrapolate, so they get none. The moments of a model with noise are noisy
+    themselves, so its ranges cost no privacy budget.
     """
-    if task.epsilon is not None or KINDS[task.model].is_boosted or task.forecast is not None:
+    if KINDS[task.model].is_boosted or task.forecast is not None:
         return {}
     moments = read_moments(task, statistics, estimate_peer_count(statistics) or 1.0)
     if moments is None:

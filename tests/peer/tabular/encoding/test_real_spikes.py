@@ -1,12 +1,16 @@
 """Tests that real spikes stay, that slips are clipped, and that neither flatters a score."""
 
+from random import Random
+
 import numpy as np
 import pytest
 
+from peer.learning.differential_privacy.training import train_privately_alone
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.learning.evaluation import compute_evaluation
 from peer.learning.learned_ranges import describe_unlearned_values
+from peer.learning.models import fit
 from peer.learning.secagg.wide_range_sums import decode_wide, encode_wide
 from peer.tabular.encoding.winsorizing import find_largest_real
 from peer.tabular.loader import read_rows
@@ -14,7 +18,7 @@ from peer.tabular.mapping.column_names import LEGACY_KEY
 from peer.worker.dataset_split import load_split
 from peer.worker.file_prediction import predict_table
 from peer.worker.jobs import fit_local_model
-from protocol.cards.task_drafts import draft_task
+from protocol.cards.task_drafts import draft_private_task, draft_task
 from protocol.cards.tasks import Column, Target
 
 N_ROWS = 600
@@ -153,3 +157,13 @@ def test_prediction_names_a_value_that_training_would_have_clipped(make_file):
 def test_prediction_is_silent_on_learned_spikes(make_file):
     rows = read_rows(TASK, make_file(format_table(draw_heater())), {})
     assert describe_unlearned_values(fit_local_model(TASK, rows), rows.X) == []
+
+
+def test_model_with_noise_names_a_value_far_beyond_its_rows():
+    task = draft_private_task(TASK, 3.0)
+    X = np.random.default_rng(0).normal(50.0, 5.0, (2000, 2))
+    parts = train_privately_alone(task, Rows(X, X.sum(axis=1)), Random(0).randbytes)
+    model = fit(task, parts["statistics"])
+    assert describe_unlearned_values(model, X) == []
+    [note] = describe_unlearned_values(model, np.array([[5050.0, 50.0]]))
+    assert note.startswith("watts: 5050 ")
