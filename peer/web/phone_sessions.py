@@ -36,6 +36,9 @@ CODE_TTL_S: Final = 300
 SESSION_TTL_S: Final = 365 * 86_400
 """Lifetime of a session in seconds. Browsers keep a cookie for at most 400 days."""
 
+PORT_RELEASE_S: Final = 0.5
+"""Seconds in which a stopped server closes its socket, so that the next one gets the same port."""
+
 ANY_ADDRESS: Final = "0.0.0.0"
 """The address that keeps the page available when the device gets another one. IPv6 is left out,
 because its addresses are often reachable from the internet.
@@ -103,16 +106,22 @@ class PhoneSessions:
         if self._access is not None:
             await self._serve(self._access)
 
-    async def create_code(self, address: str) -> str:
-        """Switch access on, and return a code for a link to the device's IPv4 `address`."""
+    async def create_code(self, address: str, *others: str) -> str:
+        """Switch access on, and return a code for a link to any of the device's IPv4 addresses."""
+        from .phone_certificate import create_certificate, names_address
+
+        is_offline = address.startswith("127.")
         async with self._lock:
+            if self._is_serving and not is_offline and not names_address(self.certificate, address):
+                # The device has a new address, and may have been listening on loopback only.
+                self._is_serving = False
+                self.server.stop_serving_phones()
+                await asyncio.sleep(PORT_RELEASE_S)
             if not self._is_serving:
                 access = self._access or _Access(ANY_ADDRESS, DEFAULT_PAGE_PORT, {})
                 # A device that is confined to loopback stays so.
-                access.host = address if address.startswith("127.") else ANY_ADDRESS
-                from .phone_certificate import create_certificate
-
-                self._write(self.certificate, create_certificate(address))
+                access.host = address if is_offline else ANY_ADDRESS
+                self._write(self.certificate, create_certificate([address, *others]))
                 await self._serve(access)
         self._drop_expired_codes()
         code = secrets.token_urlsafe(16)

@@ -25,10 +25,12 @@ def connect_phone(out: CommandOutput, control: Control) -> None:
         "",
     )
     out.print_result(unwrap_response(link), *render_qr_code(out, link.url), "", link.url)
+    if link.other_urls:
+        out.print_info("From this device's other networks, use:", *link.other_urls)
     out.print_info(
         f"The code works once, for {format_duration(link.valid_s)}. Whoever scans it can use this "
         "device's page.",
-        "If the page does not load, check that no firewall blocks the port in the link.",
+        "If the page does not load, a firewall may block its port. See: chinwag doctor",
     )
     if link.url.startswith("https://127."):
         out.note("This device is on no network, so no phone can reach it. See: chinwag doctor")

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from starlette.requests import Request
 from starlette.routing import Route
 
+from ...discovery.interfaces import Interface, read_interfaces
 from ...local_api.api_client import ControlError, Exit
 from ..auth import NotFound
 from ..file_access import require_owner
@@ -23,7 +25,7 @@ if TYPE_CHECKING:
 class PhoneLink(ResponseModel, frozen=True):
     """A link that logs in one phone within `valid_s` seconds, and its QR code as rows in
     hexadecimal. `warning` prepares the owner for the browser's warning about the certificate, whose
-    SHA-256 hash is `fingerprint`.
+    SHA-256 hash is `fingerprint`. `other_urls` hold the same code for the device's other networks.
     """
 
     url: str
@@ -31,6 +33,7 @@ class PhoneLink(ResponseModel, frozen=True):
     qr: list[str]
     warning: str
     fingerprint: str
+    other_urls: list[str]
 
 
 class Phones(ResponseModel, frozen=True):
@@ -50,15 +53,17 @@ def routes(daemon: Daemon, phones: PhoneSessions) -> list[Route]:
         from ..phone_certificate import read_fingerprint
 
         require_owner(request)
-        address = _find_address(daemon)
-        code = await phones.create_code(address)
-        url = f"https://{address}:{phones.port}/#t={code}"
+        interfaces = await asyncio.to_thread(read_interfaces)
+        hosts = order_addresses(daemon.addresses(), interfaces)
+        code = await phones.create_code(*hosts)
+        url, *other_urls = (f"https://{host}:{phones.port}/#t={code}" for host in hosts)
         warning = (
             "The browser will warn that the connection is not private, because this device made "
-            f"its own certificate. Choose “Advanced” or “Show Details”, and go on to {address}."
+            f"its own certificate. Choose “Advanced” or “Show Details”, and go on to {hosts[0]}."
         )
         qr = await asyncio.to_thread(encode_qr, url)
-        return PhoneLink(url, CODE_TTL_S, qr, warning, read_fingerprint(phones.certificate))
+        fingerprint = read_fingerprint(phones.certificate)
+        return PhoneLink(url, CODE_TTL_S, qr, warning, fingerprint, other_urls)
 
     async def end_session(request: Request) -> Phones:
         """End the session of one phone."""
@@ -84,10 +89,15 @@ def routes(daemon: Daemon, phones: PhoneSessions) -> list[Route]:
     ]
 
 
-def _find_address(daemon: Daemon) -> str:
-    """Return the IPv4 address that the device advertises first."""
-    for address in daemon.addresses():
-        if not address.startswith("["):
-            return address.rpartition(":")[0]
-    problem = "This device has no IPv4 address that a phone could reach."
-    raise ControlError(problem, "chinwag doctor", Exit.UNREACHABLE)
+def order_addresses(advertised: Sequence[str], interfaces: Sequence[Interface]) -> list[str]:
+    """Return the IPv4 hosts of a device's addresses. Raises ControlError if there are none.
+
+    Those on the default route come first, because a phone is rarely on a network of cameras.
+    """
+    hosts = [each.rpartition(":")[0] for each in advertised if not each.startswith("[")]
+    if not hosts:
+        problem = "This device has no IPv4 address that a phone could reach."
+        raise ControlError(problem, "chinwag doctor", Exit.UNREACHABLE)
+    routed = [each for each in interfaces if each.has_default_route]
+    preferred = {str(network.ip) for each in routed for network in each.networks}
+    return sorted(hosts, key=lambda host: host not in preferred)

@@ -6,6 +6,7 @@ import logging
 import sqlite3
 import ssl
 from contextlib import closing
+from ipaddress import ip_interface
 from unittest.mock import AsyncMock, Mock
 from urllib.parse import urlsplit
 
@@ -13,14 +14,17 @@ import pytest
 from starlette.datastructures import Headers
 
 from peer.cli.system.phone_access import manage_phones
+from peer.discovery.interfaces import Interface
 from peer.doctor.checks import check_phones
 from peer.doctor.firewall import inspect_ufw
 from peer.home.database import acquire_writer_lock
 from peer.home.phone_files import read_phone_port
 from peer.local_api.api_client import ControlError
 from peer.web.file_access import PROGRAM_PATHS
+from peer.web.phone_certificate import names_address
 from peer.web.phone_sessions import CODE_TTL_S, SESSION_TTL_S, PhoneSessions
 from peer.web.remote_access import MAX_FAILED_LOGINS, TooManyGuesses
+from peer.web.routes.phones import order_addresses
 from tests.peer.daemon.test_process_lifecycle import ONE, get, make_home, post, running
 from tests.peer.web.test_remote_access import PAGE, send_request
 
@@ -102,6 +106,21 @@ def test_doctor_names_a_firewall_that_admits_only_peers(ports, is_ok):
     check = check_phones(8787, inspect_ufw(rules, 8787), inspect_ufw(rules, 8786))
     assert check.is_ok == is_ok
     assert check.next == (None if is_ok else "sudo ufw allow 8787/tcp")
+
+
+def test_port_and_certificate_follow_a_new_address_but_not_an_outage(phones, monkeypatch):
+    monkeypatch.setattr("peer.web.phone_sessions.PORT_RELEASE_S", 0)
+    for address in ("127.0.0.1", "192.0.2.1", "192.0.2.1", "192.0.2.2", "127.0.0.1"):
+        asyncio.run(phones.create_code(address))
+    hosts = [call.args[0] for call in phones.server.serve_phones.call_args_list]
+    assert hosts == ["127.0.0.1", "0.0.0.0", "0.0.0.0"]
+    assert names_address(phones.certificate, "192.0.2.2")
+
+
+def test_link_prefers_the_network_with_the_default_route():
+    home = Interface("eth1", "eth1", 2, (ip_interface("192.0.2.1/24"),), has_default_route=True)
+    advertised = ["198.51.100.1:8786", "[2001:db8::1]:8786", "192.0.2.1:8786"]
+    assert order_addresses(advertised, [home]) == ["192.0.2.1", "198.51.100.1"]
 
 
 def test_nothing_from_before_access_was_off_works_again(phones, tmp_path):

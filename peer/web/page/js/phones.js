@@ -45,7 +45,7 @@ function renderAccess({ port, sessions }) {
 	];
 }
 
-const renderLink = ({ qr, url, warning, fingerprint, expires }) =>
+const renderLink = ({ qr, url, other_urls: otherUrls, warning, fingerprint, expires }) =>
 	h(
 		"div",
 		{ class: "letter invite" },
@@ -55,6 +55,7 @@ const renderLink = ({ qr, url, warning, fingerprint, expires }) =>
 			{ class: "stack" },
 			h("p", {}, h("strong", {}, "Scan this code with a phone on the same network. "), warning),
 			h("p", { class: "soft" }, `The code works once, until ${formatTime(expires)}. Whoever scans it can use this page.`),
+			otherUrls.length > 0 && renderFold("Links for other networks", ...otherUrls.map((each) => renderCommand(each, "Copy the link"))),
 			renderFold("The link and the certificate", renderCommand(url, "Copy the link"), h("p", { class: "soft" }, `SHA-256 fingerprint: ${fingerprint}`)),
 		),
 	);
