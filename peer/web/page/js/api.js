@@ -3,6 +3,7 @@
 import { EVENT_EFFECTS } from "./events.js";
 
 const ROOT = "/api/v1";
+const HIDDEN_POLL_MS = 60_000;
 const KEY_ITEM = "chinwag-key";
 
 /** Return the page key, which the daemon requires besides the cookie. Unlike the cookie, it never reaches another port of this host. */
@@ -101,6 +102,18 @@ export const predict = (name, values) => post(`/predict/${encode(name)}`, { valu
 
 /** Subscribe to the daemon's events. `onEvent` receives the type and fields, and `onOffline` whether the connection is down. */
 export function subscribe(onEvent, onOffline) {
+	// All tabs share six connections, so a hidden tab gives up its stream. It polls, to keep the count of requests in its title.
+	let stream = document.hidden ? null : openStream(onEvent, onOffline);
+	document.addEventListener("visibilitychange", () => {
+		stream?.close();
+		if (document.hidden) return;
+		stream = openStream(onEvent, onOffline);
+		onEvent("gap", {});
+	});
+	setInterval(() => document.hidden && onEvent("gap", {}), HIDDEN_POLL_MS);
+}
+
+function openStream(onEvent, onOffline) {
 	const stream = new EventSource(buildUrl("/events"));
 	stream.onopen = () => onOffline(false);
 	stream.onerror = () => {
@@ -109,4 +122,5 @@ export function subscribe(onEvent, onOffline) {
 		if (stream.readyState === EventSource.CLOSED) get("/status").catch(() => null);
 	};
 	for (const kind of Object.keys(EVENT_EFFECTS)) stream.addEventListener(kind, (event) => onEvent(kind, JSON.parse(event.data)));
+	return stream;
 }
