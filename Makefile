@@ -99,7 +99,7 @@ docs: .venv/docs
 typing: .venv/tools
 	@printf '%s\n' win32 darwin | $(IDLE) xargs -P 2 -I SYSTEM .venv/bin/mypy --platform SYSTEM --cache-dir .mypy_cache/SYSTEM
 
-ESLINT := eslint@9.39.1 @eslint/js@9.39.1 globals@16.5.0
+ESLINT := eslint@9.39.1 @eslint/js@9.39.1 globals@16.5.0 eslint-plugin-es-x@8.7.0 eslint-plugin-compat@6.0.2
 
 eslint:
 	@npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/eslint $(ESLINT)

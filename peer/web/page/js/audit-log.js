@@ -44,8 +44,8 @@ export function renderAuditLog() {
 				"What left this device",
 				renderChart(sent),
 				["Day", "To", "For", "Times", "Size", "Your own sums, unmixed"],
-				all
-					.toReversed()
+				[...all]
+					.reverse()
 					.map((x) => [
 						formatDay(x.day),
 						x.peer,

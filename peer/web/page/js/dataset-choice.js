@@ -19,7 +19,7 @@ const canBeShown = (dataset) => dataset.is_default || findFeed(dataset)?.kind !=
 export function findBestDataset(columns) {
 	const hasColumn = (dataset, name) => dataset.columns.some((local) => local.toLowerCase() === name.toLowerCase());
 	const score = (dataset) => columns.filter((name) => hasColumn(dataset, name) || name in dataset.map).length + dataset.is_default / 2;
-	return state.datasets.toSorted((a, b) => score(b) - score(a))[0];
+	return [...state.datasets].sort((a, b) => score(b) - score(a))[0];
 }
 
 /** Render a button that uploads a further dataset. `onAdded` receives it. */

@@ -57,7 +57,7 @@ export function describeForecast(summary) {
 }
 
 /** Let a long column name wrap after its separators instead of inside a word. */
-const renderColumnName = (name) => name.split(/(?<=[_./])/).map((part) => [part, h("wbr")]);
+const renderColumnName = (name) => name.split(/([^_./]*[_./])/).filter(Boolean).map((part) => [part, h("wbr")]);
 
 /** Render the first answers of a task with several series. */
 export function renderSeriesAnswers({ series }) {
@@ -202,7 +202,7 @@ function renderSeriesChoice({ summary, choose }) {
 		};
 		return h("a", { href: location.hash, "aria-current": column === summary.column && "page", onclick }, column, isStale && " (stale)", isUnusual && " (unusual)");
 	};
-	const sorted = summary.series.toSorted((a, b) => a.column.localeCompare(b.column, "en", { numeric: true }));
+	const sorted = [...summary.series].sort((a, b) => a.column.localeCompare(b.column, "en", { numeric: true }));
 	return h("nav", { class: "tabs", "aria-label": "Series" }, sorted.map(renderLink));
 }
 
@@ -233,7 +233,7 @@ function renderMixtureOffer({ id, summary }) {
 
 function renderUnusual({ events, answer }) {
 	const formatSpan = ({ time, until }) => (time === until ? formatMoment(time) : `${formatMoment(time)} to ${formatMoment(until)}`);
-	const rows = events.toReversed().map((event) => [formatSpan(event), describeUnusual(event, answer.unit)]);
+	const rows = [...events].reverse().map((event) => [formatSpan(event), describeUnusual(event, answer.unit)]);
 	return renderSection(
 		"Unusual readings",
 		rows.length ? renderTable("Unusual readings", ["Time", "Reading"], rows) : h("p", {}, "None recently."),
@@ -295,7 +295,7 @@ function renderChart(report) {
 		return s(
 			"svg",
 			{ width, height, role: "img", "aria-label": description },
-			banded.length > 0 && s("polygon", { points: `${trace(latest, "value")} ${trace(banded, "high")} ${trace(banded.toReversed(), "low")}` }),
+			banded.length > 0 && s("polygon", { points: `${trace(latest, "value")} ${trace(banded, "high")} ${trace([...banded].reverse(), "low")}` }),
 			levels.map((value) => [
 				s("line", { class: "grid", x1: left, x2: right, y1: y(value), y2: y(value) }),
 				s("text", { x: left - 8, y: y(value) + 4, class: "end" }, formatTick(value)),
