@@ -318,9 +318,22 @@ class LedgerCoordinator(Extension):
             if optional.kind is not None:
                 optional.change = state.choice.change
                 return optional
-        if not state.choice.waiting_rows or state.choice.change is None:
+        return self.find_early_release(scope)
+
+    def find_early_release(self, scope: bytes) -> PendingApproval | None:
+        """Return the approval that would release a scope's waiting rows, or None if none wait."""
+        state = self.state.scopes.get(scope)
+        if state is None or not state.choice.waiting_rows or state.choice.change is None:
             return None
         return PendingApproval(is_correction=True, change=state.choice.change)
+
+    def _release_early(self, scope: bytes, now: Seconds) -> list[Action]:
+        """Approve only the waiting rows, and leave any request for a waiver unanswered."""
+        if self.find_early_release(scope) is None:
+            return [CommandRejected("nothing is waiting for this device's approval")]
+        state = self.state.scopes[scope]
+        state.record.correctable_view = state.view
+        return self._log_approval(scope, ApprovalKind.CORRECTION.value, b"o" + scope, now)
 
     def delete_copies(self, scope: bytes) -> list[Action]:
         """Return the job that deletes the stored copies of a scope's data file. The hashes of
@@ -349,7 +362,11 @@ class LedgerCoordinator(Extension):
     # Extension handlers
 
     def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
-        """Answer a scope's request for a waiver by moving its dataset to the per-site policy."""
+        """Answer a scope's request for a waiver by moving its dataset to the per-site policy, or
+        else release only its waiting rows.
+        """
+        if command.verb == ApprovalKind.CORRECTION:
+            return self._release_early(command.arguments["scope"], now)
         assert command.verb == PER_SITE.name, command.verb
         return self.approve(command.arguments["scope"], now, is_per_site=True)
 

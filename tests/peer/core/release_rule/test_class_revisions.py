@@ -83,3 +83,13 @@ def test_revision_with_a_new_category_inherits_nothing(categories, is_continued)
     group.command(1, "propose", task, classes=["d"], categories=categories)
     table = group.hosts[0].node.ledger.context.table
     assert (task in find_successors(table, [task])) == is_continued
+
+
+def test_owner_shares_a_class_without_the_waiver_that_a_large_deletion_asks_for(start):
+    world, task, a, b, c = start("batched")
+    world.edit(a, remove=12)
+    teach(world, task, b, "c")
+    b.feed(ev.ExtensionCommand("ledger", "correction", {"scope": b.resolve(task)}))
+    world.run()
+    assert rows(c, task) == 64
+    assert requests(world, task) == dict.fromkeys("abc", "waiver")
