@@ -18,6 +18,7 @@ from ...learning.embeddings import Embedding, Medium, parse_embedding
 from ...local_api.api_client import ControlError, Exit
 from ...worker.requests import ReviewModel
 from ..auth import NotFound
+from ..byte_ranges import build_range_response
 from ..responses import ResponseModel
 from ..routing import json_route, resolve_task
 from .datasets import FileName
@@ -121,7 +122,7 @@ def routes(daemon: Daemon) -> list[Route]:
         path = previews.get(card["id"], {}).get(request.path_params["key"])
         if path is None:
             raise NotFound("There is no such example.")
-        return await render_preview(daemon, medium, path)
+        return await render_preview(daemon, request, medium, path)
 
     return [
         json_route(
@@ -138,7 +139,7 @@ def routes(daemon: Daemon) -> list[Route]:
     ]
 
 
-async def render_preview(daemon: Daemon, medium: Medium, path: bytes) -> Response:
+async def render_preview(daemon: Daemon, request: Request, medium: Medium, path: bytes) -> Response:
     """Return a thumbnail of a picture, or an excerpt of a sound."""
     from ...feeds.encoder_process import get_encoder_process
     from ...feeds.encoder_requests import Render
@@ -146,8 +147,8 @@ async def render_preview(daemon: Daemon, medium: Medium, path: bytes) -> Respons
     if medium not in PREVIEW_TYPES:
         raise NotFound("A text has no preview.")
     answer = await get_encoder_process(daemon.home.path).ask(Render(medium, path))
-    headers = {"Cache-Control": "no-store"}
-    return Response(answer.content, media_type=PREVIEW_TYPES[medium], headers=headers)
+    range_header = request.headers.get("range", "")
+    return build_range_response(answer.content, PREVIEW_TYPES[medium], range_header)
 
 
 def require_embedding(card: Mapping[str, Any]) -> Embedding:

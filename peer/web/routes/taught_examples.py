@@ -95,7 +95,7 @@ class TeachingEndpoints:
         dataset = self._teacher.find_dataset(request)
         medium = dataset.settings.embedding.medium
         path = _require_example(dataset, request)
-        return await render_preview(self._teacher.daemon, medium, bytes(path))
+        return await render_preview(self._teacher.daemon, request, medium, bytes(path))
 
     async def add(self, request: Request, query: LabelledFile) -> Taught:
         """Add the picture, clip or text in the request body to the task's dataset."""
