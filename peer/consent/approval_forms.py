@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from .disclosures import TRUST_WARNING
-from .short_forms import ShortForm, describe_participants
+from .short_forms import ShortForm, describe_participants, rename_rows
 
 MAX_CAUSE_WORDS: Final = 10
 """Length above which the list of changes to the rows is replaced by their number."""
@@ -84,7 +84,10 @@ def build_approval_form(
         wording = _WAIVER
     else:
         wording = _LOST_DEVICE
-    return _build_form(name, approval, subject, wording, [approval.exposes])
+    exposes = approval.exposes
+    if subject is not None and approval.kind == "correction":
+        exposes = rename_rows(exposes, subject.noun)
+    return _build_form(name, approval, subject, wording, [exposes])
 
 
 def build_per_site_form(
@@ -159,6 +162,10 @@ def _build_form(
         form,
         subject=subject.kind,
         requester=f"The {subject.kind} {name}",
+        noun=subject.noun,
+        request=rename_rows(form.request, subject.noun),
+        purpose=rename_rows(form.purpose, subject.noun),
+        risk=rename_rows(form.risk, subject.noun),
         who=subject.who,
         reads=subject.reads,
         columns=subject.columns,

@@ -11,6 +11,7 @@ names the requester instead of a role, and explains epsilon wherever it appears.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any, Final, Literal
 
@@ -89,6 +90,8 @@ class ShortForm(msgspec.Struct, frozen=True, kw_only=True):
     stop: str
     details: list[str]
     subject: RequestKind | None = None
+    noun: str = "row"
+    """The word for one of the owner's examples, such as "picture"."""
 
     def to_dict(self) -> dict[str, Any]:
         """Return the form as JSON values."""
@@ -104,6 +107,11 @@ def describe_participants(members: Sequence[str] = ()) -> str:
         names[-1] += "…"
     listed = f" ({', '.join(names)})" if names else ""
     return f"Any device in your network{listed}, including those invited later."
+
+
+def rename_rows(text: str, noun: str) -> str:
+    """Call the rows in a sentence by another noun. The sentence must hold no user's text."""
+    return re.sub(r"\brow(?=s?\b)", noun, text)
 
 
 def _describe_content(record: DisclosureRecord, *, is_masked: bool) -> str:
@@ -152,6 +160,8 @@ def build_task_form(task: Task, record: DisclosureRecord, withdrawal: str) -> Sh
     content = _describe_content(record, is_masked=task.has_private_sums)
     audience = _describe_audience(record, "the model", task.quorum)
     examples = _describe_examples(task)
+    embedding = find_embedding(task)
+    noun = "row" if embedding is None else NOUNS[embedding.medium]
     # The first column of a vector names the encoder, and the others would only be numbered.
     columns = record.columns[:1] if examples else record.columns
     return ShortForm(
@@ -165,9 +175,10 @@ def build_task_form(task: Task, record: DisclosureRecord, withdrawal: str) -> Sh
         columns=list(columns),
         targets=list(record.targets),
         also_reads=_describe_unnamed_columns(task),
-        sends=f"{content} {audience}",
-        risk=_describe_risk(record),
-        stop=_describe_task_stop(task),
+        noun=noun,
+        sends=rename_rows(f"{content} {audience}", noun),
+        risk=rename_rows(_describe_risk(record), noun),
+        stop=rename_rows(_describe_task_stop(task), noun),
         details=_list_details(task.about, [*record.list_details(), withdrawal]),
     )
 
