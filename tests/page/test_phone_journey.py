@@ -2,6 +2,7 @@
 
 import base64
 import io
+import re
 import wave
 from concurrent.futures import ThreadPoolExecutor
 
@@ -21,10 +22,12 @@ HEIC = {"name": "IMG_7.HEIC", "mimeType": "image/heic", "buffer": b"\0\0\0\x18ft
 @pytest.fixture(scope="module")
 def group(devices, tmp_path_factory):
     """Start three devices that share a classifier of colours."""
-    folder = tmp_path_factory.mktemp("colours")
-    three = devices(3)
-    provision_network(three, period_s=0.2)
-    for device, colours in zip(three, OWN_CLASSES, strict=True):
+    return share_colours(devices(3), tmp_path_factory.mktemp("colours"))
+
+
+def share_colours(group, folder):
+    provision_network(group, period_s=0.2)
+    for device, colours in zip(group, OWN_CLASSES, strict=False):
         device.start()
         for colour in colours:
             paint(folder / device.host.name / colour, colour, 15)
@@ -38,12 +41,12 @@ def group(devices, tmp_path_factory):
         until(lambda: device.read_events("task.offered"), device.read_log_tail)
         take_part(device, "accept")
 
-    first, *others = three
-    until(lambda: len(first.read_events("peer.connected")) >= 2, first.read_log_tail)
+    first, *others = group
+    until(lambda: len(first.read_events("peer.connected")) >= len(others), first.read_log_tail)
     take_part(first, "new")
     with ThreadPoolExecutor() as pool:
         list(pool.map(accept, others))
-    return three
+    return group
 
 
 @pytest.fixture(scope="module")
@@ -65,6 +68,20 @@ def look(window, name):
     window.page.set_viewport_size(PHONE["viewport"])
 
 
+def take_photo(window, photo, count):
+    # Safari gives every shot the same name.
+    shot = {"name": "image.png", "mimeType": "image/png", "buffer": photo.read_bytes()}
+    window.page.get_by_label("Take a photo").set_input_files(shot)
+    window.wait_for_text(re.compile(f"{count} pictures? so far"))
+
+
+def wait_until_in_view(window, text):
+    from playwright.sync_api import expect
+
+    window.wait_for_text(text)
+    expect(window.page.get_by_text(text)).to_be_in_viewport(ratio=0.9)
+
+
 def predict(device, photo):
     *_, line = device.chinwag("predict", str(photo), "--task", "colours").out.splitlines()
     return line.split(",")[1]
@@ -76,18 +93,24 @@ def test_class_taught_on_a_phone_reaches_a_third_device_and_is_renamed(group, ph
     *taught, unseen = paint(tmp_path / "new", "white", 6)
     phone.wait_for_text("Knows 3 classes. Alone, this device knows 2.")
     page.get_by_role("link", name="Try it, or teach it").click()
-    page.get_by_label("Choose pictures").set_input_files(taught)
-    page.locator(".answer h1", has_text="None of these").wait_for()
-
+    [mistake] = paint(tmp_path / "mistake", "red", 1)
+    take_photo(phone, mistake, 1)
     page.get_by_label("Name of the new class").fill("wite")
+    for count, photo in enumerate(taught, 2):
+        take_photo(phone, photo, count)
+    page.get_by_role("button", name="Remove image.png").first.click()
+    phone.wait_for_text("5 pictures so far")
+    page.locator(".answer h1", has_text="None of these").wait_for()
+    look(phone, "shots")
+
     tap(phone, "Teach the ticked pictures")
     tap(phone, "Add the class")
-    phone.wait_for_text("of one class as one sum")
+    phone.wait_for_text("5 pictures of one class as one sum")
     tap(phone, "Share now")
-    phone.wait_for_text("Share this now?")
+    wait_until_in_view(phone, "a group of 5 pictures")
     look(phone, "share")
     tap(phone, "Accept")
-    phone.wait_for_text("The others now know wite")
+    wait_until_in_view(phone, "The others now know wite")
     until(lambda: predict(third, unseen) == "wite", third.read_log_tail)
 
     entry = page.locator(".class-list li", has_text="wite")
@@ -163,3 +186,48 @@ def test_browser_converts_a_recording_to_wav_and_a_picture_to_jpeg(phone):
     with wave.open(io.BytesIO(base64.b64decode(phone.page.evaluate(CONVERT, "sound")))) as clip:
         assert (clip.getframerate(), clip.getsampwidth()) == (48_000, 2)
         assert clip.getnframes() > 0
+
+
+REDUCE = """async ([name, encoded, medium]) => {
+    const { makeReadable } = await import("/js/media-conversion.js");
+    const bytes = Uint8Array.from(atob(encoded), (character) => character.charCodeAt(0));
+    const file = await makeReadable(new File([bytes], name), medium);
+    return medium === "image" ? (await createImageBitmap(file)).width : file.size;
+}"""
+
+
+def test_browser_reduces_a_huge_picture_and_a_long_recording(phone):
+    def reduce(name, buffer, medium):
+        encoded = base64.b64encode(buffer.getvalue()).decode()
+        return phone.page.evaluate(REDUCE, [name, encoded, medium])
+
+    picture = io.BytesIO()
+    Image.new("L", (16_320, 12_240), 90).save(picture, "JPEG")
+    assert reduce("photo.jpg", picture, "image") == 2048
+    memo = io.BytesIO()
+    with wave.open(memo, "wb") as clip:
+        clip.setparams((2, 1, 8000, 0, "NONE", ""))
+        clip.writeframes(bytes(200 * 8000 * 2))
+    assert reduce("memo", memo, "sound") == 44 + 60 * 48_000 * 4
+
+
+# A headless browser calls every tab visible.
+SET_HIDDEN = """(value) => {
+    Object.defineProperty(document, "hidden", { value, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+}"""
+
+
+def test_hidden_tab_gives_up_its_event_stream_until_it_returns(phone):
+    page = phone.page
+    with page.expect_event("requestfailed", lambda request: "/events" in request.url):
+        page.evaluate(SET_HIDDEN, True)
+    with page.expect_response("**/events?*"), page.expect_response("**/status"):
+        page.evaluate(SET_HIDDEN, False)
+
+
+def test_new_link_logs_in_an_open_tab(group, phone):
+    link = group[0].chinwag("open", "--phone", "--json").json["url"]
+    with phone.page.expect_response("**/session") as login:
+        phone.page.evaluate("link => { location.href = link }", link)
+    assert login.value.ok

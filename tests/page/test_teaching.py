@@ -97,6 +97,9 @@ def wait_for_answer(window, answer):
 
 
 def take_photo(window, kind, answer):
+    window.wait_for_text("Take a photo")
+    if window.page.get_by_role("button", name="Start again").is_visible():
+        click(window, "Start again")
     window.page.get_by_label("Take a photo").set_input_files(draw(kind))
     wait_for_answer(window, answer)
 

@@ -7,7 +7,7 @@ import { renderDropTarget, renderFileButton } from "./drop-zone.js";
 export const NOUNS = { image: "picture", sound: "clip", text: "text" };
 
 // The limits of peer/feeds/taught_examples.py, checked before sending.
-const MAX_EXAMPLE_BYTES = 32 * 2 ** 20;
+export const MAX_EXAMPLE_BYTES = 32 * 2 ** 20;
 export const MAX_EXAMPLES = 5000;
 export const UPLOAD_LIMITS = "A file may have 32 MiB, and a device keeps up to 5,000 uploads or 4 GiB.";
 

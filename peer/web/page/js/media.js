@@ -9,7 +9,7 @@ import { renderModelDownload } from "./downloads.js";
 import { formatAmount, formatList, formatNumber, formatTitle, pluralize } from "./format.js";
 import { makeReadable } from "./media-conversion.js";
 import { checkSizes, drawPreview, getMedium, NOUNS, renderFileChoice, renderProgress, renderStoredExample } from "./media-files.js";
-import { createTaughtList, renderTeaching } from "./media-teaching.js";
+import { createTaughtList, renderButton, renderTeaching } from "./media-teaching.js";
 import { patchChildren } from "./patch.js";
 import { resetShareNow } from "./share-now.js";
 import { findDatasetOf, getCard, refresh, state } from "./state.js";
@@ -97,10 +97,12 @@ function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught
 	const title = h("span", { class: "asked" }, getCard().about || formatTitle(getCard().name));
 	const answer = h("div", { class: "answer" });
 	const previews = h("ul", { class: "mistakes image chosen" });
+	const count = h("p", { role: "status" });
 	const teaching = h("div");
 	const problems = h("div", { class: "trouble", role: "alert" });
 	const show = (heading, ...parts) => answer.replaceChildren(h("h1", {}, title, heading), ...parts.filter(Boolean));
 	let items = [];
+	let typedName = "";
 	let nRequests = 0;
 	async function askModel(item) {
 		item.file = await makeReadable(item.file, medium);
@@ -109,15 +111,19 @@ function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught
 	}
 	async function predict() {
 		const request = ++nRequests;
+		// A further shot keeps the name that the owner has typed.
+		typedName = items.length ? (teaching.querySelector("input")?.value ?? typedName) : "";
 		teaching.replaceChildren();
 		onAsked(items.length > 0);
 		if (!items.length) return show(`Try a ${noun}.`);
 		for (const [index, item] of items.entries()) {
+			if (item.result) continue;
 			show("One moment …", ...(items.length > 1 ? renderProgress(`Answering ${index + 1} of ${items.length}`, index, items.length) : []));
 			const result = await askModel(item).catch((error) => ({ error: error.message }));
 			if (request !== nRequests) return;
 			item.result = result;
 			item.caption.textContent = result.error ? "No answer" : nameAnswer(result.now);
+			if (result.now?.unfamiliar) item.caption.append(`; closest: ${result.now.answer}`);
 		}
 		const errors = new Set(items.map(({ result }) => result.error).filter(Boolean));
 		problems.append(...[...errors].map((error) => h("p", {}, error)));
@@ -127,21 +133,33 @@ function createQuestion(getCard, getClasses, medium, nextStep, onAsked, onTaught
 		announce(answer.querySelector("h1").lastChild.textContent);
 		if (!getClasses()) return;
 		teaching.replaceChildren(renderTeaching(getCard(), getClasses(), medium, answered, () => onTaught(describeTaught(answered, noun))));
-		teaching.scrollIntoView({ block: "nearest" });
+		teaching.querySelector("input").value = typedName;
+		count.scrollIntoView({ block: "nearest" });
 	}
-	function choose(files) {
-		problems.replaceChildren(files.length > MAX_FILES ? h("p", {}, `Only the first ${MAX_FILES} of ${formatNumber(files.length)} files are shown.`) : "");
-		items = files.slice(0, MAX_FILES).map((file) => ({ file, isChosen: true, caption: h("span") }));
-		previews.replaceChildren(...(medium === "text" ? [] : items.map((item) => renderChosen(item, medium, items.length > 1))));
-		previews.hidden = !previews.hasChildNodes();
+	function choose(chosen) {
+		problems.replaceChildren(chosen.length > MAX_FILES ? h("p", {}, `Only the first ${MAX_FILES} of ${formatNumber(chosen.length)} files are shown.`) : "");
+		items = chosen.slice(0, MAX_FILES);
+		const listed = medium === "text" ? [] : items;
+		const remove = (item) => choose(items.filter((each) => each !== item));
+		previews.replaceChildren(...listed.map((item) => renderChosen(item, medium, items.length > 1, remove)));
+		previews.hidden = count.hidden = !listed.length;
+		count.replaceChildren(`${pluralize(items.length, noun)} so far. `, renderButton("Start again", () => choose([]), "quiet"));
 		predict();
 	}
-	const repeat = () => choose(items.map(({ file }) => file));
-	const dropTaught = () => choose(items.filter(({ label }) => !label).map(({ file }) => file));
+	const createItem = (file) => ({ file, isChosen: true, caption: h("span") });
+	// A camera or a microphone gives one file at a time, so new files join the earlier ones.
+	const add = (files) => choose([...items.filter(({ result }) => !result?.error), ...files.map(createItem)]);
+	const replace = (files) => choose(files.map(createItem));
+	const repeat = () => choose(items.map((item) => ({ ...item, result: null })));
+	const dropTaught = () => {
+		typedName = "";
+		teaching.replaceChildren();
+		replace(items.filter(({ label }) => !label).map(({ file }) => file));
+	};
 	choose([]);
 	const note = `A ${noun} is kept only if you teach it, and is never sent to the others.`;
-	const input = medium === "text" ? renderTextInput(note, choose) : renderFileChoice("file", medium, note, choose);
-	const parts = h("div", { class: "example-input stack" }, nextStep, input, problems, teaching, previews);
+	const input = medium === "text" ? renderTextInput(note, replace) : renderFileChoice("file", medium, note, add);
+	const parts = h("div", { class: "example-input stack" }, nextStep, input, count, problems, teaching, previews);
 	return { element: h("div", { class: "ask-model" }, answer, parts), repeat, dropTaught };
 }
 
@@ -162,10 +180,12 @@ function renderTextInput(note, choose) {
 }
 
 /** Render a chosen file. One of several also has its answer, and a box that includes it in teaching. */
-function renderChosen(item, medium, isOneOfSeveral) {
-	const box = h("input", { type: "checkbox", checked: true, onchange: () => (item.isChosen = box.checked) });
-	const element = h("li", {}, isOneOfSeveral && h("label", { class: "option" }, box, item.caption), h("p", { class: "soft" }, item.file.name));
-	if (medium === "image") drawPreview(item.file).then((canvas) => canvas && element.prepend(canvas));
+function renderChosen(item, medium, isOneOfSeveral, onRemove) {
+	const box = h("input", { type: "checkbox", checked: item.isChosen, onchange: () => (item.isChosen = box.checked) });
+	const remove = h("button", { type: "button", class: "quiet", "aria-label": `Remove ${item.file.name}`, onclick: () => onRemove(item) }, "Remove");
+	const element = h("li", {}, isOneOfSeveral && h("label", { class: "option" }, box, item.caption), h("p", { class: "soft" }, item.file.name), remove);
+	if (medium === "image") item.preview ??= drawPreview(item.file);
+	item.preview?.then((canvas) => canvas && element.prepend(canvas));
 	return element;
 }
 
@@ -180,7 +200,8 @@ function renderSummary(items) {
 	for (const name of items.map(({ result }) => nameAnswer(result.now))) counts.set(name, (counts.get(name) ?? 0) + 1);
 	const ranked = [...counts].sort((a, b) => b[1] - a[1]);
 	if (ranked.length === 1) return [`${ranked[0][0]}.`];
-	return [`${formatNumber(items.length)} answers.`, h("ul", { class: "learned-classes" }, ranked.map(([name, count]) => h("li", {}, `${name}: ${count}`)))];
+	const latest = h("p", {}, `The latest is “${nameAnswer(items.at(-1).result.now)}”.`);
+	return [`${formatNumber(items.length)} answers.`, latest, h("ul", { class: "learned-classes" }, ranked.map(([name, count]) => h("li", {}, `${name}: ${count}`)))];
 }
 
 /** Return the heading and the details of a prediction. */

@@ -5,7 +5,7 @@ import { post } from "./api.js";
 import { h } from "./dom.js";
 import { formatList, pluralize } from "./format.js";
 import { getMedium, NOUNS } from "./media-files.js";
-import { getCard, state, updateState } from "./state.js";
+import { getCard, isOnline, refresh, state, updateState } from "./state.js";
 import { describeWait, renderApproval } from "./task-progress.js";
 
 const POLL_MS = 500;
@@ -17,7 +17,14 @@ const notices = new Map();
 const openForms = new Set();
 const approvedClasses = new Map();
 
+export const sharesAtOnce = (card) => card.privacy !== "sums" || card.updates === "immediate";
+
 const findApproval = (approvals, card) => approvals.find(({ id }) => id === card.id || card.former_ids.includes(id));
+const getNoun = (card) => NOUNS[getMedium(card.columns)] ?? "row";
+const describeObstacle = (task) => describeWait(task).replace(/ rows(?=[ ,.:])/g, ` ${getNoun(getCard(task))}s`);
+
+/** Scroll to a task's form or its outcome, which a phone would not show otherwise. */
+const reveal = (card, block) => document.getElementById(`share-${card.original_id}`)?.scrollIntoView({ block });
 
 /** Show a text below the button. The button's own error box is lost when the view is rendered again. */
 function showNotice(card, text) {
@@ -30,7 +37,9 @@ async function waitForApproval(card) {
 		const { approvals, optional } = await post("/approvals");
 		if (findApproval([...approvals, ...optional], card)) {
 			notices.delete(card.original_id);
-			return openForms.add(card.original_id);
+			openForms.add(card.original_id);
+			updateState({ approvals, optionalApprovals: optional });
+			return reveal(card, "end");
 		}
 		if (poll === 0) showNotice(card, "Asking the other devices …");
 		await new Promise((resolve) => setTimeout(resolve, POLL_MS));
@@ -57,30 +66,42 @@ function describeSum({ waiting = [] }, approval, noun) {
 export function renderShareNow(task, isExpected) {
 	const card = getCard(task);
 	const { waiting = [], can_share: canShare } = task.classes ?? {};
-	const approval = findApproval([...state.approvals, ...state.optionalApprovals], card);
+	const approval = findApproval([...state.optionalApprovals, ...state.approvals], card);
 	const approved = approvedClasses.get(card.original_id);
-	if (approved && !approval) return h("p", { role: "status" }, describeApproved(task, approved));
-	const needsApproval = card.privacy === "sums" && card.updates !== "immediate";
+	const id = `share-${card.original_id}`;
+	if (approved && approval?.kind !== "correction") return h("p", { id, role: "status" }, describeApproved(task, approved));
+	if (isExpected && !approval && sharesAtOnce(card)) return h("p", { role: "status" }, describeSent(task));
 	// An offline device can keep the form away, so the owner is told whom the task waits for.
-	const obstacle = !approval && waiting.length > 0 && task.wait ? h("p", {}, describeWait(task)) : null;
-	if (!approval && !canShare && !(isExpected && waiting.length && needsApproval)) return obstacle;
-	const sum = describeSum(task.classes ?? {}, approval, NOUNS[getMedium(card.columns)] ?? "row");
+	const obstacle = !approval && waiting.length > 0 && task.wait ? h("p", {}, describeObstacle(task)) : null;
+	if (!approval && !canShare && !(isExpected && waiting.length)) return obstacle;
+	const sum = describeSum(task.classes ?? {}, approval, getNoun(card));
 	if (!approval || !openForms.has(card.original_id)) {
 		const button = actionButton("Share now", "Read what this would share.", () => waitForApproval(card));
 		const notice = !approval && notices.has(card.original_id) && h("p", { role: "status" }, notices.get(card.original_id));
 		return h("div", { class: "share-now" }, h("p", {}, sum), obstacle, h("div", { class: "acts" }, button), notice);
 	}
 	const onDeclined = () => openForms.delete(card.original_id);
-	const onAccepted = () => {
+	const onAccepted = async () => {
 		openForms.delete(card.original_id);
 		approvedClasses.set(card.original_id, waiting);
+		await refresh();
+		reveal(card, "center");
 	};
-	return h("div", { class: "share-now" }, h("p", {}, sum), renderApproval(approval, { title: "Share this now?", onAccepted, onDeclined }));
+	return h("div", { id, class: "share-now" }, h("p", {}, sum), renderApproval(approval, { title: "Share this now?", onAccepted, onDeclined }));
+}
+
+/** Say what has become of a change in a task that needs no approval. */
+function describeSent(task) {
+	const partners = state.peers.filter((peer) => isOnline(peer) && peer.tasks.includes(task.name));
+	if (task.wait) return describeObstacle(task);
+	if (!partners.length) return "This will be shared as soon as another device is online.";
+	if (!task.classes || task.classes.waiting.length || task.is_current === false) return "Sharing …";
+	return `Shared with ${formatList(partners.map(({ name }) => name))}.`;
 }
 
 function describeApproved(task, labels) {
 	if (task.is_current && !task.classes?.waiting.length) return labels.length ? `Shared. The others now know ${formatList(labels)}.` : "Shared.";
-	return `You have approved the update. ${task.wait ? describeWait(task) : "The devices are adding up their sums …"}`;
+	return `You have approved the update. ${task.wait ? describeObstacle(task) : "The devices are adding up their sums …"}`;
 }
 
 /** Forget the outcome of the last approval, because the owner has changed the examples again. */
