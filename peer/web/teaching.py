@@ -168,7 +168,7 @@ class Teacher:
         if snapshot["snapshot"] is not None and snapshot["snapshot"]["has_copy"]:
             notes.append(
                 "If an example was here at the last shared update, its vector stays in the shared "
-                "model, and in this device's copy of that update's rows, until a later one."
+                "model, and in this device's copy of that update, until a later one."
             )
         return notes
 

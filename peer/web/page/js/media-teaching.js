@@ -94,7 +94,7 @@ export function renderTeaching(card, classes, medium, items, onTaught) {
 	const shortcut = confirmation && h("div", {}, renderButton(confirmation, () => teach(() => null), isFamiliar ? "button" : "button plain"));
 	const form = createForm(
 		h("legend", {}, h("h2", {}, isFamiliar ? "Is that right?" : isSeveral ? "What are they?" : "What is it?")),
-		sharesAtOnce(card) && h("p", {}, h("strong", {}, "Teaching shares at once. "), `The others could work out a ${noun} that you teach alone, so teach several together.`),
+		sharesAtOnce(card) && h("p", {}, h("strong", {}, "Teaching shares at once. "), `The others could work out the values of a ${noun} that you teach alone, so teach several together.`),
 		isFamiliar && shortcut,
 		choice.element,
 		h("div", {}, renderButton(isSeveral ? `Teach the ticked ${noun}s` : `Teach this ${noun}`, () => teach(choice.read), isFamiliar ? "button plain" : "button")),
@@ -119,7 +119,7 @@ export function createTaughtList(getCard, getClasses, medium, onChanged) {
 		};
 		const remove = () => post(`${getRoute()}/${key}/delete`).then(({ notes }) => onChanged([`Deleted the ${NOUNS[medium]}.`, ...notes].join(" ")));
 		const buttons = h("div", { class: "acts" }, renderButton("Save", () => form.run(save)), renderButton("Delete", () => form.run(remove), "button plain"));
-		const warning = sharesAtOnce(getCard()) && h("p", {}, `A change is shared at once, so the others could work out this ${NOUNS[medium]}.`);
+		const warning = sharesAtOnce(getCard()) && h("p", {}, `A change is shared at once, so the others could work out the values of this ${NOUNS[medium]}.`);
 		const form = createForm(warning, choice.element, buttons);
 		return form.element;
 	}

@@ -54,7 +54,7 @@ function describeSum({ waiting = [] }, approval, noun) {
 	const count = approval?.smallest_group;
 	return [
 		!waiting.length && "Your latest changes are not in the shared model yet.",
-		count === 1 && `The others could work out a single ${noun}, because each class has its own sum.`,
+		count === 1 && `The others could work out the values of a single ${noun}.`,
 		count > 1 && `The others would see ${pluralize(count, noun)} of one class as one sum.`,
 		count > 1 && count < FEW_EXAMPLES && "A sum of so few says much about each.",
 	]
