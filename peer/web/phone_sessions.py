@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import logging
 import re
 import secrets
 from collections.abc import Callable
@@ -23,14 +24,20 @@ from starlette.requests import cookie_parser
 
 from ..home.atomic_files import write_atomic
 from ..home.config import DEFAULT_PAGE_PORT
+from ..home.phone_files import CERTIFICATE_FILE, delete_phone_files
 from ..local_api.api_client import ControlError, Exit
 from .remote_access import GuessLimit
+
+log = logging.getLogger(__name__)
 
 CODE_TTL_S: Final = 300
 """Lifetime of a code in seconds. It leaves time to get past the browser's certificate warning."""
 
 SESSION_TTL_S: Final = 365 * 86_400
 """Lifetime of a session in seconds. Browsers keep a cookie for at most 400 days."""
+
+PORT_RELEASE_S: Final = 0.5
+"""Seconds in which a stopped server closes its socket, so that the next one gets the same port."""
 
 ANY_ADDRESS: Final = "0.0.0.0"
 """The address that keeps the page available when the device gets another one. IPv6 is left out,
@@ -73,7 +80,7 @@ class PhoneSessions:
 
     def __init__(self, path: Path, clock: Callable[[], float]) -> None:
         self._path = path
-        self.certificate = path.with_suffix(".pem")
+        self.certificate = path.with_name(CERTIFICATE_FILE)
         self._clock = clock
         self._limit = GuessLimit()
         self._lock = asyncio.Lock()
@@ -99,16 +106,22 @@ class PhoneSessions:
         if self._access is not None:
             await self._serve(self._access)
 
-    async def create_code(self, address: str) -> str:
-        """Switch access on, and return a code for a link to the device's IPv4 `address`."""
+    async def create_code(self, address: str, *others: str) -> str:
+        """Switch access on, and return a code for a link to any of the device's IPv4 addresses."""
+        from .phone_certificate import create_certificate, names_address
+
+        is_offline = address.startswith("127.")
         async with self._lock:
+            if self._is_serving and not is_offline and not names_address(self.certificate, address):
+                # The device has a new address, and may have been listening on loopback only.
+                self._is_serving = False
+                self.server.stop_serving_phones()
+                await asyncio.sleep(PORT_RELEASE_S)
             if not self._is_serving:
                 access = self._access or _Access(ANY_ADDRESS, DEFAULT_PAGE_PORT, {})
                 # A device that is confined to loopback stays so.
-                access.host = address if address.startswith("127.") else ANY_ADDRESS
-                from .phone_certificate import create_certificate
-
-                self._write(self.certificate, create_certificate(address))
+                access.host = address if is_offline else ANY_ADDRESS
+                self._write(self.certificate, create_certificate([address, *others]))
                 await self._serve(access)
         self._drop_expired_codes()
         code = secrets.token_urlsafe(16)
@@ -131,6 +144,7 @@ class PhoneSessions:
         session = PhoneSession(secrets.token_hex(3), system, address, int(self._clock()))
         self._access.sessions[_hash(secret)] = session
         self._save()
+        log.info("phone %s (%s) logged in from %s", session.id, system, address)
         attributes = f"Path=/; Max-Age={SESSION_TTL_S}; HttpOnly; SameSite=Strict; Secure"
         return f"{self._cookie_name}={secret}; {attributes}"
 
@@ -155,14 +169,15 @@ class PhoneSessions:
         self._codes.clear()
         self._is_serving = False
         self.server.stop_serving_phones()
-        self._path.unlink(missing_ok=True)
-        self.certificate.unlink(missing_ok=True)
+        delete_phone_files(self._path.parent)
+        log.info("access from phones is off")
 
     async def _serve(self, access: _Access) -> None:
         access.port = await self.server.serve_phones(access.host, access.port, self.certificate)
         self._access = access
         self._is_serving = True
         self._save()
+        log.info("access from phones is on, at port %d", access.port)
 
     def _drop_expired_codes(self) -> None:
         now = self._clock()

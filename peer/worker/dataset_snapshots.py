@@ -81,7 +81,7 @@ class View(msgspec.Struct):
     `scope` is the id of that task or study. `names` and `hashes` hold the encoded rows, and the
     five fields after `is_compacted` hold the `SourceRows`, which release 0.3.0 did not store. A
     view that `is_compacted` holds released rows, but not exactly one release. Older views also lack
-    `packed_minority`.
+    `packed_minority` and `class_columns`.
     """
 
     id: str
@@ -99,6 +99,7 @@ class View(msgspec.Struct):
     packed_positions: PackedArray = b""
     packed_held_out: PackedArray = b""
     packed_minority: bytes = b""
+    class_columns: tuple[str, ...] = ()
 
     @property
     def cells(self) -> Cells:
@@ -343,10 +344,9 @@ class SnapshotStore:
     ) -> View:
         hashes = cells.hashes
         mapping = dict(self._readers[scope][0].get("map") or {})
-        digest = hashlib.sha256(scope + snapshot.encode())
-        digest.update(hashes.data)
-        key = digest.hexdigest()[:32]
+        key = compute_view_id(scope, snapshot, hashes)
         view = View(key, scope, origin, snapshot, own, mapping, cells.names, self._pack(hashes))
+        view.class_columns = cells.class_columns
         if cells.source is not None:
             view = self._add_source(view, cells.source)
         if cells.is_minority is not None:
@@ -529,6 +529,13 @@ def get_store(folder: str | None) -> SnapshotStore:
     None.
     """
     return SnapshotFolder(Path(folder)) if folder else SnapshotStore()
+
+
+def compute_view_id(scope: bytes, snapshot: str, hashes: Words) -> str:
+    """Return the id of the encoded rows that a task or study reads from a snapshot."""
+    digest = hashlib.sha256(scope + snapshot.encode())
+    digest.update(hashes.data)
+    return digest.hexdigest()[:32]
 
 
 def _compress_in_pieces(content: bytes) -> list[bytes | memoryview]:

@@ -3,7 +3,11 @@
 Owners add, edit, delete and restore rows, approve forms, sleep and leave, on tables or taught
 examples, under `batched` or `per-site`. After every total, `total_observer.py` looks for rows that
 it can newly isolate. They must number at least `min_rows`, or as many as the smallest group in a
-form that their owner approved.
+form that their owner approved. The observer also gets the sums of each class, for which only a form
+promises a size.
+
+Owners also teach new classes. Such a revision of a task must cost nobody an approval, or the rows
+that they could contribute without one.
 
 A form excuses only the next new contribution to each task or study, so an approval of one row does
 not blind the check for the rest of the history. Run it with
@@ -13,7 +17,7 @@ not blind the check for the rest of the history. Run it with
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -24,7 +28,7 @@ from unittest.mock import patch
 from peer.worker import dataset_split
 from peer.worker.release_rule import history_checkpoints
 from protocol.release_rule.planner import ReleasePlanner
-from protocol.release_rule.plans import Absences, Decision, Plan, Terms
+from protocol.release_rule.plans import Absences, Decision, Plan, Role, Terms
 from protocol.release_rule.policies import POLICIES
 from protocol.release_rule.statements import Status, get_owner
 from protocol.release_rule.waivers import WaiverGraph
@@ -32,7 +36,7 @@ from tests.soak.simulated_month import InvariantViolation
 
 from .edited_datasets import MIN_ROWS, CsvTable, MemoryTable, TaughtTable
 from .editing_owner import Owner, Scope
-from .total_observer import Total, adds_information, find_isolated_rows
+from .total_observer import Total, adds_information, find_isolated_rows, split_by_class
 
 STEPS: Final = 8
 QUORUM: Final = 3
@@ -43,6 +47,7 @@ EVENTS: Final = {
     "add": 6,
     "delete": 5,
     "relabel": 3,
+    "teach": 3,
     "undo": 2,
     "batches": 2,
     "sleep": 1,
@@ -61,6 +66,10 @@ class Consent:
     n_used: int = 0
     """The number of those forms that preceded the last new contribution."""
 
+    @property
+    def unused(self) -> list[int]:
+        return self.approved[self.n_used :]
+
     def take_limit(self, *, is_new: bool) -> int:
         """Return the number of rows below which a contribution must isolate none. It `is_new`
         unless it follows from the owner's earlier ones.
@@ -68,7 +77,7 @@ class Consent:
         if not is_new:
             # Another owner's correction can still uncover a group that this one approved earlier.
             return min([MIN_ROWS, *self.approved])
-        unused = self.approved[self.n_used :]
+        unused = self.unused
         self.n_used = len(self.approved)
         return min([MIN_ROWS, *unused])
 
@@ -140,6 +149,13 @@ class ApprovalHistory:
                 owner.delete_rows(count)
             case "relabel":
                 owner.relabel_rows(count)
+            case "teach":
+                # The revision often meets an edit or an approval that still waits.
+                self._play(self._random.choice(("add", "delete", "nothing")), owner)
+                if self._random.random() < 0.5:
+                    self._approve_at_random(self._scopes[0])
+                label = self._add_class()
+                self._random.choice(self._owners).add_rows(count, label)
             case "undo":
                 owner.undo_edits()
             case "batches":
@@ -150,6 +166,28 @@ class ApprovalHistory:
             case "leave":
                 leaver = self._random.choice(self._owners)
                 self._random.choice(list(leaver.states.values())).status = Status.LEFT
+
+    def _add_class(self) -> str:
+        """Revise the first task, and return the name of its new class."""
+        label = f"new{self.counts['teach']}"
+        old = self._scopes[0]
+        key = label.encode().ljust(32)
+        new = Scope(replace(old.terms, scope=key), old.holdout)
+        self._scopes[0] = new
+        for owner in self._owners:
+            self._consents[owner.number, key] = self._consents[owner.number, old.terms.scope]
+            if owner.is_asleep:
+                owner.revise(old, new, label)
+                continue
+            before = owner.find_standing(old)
+            owner.revise(old, new, label)
+            after = owner.find_standing(new)
+            self.counts["kept approvals"] += before.is_approved
+            if any(had and not has for had, has in zip(before, after, strict=True)):
+                raise InvariantViolation(
+                    f"liveness: a new class took device {owner.number} from {before} to {after}"
+                )
+        return label
 
     def _plan(self, scope: Scope) -> tuple[Decision, int, WaiverGraph]:
         """Return the planner's decision, the number of the latest aggregate and the waivers."""
@@ -206,6 +244,11 @@ class ApprovalHistory:
             self._contributions[owner.number].append(rows)
             is_new = adds_information(self._contributions[owner.number])
             consent = self._consents[owner.number, scope.terms.scope]
+            is_batch = permit.role == Role.NEW
+            if self._is_per_site:
+                is_batch = state.comparison.is_fresh
+            if consent.unused and not is_batch:
+                self._observe_classes(owner.number, min(consent.unused))
             limits[owner.number] = consent.take_limit(is_new=is_new)
             state.record.number = latest + 1
             state.record.members = permit.members
@@ -214,6 +257,16 @@ class ApprovalHistory:
         self.counts["totals"] += 1
         for number, limit in limits.items():
             self._observe(number, limit)
+
+    def _observe_classes(self, owner: int, limit: int) -> None:
+        """Compare an owner's sums of each class, as if no other device had that class."""
+        self.counts["totals by class"] += 1
+        for totals in split_by_class(self._contributions[owner]):
+            if rows := find_isolated_rows(totals, owner, limit):
+                raise InvariantViolation(
+                    f"safety: a class's sum isolates {[row.values for row in rows]} of device "
+                    f"{owner} under {self._policy}, although the form named {limit} rows"
+                )
 
     def _observe(self, owner: int, limit: int) -> None:
         """Let every other member, who can subtract their own rows, attack an owner's rows."""

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+from pathlib import Path
+
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...home.phone_files import delete_phone_files
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, format_time
 from ...text.formatting import format_duration
@@ -21,10 +25,12 @@ def connect_phone(out: CommandOutput, control: Control) -> None:
         "",
     )
     out.print_result(unwrap_response(link), *render_qr_code(out, link.url), "", link.url)
+    if link.other_urls:
+        out.print_info("From this device's other networks, use:", *link.other_urls)
     out.print_info(
         f"The code works once, for {format_duration(link.valid_s)}. Whoever scans it can use this "
         "device's page.",
-        "If the page does not load, check that no firewall blocks the port in the link.",
+        "If the page does not load, a firewall may block its port. See: chinwag doctor",
     )
     if link.url.startswith("https://127."):
         out.note("This device is on no network, so no phone can reach it. See: chinwag doctor")
@@ -33,6 +39,9 @@ def connect_phone(out: CommandOutput, control: Control) -> None:
 
 def manage_phones(out: CommandOutput, ended: str | None, *, ends_access: bool) -> None:
     """End one session or all access if asked to, and print the remaining sessions."""
+    if ends_access and Control.find(out.home) is None and _end_access_if_stopped(out.home):
+        out.print_result({"port": None, "sessions": []}, "Access from phones is off.")
+        return
     control = Control.of(out.home)
     if ends_access:
         phones = routes.END_PHONE_ACCESS.call(control)
@@ -50,3 +59,19 @@ def manage_phones(out: CommandOutput, ended: str | None, *, ends_access: bool) -
     out.print_result(unwrap_response(phones), f"Access is on, at port {phones.port}.", *lines)
     if phones.sessions:
         out.next("chinwag open --end-phone ID", "to end one session")
+
+
+def _end_access_if_stopped(home: Path) -> bool:
+    """Switch access off and return True, unless a daemon is running or there is no peer."""
+    from ...home.config import Home
+    from ...home.database import StoreBusy, acquire_writer_lock
+
+    if not Home(home).identity.exists():
+        return False
+    # A daemon that is too busy to answer still holds the lock, and would keep its port open.
+    try:
+        with closing(acquire_writer_lock(home)):
+            delete_phone_files(home)
+    except StoreBusy:
+        return False
+    return True

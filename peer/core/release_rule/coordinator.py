@@ -43,6 +43,7 @@ from . import accounts
 from .approval_notices import ApprovalNotices
 from .blocking_reasons import LedgerReporter
 from .checked_release import check_and_record
+from .class_revisions import find_successors
 from .interrupted_versions import InterruptedVersions
 from .jobs import CompareRows, DeleteCopies, LoadLegacyRows, RelatedScopes, RowsCompared
 from .ledger import DatasetLedger
@@ -317,9 +318,22 @@ class LedgerCoordinator(Extension):
             if optional.kind is not None:
                 optional.change = state.choice.change
                 return optional
-        if not state.choice.waiting_rows or state.choice.change is None:
+        return self.find_early_release(scope)
+
+    def find_early_release(self, scope: bytes) -> PendingApproval | None:
+        """Return the approval that would release a scope's waiting rows, or None if none wait."""
+        state = self.state.scopes.get(scope)
+        if state is None or not state.choice.waiting_rows or state.choice.change is None:
             return None
         return PendingApproval(is_correction=True, change=state.choice.change)
+
+    def _release_early(self, scope: bytes, now: Seconds) -> list[Action]:
+        """Approve only the waiting rows, and leave any request for a waiver unanswered."""
+        if self.find_early_release(scope) is None:
+            return [CommandRejected("nothing is waiting for this device's approval")]
+        state = self.state.scopes[scope]
+        state.record.correctable_view = state.view
+        return self._log_approval(scope, ApprovalKind.CORRECTION.value, b"o" + scope, now)
 
     def delete_copies(self, scope: bytes) -> list[Action]:
         """Return the job that deletes the stored copies of a scope's data file. The hashes of
@@ -348,7 +362,11 @@ class LedgerCoordinator(Extension):
     # Extension handlers
 
     def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
-        """Answer a scope's request for a waiver by moving its dataset to the per-site policy."""
+        """Answer a scope's request for a waiver by moving its dataset to the per-site policy, or
+        else release only its waiting rows.
+        """
+        if command.verb == ApprovalKind.CORRECTION:
+            return self._release_early(command.arguments["scope"], now)
         assert command.verb == PER_SITE.name, command.verb
         return self.approve(command.arguments["scope"], now, is_per_site=True)
 
@@ -625,6 +643,7 @@ class LedgerCoordinator(Extension):
         left = [scope for scope, other in self.state.scopes.items() if other.status == Status.LEFT]
         lineage = self.context.table.lineage
         replaced = [scope for scope in state.dataset.record.scopes if lineage.is_superseded(scope)]
+        successors = find_successors(self.context.table, replaced)
         return CompareRows(
             view=view,
             min_rows=state.terms.min_rows,
@@ -635,6 +654,8 @@ class LedgerCoordinator(Extension):
             idle=idle,
             retired=[*left, *replaced],
             replaced=replaced,
+            successors=successors,
+            approvers=state.dataset.list_approvers(state.terms.scope, successors),
         )
 
     def _store_comparison(self, state: ScopeState, event: Trained, now: Seconds) -> list[Action]:
@@ -660,6 +681,8 @@ class LedgerCoordinator(Extension):
             state.has_current_copy = result.has_current_copy
             state.dataset.record.has_copy = result.has_copy
             state.record.has_lost_rows = result.has_lost_rows
+            assert isinstance(event.job, CompareRows)
+            state.dataset.inherit_approval(event.task, event.job.view, result.former_views)
             self.state.datasets.forget_releases(state.dataset, result.forgettable)
         state.comparing = None
         state.retry_at = now + RETRY_S if event.error else math.inf
