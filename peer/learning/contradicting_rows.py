@@ -48,6 +48,9 @@ MIN_MISPREDICTED_SHARE: Final = 0.3
 MIN_SHARE_RATIO: Final = 4.0
 """Smallest share of mispredicted later rows, and its smallest ratio to that of the earlier rows."""
 
+MIN_CLASS_RATIO: Final = 2.0
+"""Smallest ratio of the mispredicted later rows to the number that their classes explain."""
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _EarlierModel:
@@ -137,7 +140,9 @@ def find_contradiction(
         is_wrong = model.mark_mispredicted(X_sample, Y_sample)
         start = _find_start(is_wrong, min_share)
         # A later beginning gives a better model, so each one judges only the rows up to the next.
-        is_useful = n_classes > 0 or model.loss < MAX_EARLIER_LOSS * model.variance
+        is_useful = model.loss < MAX_EARLIER_LOSS * model.variance
+        if n_classes > 0:
+            is_useful = not _is_explained_by_mix(is_wrong, Y_sample, size, start)
         if is_useful and size <= start <= next_size and _is_lasting(is_wrong, start, min_share):
             nearby = np.arange(rows[start - MIN_LATER_ROWS], rows[start + MIN_LATER_ROWS - 1] + 1)
             nearby, X_nearby, Y_nearby = _select(X, features, y, n_classes, nearby)
@@ -174,3 +179,14 @@ def _is_lasting(is_wrong: NDArray[np.bool_], start: int, min_share: float) -> bo
     earlier_share = (np.count_nonzero(is_wrong[:start]) + 1) / start
     later_share = min(half.mean() for half in np.array_split(is_wrong[start:], 2))
     return bool(later_share >= max(min_share, MIN_SHARE_RATIO * earlier_share))
+
+
+def _is_explained_by_mix(is_wrong: NDArray[np.bool_], Y: Floats, size: int, start: int) -> bool:
+    """Return True if the rows from `start` on fail because they hold more of the classes that were
+    rare or hard among the `size` rows of the model.
+    """
+    counts = Y[:size].sum(axis=0)
+    # The error rate of a class with few rows is uncertain, so it gets one further error.
+    rates = (is_wrong[:size] @ Y[:size] + (counts > 0)) / (counts + 1)
+    expected = Y[start:].sum(axis=0) @ rates
+    return bool(np.count_nonzero(is_wrong[start:]) < MIN_CLASS_RATIO * expected)

@@ -78,3 +78,11 @@ def test_seasons_gaps_and_a_passing_fault_are_no_contradiction(seed):
 @pytest.mark.parametrize("n_rows", [0, 1, 99, 100, 300])
 def test_constant_table_has_no_contradiction(n_rows):
     assert find_contradiction(np.ones((n_rows, 2)), [0, 1], np.ones(n_rows), 0) is None
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_changed_mix_of_classes_contradicts_nothing(seed):
+    random = np.random.default_rng(seed)
+    y = np.concatenate([random.random(200) < 0.04, random.random(100) < 0.8]).astype(int)
+    X = random.normal(size=(300, 2)) + 1.5 * y[:, None]
+    assert find_contradiction(X, [0, 1], y, 2) is None
