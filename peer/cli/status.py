@@ -62,12 +62,32 @@ def status() -> None:
     out.print_result(unwrap_response(device), *lines)
     for problem in problems:
         out.next(problem.next, problem.hint)
+    if any(task.state == "offered" for task in device.tasks):
+        _suggest_standing_consent(out, control)
     if waiting:
         out.next("chinwag inbox")
     elif not blocks and not device.vertical:
         out.next("chinwag task new NAME --model lda", "or wait for another device's task")
     elif not device.known_peers and device.may_invite:
         out.next("chinwag invite", "to add a device")
+
+
+def _suggest_standing_consent(out: CommandOutput, control: Control) -> None:
+    """Tell the owner of all devices how to accept the tasks of another one without being asked."""
+    from ..client.standing_grants import find_grants
+    from ..home.config import Home
+    from ..home.own_devices import owns_all_devices
+
+    if not owns_all_devices(Home(out.home)):
+        return
+    cards = [card for card in routes.TASKS.call(control).tasks if card.decision == "offered"]
+    authors = {card.author for card in cards if not (card.declined or card.is_closed)}
+    for peer in routes.PEERS.call(control).peers:
+        if peer.id in authors and peer.state == "live" and not find_grants(control, peer.id):
+            out.next(
+                f"chinwag allow {peer.short} --mine",
+                f"to accept the tasks of {peer.name} without being asked",
+            )
 
 
 @click.command(cls=Command)

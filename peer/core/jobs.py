@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from ..learning.score_fields import Assessment, ErrorMetrics, SubmodelReport
 from ..learning.suspect_cells import SuspectCell
+from ..learning.unknown_labels import UnknownLabel
 from ..text.user_messages import UserMessage
 
 if TYPE_CHECKING:
@@ -76,6 +77,8 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     """The id of the rows in their snapshot, if one was stored."""
     file_problem: str | None = None
     """The reason why earlier rows stand in for the file (`peer/worker/last_reads.py`)."""
+    file_advice: str | None = None
+    unknown_labels: Sequence[UnknownLabel] = ()
     is_partly_labelled: bool | None = None
     """None unless the task has several targets."""
     suspect_cells: Sequence[SuspectCell] = ()
@@ -85,9 +88,10 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     def to_json(self) -> dict[str, Any]:
         values = super().to_json()
         del values["suspect_cells"]  # The notes describe them.
+        del values["unknown_labels"]  # The same holds for these.
         del values["lacks_target"]  # The notes say so, where it matters.
         del values["train_classes"]  # Only the list of classes shows them.
-        for name in ("view", "file_problem", "is_partly_labelled"):
+        for name in ("view", "file_problem", "file_advice", "is_partly_labelled"):
             if values[name] is None:
                 del values[name]
         return values

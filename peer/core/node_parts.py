@@ -137,5 +137,5 @@ def create_parts(context: NodeContext, saved: Saved) -> NodeParts:
         ledger=ledger,
         forwarding=forwarding,
         pacer=UpdatePacer(context.table.supported, ledger),
-        status=StatusReporter(context, connections, exchanges, forwarding),
+        status=StatusReporter(context, connections, exchanges, forwarding, lifecycle),
     )

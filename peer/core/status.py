@@ -11,8 +11,8 @@ from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 from ..consent.short_forms import describe_participants
 from ..learning.stats.unit_mismatch import describe_distant_devices, describe_unit_mismatch
 from ..status.status_fields import WaitExplanation
-from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, choose_wait
-from ..status.wording import Subject, describe_task_wait, describe_wait
+from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, RemedyKind, Wait, WaitCause, choose_wait
+from ..status.wording import Subject, describe_block, describe_task_wait, describe_wait
 from ..text.formatting import format_duration, join_names
 from ..text.user_messages import join_messages
 from .connections import ConnectionManager
@@ -34,8 +34,12 @@ from .tasks.cell_warnings import (
     describe_suspect_cells,
     has_worsened,
 )
+from .tasks.data_waits import find_file_wait, find_label_wait
+from .tasks.departure_advice import DepartureAdvisor
+from .tasks.lifecycle import TaskLifecycle
 from .tasks.participation import Participation
 from .tasks.participation_status import describe_status, find_removal_wait, find_state
+from .tasks.shortage_advice import ShortageAdvisor
 from .tasks.status_fields import CoveredDevice, TaskStatus
 
 
@@ -48,6 +52,7 @@ class StatusReporter:
         connections: ConnectionManager,
         exchanges: ExchangeCoordinator,
         forwarding: Forwarding,
+        lifecycle: TaskLifecycle,
     ) -> None:
         self._membership = context.membership
         self._view = context.view
@@ -57,6 +62,7 @@ class StatusReporter:
         self._connections = connections
         self._exchanges = exchanges
         self._forwarding = forwarding
+        self._lifecycle = lifecycle
         self._name = context.config.name
         self._me = context.me
 
@@ -118,7 +124,7 @@ class StatusReporter:
         *,
         needs_approval: bool,
     ) -> TaskStatus:
-        """Return a task's state and the most important of its waits."""
+        """Return a task's state, the most important of its waits, and those that accompany it."""
         task = participation.task
         secagg = self._exchanges.secagg
         state, own_wait = find_state(
@@ -133,6 +139,8 @@ class StatusReporter:
         if state == "ended" and own_wait is not None:
             own_wait = own_wait._replace(is_kept=self._holds_deleted_rows(participation))
         wait = choose_wait([own_wait, *waits])
+        if own_wait is not None and own_wait.cause == WaitCause.FEW_ROWS and not needs_approval:
+            wait = own_wait  # This device's own rows are what the aggregate lacks.
         wait = diagnosis.explain(wait, set(self._view.list_participants(participation.task_id)))
 
         is_contributing = participation.decision == "accepted" and participation.has_rows
@@ -142,14 +150,40 @@ class StatusReporter:
         if task.uses_ledger and is_contributing and is_stopped:
             state = "blocked"
         subject = Subject(task.name, participation.task_id, self._view.name(self._me))
+        other_waits: list[Wait] = []
+        if not participation.has_ended(now):
+            wait, other_waits = self._add_advice(participation, wait, now)
+        blocked = describe_block(wait, subject, now)
+        if other_waits and _is_displaced(wait, other_waits[0]):
+            wait = other_waits.pop(0)
         explanation = describe_task_wait(wait, subject, now, is_contributing=is_contributing)
-        return {
+        status: TaskStatus = {
             "state": state,
             "wait": explanation["wait"],
             "why": explanation["why"],
             "next": explanation["next"],
-            "blocked": explanation["blocked"],
+            "blocked": blocked,
         }
+        if other_waits:
+            status["other_waits"] = [describe_wait(each, subject, now) for each in other_waits]
+        return status
+
+    def _add_advice(
+        self, participation: Participation, wait: Wait | None, now: Seconds
+    ) -> tuple[Wait | None, list[Wait]]:
+        """Return a task's wait with an action that can work, and the waits that accompany it."""
+        ledger = self._exchanges.secagg.ledger.state
+        maintainer = self._lifecycle.find_maintainer(participation.task_id)
+        shortage = ShortageAdvisor(ledger, participation, maintainer)
+        departures = DepartureAdvisor(ledger, participation, self._lifecycle.versions, now)
+        wait = shortage.choose_action(wait)
+        others = [
+            *departures.list_waits(wait, maintainer),
+            find_file_wait(participation),
+            find_label_wait(participation, shortage.name_maintainer()),
+            shortage.find_alternative(wait, self._lifecycle.versions, now),
+        ]
+        return wait, list(filter(None, others))
 
     def _holds_deleted_rows(self, participation: Participation) -> bool:
         """Return True if a task's model holds rows that this device has deleted or edited."""
@@ -190,6 +224,15 @@ class StatusReporter:
             description["is_closed"] = known.task_id in self._table.closed
             descriptions.append(description)
         return descriptions
+
+
+def _is_displaced(wait: Wait | None, other: Wait) -> bool:
+    """Return True if an accompanying wait is shown in the place of a task's main one."""
+    if wait is None:
+        return other.cause in (WaitCause.REPLACED, WaitCause.ERROR, WaitCause.UNKNOWN_LABELS)
+    # A waiver cannot be undone, and would keep a replaced device in the model for 30 days.
+    asks_approval = wait.action is not None and wait.action.kind == RemedyKind.APPROVE
+    return other.cause == WaitCause.REPLACED and (asks_approval or wait.cause in BLOCKED_CAUSES)
 
 
 def describe_scales(participation: Participation, status: TaskStatus, view: View) -> TaskStatus:
@@ -301,22 +344,12 @@ def describe_unreadable_files(
         return {"unreadable": []}
     others = view.list_names(participation.unreadable - {me})
     names = list(others)
-    sentences = []
     if participation.file_problem is not None:
         names.append(view.name(me))
-        if participation.problem is None:
-            sentences.append(participation.file_problem)
-            sentences.append(
-                "This device keeps its earlier rows in the model until the file can be used."
-            )
-    if others:
-        sentences.append(
-            f"The data file on {join_names(others)} is short or cannot be used as it is, so no new rows come from there."
-        )
-
     changes: TaskStatus = {"unreadable": sorted(names)}
-    if sentences:
-        changes["warning"] = join_messages(*filter(None, [status["warning"], *sentences]))
+    if others:
+        sentence = f"The data file on {join_names(others)} is short or cannot be used as it is, so no new rows come from there."
+        changes["warning"] = join_messages(*filter(None, [status["warning"], sentence]))
     coverage = status["coverage"]
     if coverage is not None:
         held = {device["name"] for device in coverage["devices"]}

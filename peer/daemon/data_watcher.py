@@ -7,6 +7,8 @@ other changes, and `peer/core/update_pacing.py` decides when to read them.
 
 from __future__ import annotations
 
+import glob
+import os
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -159,6 +161,17 @@ class DataFileWatcher:
         with self._lock:
             events = [self._find_appended_rows(task, table) for task, table in tables.items()]
         return [event for event in events if event is not None]
+
+    def has_unseen_change(self, task: TaskId) -> bool:
+        """Return True if a task's file has changed, and no poll has reported that yet. Folders and
+        paced logs are not examined, because the event loop calls this.
+        """
+        read = self._read_states.get(task)
+        if read is None or task in self._has_unread_rows:
+            return False
+        source = Source.parse(read.source)
+        has_many_files = os.path.isdir(source.path) or glob.has_magic(source.location)
+        return not has_many_files and source.stat() != self._read[task][0]
 
     def skip_pacing(self, task: TaskId) -> None:
         """Have a task's appended rows read promptly once, because the rows of its last read can no

@@ -16,7 +16,7 @@ from protocol.studies.queries import DATE_UNIT
 from protocol.studies.study_definition import StudyCard
 from protocol.vertical import VERTICAL
 
-from ..core.events import Event, ExtensionCommand, MergeBudgets, TaskId
+from ..core.events import Event, ExtensionCommand, MergeBudgets, RowsChanged, TaskId
 from ..core.jobs import Job, R_co
 from ..core.node import Node
 from ..core.privacy_budgets import PrivacyBudgets
@@ -303,6 +303,10 @@ class DatasetCatalog:
         earlier_uses = [
             use for dataset in before if dataset["id"] == result.id for use in dataset["used_by"]
         ]
+        for task_use in self._list_task_uses() if replace else ():
+            if any(use["id"] == task_use.id for use in earlier_uses):
+                # Otherwise the status would ask for this repair until the next polls.
+                await self._submit(RowsChanged(TaskId(bytes.fromhex(task_use.id))))
         notes = [
             f"The task {use['name']} stays with the previous file."
             for use in earlier_uses

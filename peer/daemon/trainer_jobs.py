@@ -29,6 +29,8 @@ from ..home.datasets import DatasetRegistry
 from ..home.uploads import is_upload
 from ..learning.embeddings import find_embedding
 from ..local_api.api_client import ControlError
+from ..status.waits import Wait, WaitCause
+from ..status.wording import Subject, describe_wait
 from ..worker.requests import ComputeForecast, OpenRows
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources, build_open_settings
@@ -41,6 +43,8 @@ from .trainer import Trainer
 
 NO_TASK: Final = TaskId(b"")
 """Placeholder id for jobs that belong to no task."""
+
+FILE_CHANGED: Final = describe_wait(Wait(WaitCause.FILE_CHANGED), Subject("", b""))
 
 Publish = Callable[[str, Mapping[str, Any]], None]
 
@@ -121,6 +125,11 @@ class TrainerJobs:
                 "source_size": size,
                 "classes": describe_classes(ledger.context.table, task, can_share=can_share),
             }
+            is_learning = (
+                status["state"] in ("running", "blocked", "failed") and "forecast" not in status
+            )
+            if is_learning and (task in self._reading or self._watch.has_unseen_change(task)):
+                status["other_waits"] = [*status.get("other_waits", ()), FILE_CHANGED]
             if size is not None and size["size_bytes"] > size["limit_bytes"]:
                 del entries["unread"]  # These rows will not be read when they are due.
             completed.append(
@@ -257,6 +266,7 @@ class TrainerJobs:
             settings=settings,
             tree_limits=self._sources.load_tree_limits(),
             is_trial=is_trial,
+            is_new_source=is_trial and not self._runs_on(task, table),
         )
         self._reading.add(task)
         try:
@@ -264,6 +274,12 @@ class TrainerJobs:
         finally:
             self._reading.discard(task)
             self._watch.end_read(task)
+
+    def _runs_on(self, task: TaskId, table: TaskTable) -> bool:
+        """Return True if the owner has accepted a task with the file that `table` names."""
+        participation = self._node.ledger.context.table.supported[task]
+        saved = self._sources.table(task, participation.task.name)
+        return participation.decision == "accepted" and saved.source == table.source
 
     def _publish_read_progress(self, task: TaskId, fraction: float) -> None:
         if task == NO_TASK:

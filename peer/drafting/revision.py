@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
+from protocol.cards.open_revisions import find_gossip_obstacle, make_open
 from protocol.cards.task_drafts import replace_task
 from protocol.cards.task_revisions import extend_task, list_categories, list_extra_classes
 from protocol.cards.tasks import Task
@@ -25,6 +26,7 @@ class Revision(RequestModel, frozen=True):
     nothing is published.
 
     `drop` names input columns to remove. `classes` and `categories` are added to the existing ones.
+    `privacy` continues a secure task by gossip.
     """
 
     about: str | None = None
@@ -39,22 +41,32 @@ class Revision(RequestModel, frozen=True):
     ends: int | None = None
     is_validated: bool | None = None
     is_preview: bool = False
+    privacy: Literal["open"] | None = None
 
-    def apply(self, task: Task, participants: tuple[bytes, ...], now: int) -> Task:
+    def apply(
+        self,
+        task: Task,
+        participants: tuple[bytes, ...],
+        now: int,
+        *,
+        stores_statistics: bool = True,
+    ) -> Task:
         """Return the task definition with the requested changes. Raises WireError if the result is
         invalid or unchanged.
 
         `participants` holds the ids of the devices that the revised task should wait for before
-        training starts.
+        training starts. `stores_statistics` is false if one of them is too old for that.
         """
         self._check(task, now)
         self._check_rules(task)
         extended = extend_task(task, self.classes, self.categories)
+        if self.privacy is not None and task.has_private_sums:
+            extended = make_open(extended, stores_statistics=stores_statistics)
         changes: dict[str, Any] = {
             "columns": tuple(
                 column for column in extended.columns if column.origin not in self.drop
             ),
-            "thresholds": replace(task.thresholds, **self._select("min_rows", "min_peers")),
+            "thresholds": replace(extended.thresholds, **self._select("min_rows", "min_peers")),
         }
         if self.model is not None and self.model != task.model:
             changes["alpha"] = KINDS[self.model].alpha
@@ -94,7 +106,7 @@ class Revision(RequestModel, frozen=True):
         effect because of them.
         """
         options = replace(
-            TaskOptions.from_task(task), **self._select("model", "updates", "min_rows")
+            TaskOptions.from_task(task), **self._select("model", "updates", "min_rows", "privacy")
         )
         try:
             problems = apply_rules(options).warnings
@@ -104,6 +116,8 @@ class Revision(RequestModel, frozen=True):
             raise OutOfBounds(problems[0][0].lower() + problems[0][1:].removesuffix("."))
 
     def _check(self, task: Task, now: int) -> None:
+        if self.privacy is not None and (obstacle := find_gossip_obstacle(task)):
+            raise OutOfBounds(obstacle)
         if unknown := set(self.drop) - {column.origin for column in task.columns}:
             raise OutOfBounds(f"it has no column {min(unknown)[:128]!r}")
         if (

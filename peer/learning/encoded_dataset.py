@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from protocol.light_dataclasses import dataclass
 
 from .suspect_cells import SuspectCell
+from .unknown_labels import UnknownLabel
 
 MAX_VALUE: Final = 1e50
 """Maximum magnitude of a value. The network-wide sum of squares of larger values could overflow
@@ -65,6 +66,7 @@ class Rows:
     suspect_cells: tuple[SuspectCell, ...] = ()
     originals: Rows | None = None
     """The rows in which a gross error was clipped, as they were before."""
+    unknown_labels: tuple[UnknownLabel, ...] = ()
 
     def __len__(self) -> int:
         return len(self.X)

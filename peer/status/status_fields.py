@@ -18,6 +18,7 @@ class ActionFields(TypedDict):
     command: str
     control: str | None
     options: NotRequired[list[str]]
+    values: NotRequired[list[str]]
 
 
 class ProgressFields(TypedDict):
@@ -34,6 +35,7 @@ class WaitFields(TypedDict):
     progress: ProgressFields | None
     action: ActionFields | None
     text: str
+    until: str | None
     precedes_approval: NotRequired[bool]
 
 

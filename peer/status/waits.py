@@ -1,7 +1,7 @@
 """The reasons why a task or study does not advance, and the actions that help.
 
 Each component reports the waits that it knows of. `choose_wait` picks the one to show, and
-`wording.py` turns it into sentences.
+`wording.py` turns it into sentences. `endings.py` names the event that ends each of them.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ class WaitCause(StrEnum):
     QUORUM = "quorum"
     GROUP_QUORUM = "group-quorum"
     REVOKED = "revoked"
+    REVOKED_AFTER_WAIVER = "revoked-after-waiver"
     OUTDATED = "outdated"
     UNREADABLE = "unreadable"
     PEER_PAUSED = "peer-paused"
@@ -70,6 +71,16 @@ class WaitCause(StrEnum):
     ROLLING_LOG = "rolling-log"
 
     ALONE = "alone"
+
+    # These accompany a task's other waits, and do not compete with them.
+    REPLACED = "replaced"
+    GONE = "gone"
+    FOUNDER_GONE = "founder-gone"
+    NO_MAINTAINER = "no-maintainer"
+    FEWER_DEVICES = "fewer-devices"
+    NO_GOSSIP = "no-gossip"
+    UNKNOWN_LABELS = "unknown-labels"
+    FILE_CHANGED = "file-changed"
 
     # The task is running.
     TRAINING = "training"
@@ -152,6 +163,7 @@ BLOCKED_CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.QUORUM: "quorum",
     WaitCause.GROUP_QUORUM: "quorum",
     WaitCause.REVOKED: "offline",
+    WaitCause.REVOKED_AFTER_WAIVER: "offline",
     WaitCause.OUTDATED: "offline",
     WaitCause.UNREADABLE: "offline",
     WaitCause.PEER_PAUSED: "offline",
@@ -190,6 +202,16 @@ class RemedyKind(StrEnum):
     START_DAEMON = "start-daemon"
     RESUME = "resume"
     CLOSE = "close"
+    INVITE = "invite"
+    REVOKE = "revoke"
+    REVOKE_ON_FOUNDER = "revoke-on-founder"
+    RECOVER = "recover"
+    TAKE_OVER = "take-over"
+    REVISE_TO_OPEN = "revise-to-open"
+    LOWER_MINIMUM = "lower-minimum"
+    PROPOSE_CLASSES = "propose-classes"
+    REVISE_CLASSES = "revise-classes"
+    MAP_LABELS = "map-labels"
     RESET_GRANT = "reset-grant"
     RAISE_BUDGET = "raise-budget"
     UPDATE = "update"
@@ -221,6 +243,8 @@ class Remedy(NamedTuple):
     """
     argument: str | None = None
     """The name of a cluster, or the advice that came with an error."""
+    values: Sequence[str] = ()
+    """The last arguments of the command, such as the id of a device or mapping entries."""
 
 
 class Progress(NamedTuple):

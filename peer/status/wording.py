@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ..text.formatting import format_duration, join_names
 from ..text.user_messages import get_plain_text
 from .controls import describe_step
+from .endings import describe_ending
 from .references import format_reference
 from .waits import BLOCKED_CAUSES, Remedy, RemedyKind, Wait, WaitCause
 
@@ -34,6 +35,10 @@ NEEDS_UPDATE: Final = "made with a newer Chinwag; update to take part"
 _BOUNDED: Final = "[, so it waits for up to {remaining} more]"
 
 _DELETED_ROWS: Final = "[{if_kept}, but rows that were deleted or edited here stay in it for good]"
+
+_LACKING_ROWS: Final = "[ (still lacking: {devices})]"
+
+_PRICE: Final = "[. You can approve the update now instead. {detail}]"
 
 _FURTHER_CLAUSES: Final = (
     "[ (the same rows were used in {tasks})]"
@@ -71,7 +76,12 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     ),
     WaitCause.GROUP_QUORUM: "fewer than {n_devices} devices are in groups that can train now",
     WaitCause.REVOKED: (
-        "an aggregate without {devices} (revoked) could expose its data and needs new rows; "
+        "an aggregate without {devices} (revoked) could expose its data and needs {batch}[ (still lacking: {others})]; "
+        "after 30 days of absence, the other owners can agree to go on without a device"
+    ),
+    WaitCause.REVOKED_AFTER_WAIVER: (
+        "an aggregate without {devices} (revoked) could expose its data, and new rows on the present devices cannot hide that"
+        "[, because the totals of {others} are no longer protected]; "
         "after 30 days of absence, the other owners can agree to go on without a device"
     ),
     WaitCause.OUTDATED: "{offline} must approve the next aggregate",
@@ -99,7 +109,9 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.FAILED: "the last attempt to aggregate[ with {devices}] failed and will be repeated: {detail}",
     WaitCause.FORMING: "an aggregate with {devices} is planned, but its session has not started yet",
     WaitCause.TURN: "the new rows go to {detail} first, which reads the same rows and has missed their last update",
-    WaitCause.NEW_ROWS: "the next update waits for {batch}, so that it reveals no device's rows",
+    WaitCause.NEW_ROWS: "the next update waits for {batch}, so that it reveals no device's rows"
+    + _LACKING_ROWS
+    + _PRICE,
     WaitCause.OWN_APPROVAL: "the devices in this task are waiting for your approval",
     WaitCause.UNHEARD: "this device has left the task, but no other participant has heard; keep it on until one has",
     WaitCause.LEFT: "this device has left the task",
@@ -111,7 +123,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.DECLINED: "you declined this task; this device does not take part",
     WaitCause.CONSENT: "waiting for your consent; this device shares nothing",
     WaitCause.PAUSED: "{detail}: this device shares nothing[{if_kept}, but its model still predicts]",
-    WaitCause.ERROR: "{detail}",
+    WaitCause.ERROR: "{detail}[{if_kept} This device keeps its earlier rows in the model until the file can be used.]",
     WaitCause.READING: "reading the rows",
     WaitCause.FEW_ROWS: "{done} training rows here, but the task needs {total}: this device only predicts",
     WaitCause.FEW_PEERS: "{done} of {total} peers are here: this device contributes nothing until there are enough",
@@ -125,11 +137,33 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
         "once a day[, next in {remaining}]"
     ),
     WaitCause.ALONE: "no neighbour takes part yet",
+    WaitCause.REPLACED: (
+        "the same rows may count twice, because {others} has joined under the name of the offline device {detail}. "
+        "If that one is gone for good, revoke it before you approve anything. "
+        "If they only share a name, switch it on or give it a nickname"
+    ),
+    WaitCause.GONE: (
+        "the device {devices} is offline, and the task still counts on it[; if {others} has its data now, those rows count twice]. "
+        "If it is gone for good, revoke it"
+    ),
+    WaitCause.FOUNDER_GONE: "if {devices} was the network's founder and is gone for good, only a recovery can revoke it",
+    WaitCause.NO_MAINTAINER: "its author was revoked, so new devices do not receive this task, and nobody can revise it",
+    WaitCause.FEWER_DEVICES: (
+        "[if {offline} is gone for good, ]the {n_devices} present devices can go on by themselves"
+        "[{unless_kept} by gossip, in which they see each other's statistics; each owner is asked]"
+    ),
+    WaitCause.NO_GOSSIP: "the present devices cannot go on by gossip instead, because {detail}",
+    WaitCause.UNKNOWN_LABELS: "{detail}",
+    WaitCause.FILE_CHANGED: "the data file is being read again, so this status may be about to change",
     WaitCause.TRAINING: "training with {n_devices} devices: [round {done} of at most {total}][{unless_total}step {done}]",
     WaitCause.TRAINED_ONCE: "the private model was trained once, without this device: this device only uses it",
     WaitCause.GROUPS_FORMING: "the groups of devices are getting ready to train",
     WaitCause.GROUPS_TRAINING: "its rows go in after the other groups of devices have finished training",
-    WaitCause.FEW_NEW_ROWS: "new rows wait for more, so that no update reveals single rows: {done} so far",
+    WaitCause.FEW_NEW_ROWS: (
+        "new rows wait, so that no update reveals single rows: {done} so far[; the next update needs {batch}]"
+        + _LACKING_ROWS
+        + _PRICE
+    ),
     WaitCause.COHORT_FULL: "the task has reached its limit of {n_devices} contributing devices: this device only uses their model",
     WaitCause.OTHER_SUMS: "its rows go in as soon as the other groups of devices have also updated their sums",
     WaitCause.LEFT_OUT: "the task goes on without {devices}, which did not enter the planned session; the next attempt is in {remaining}",
@@ -201,11 +235,13 @@ class Instruction(NamedTuple):
 
     command: str
     control: str | None = None
+    place: str | None = None
+    """The place to take the action, if no device can be named."""
 
 
 REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
     RemedyKind.REVIEW: Instruction(
-        "chinwag task show {reference}", "answer the request under Sharing"
+        "chinwag task accept {reference}", "answer the request under Sharing"
     ),
     RemedyKind.ACCEPT: Instruction(
         "chinwag {noun} accept {reference}", "answer the request under Sharing"
@@ -224,6 +260,34 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
     RemedyKind.RESUME: Instruction("chinwag resume", "choose “Resume sharing” under Sharing"),
     RemedyKind.CLOSE: Instruction(
         "chinwag task close {reference}", "choose “Close for everyone” under Sharing"
+    ),
+    RemedyKind.INVITE: Instruction("chinwag invite", "choose “Add a device” under Devices"),
+    RemedyKind.REVOKE: Instruction("chinwag revoke {values}", "remove the device under Devices"),
+    RemedyKind.REVOKE_ON_FOUNDER: Instruction(
+        "chinwag revoke {values}", "remove the device under Devices", "on the network's founder"
+    ),
+    RemedyKind.RECOVER: Instruction(
+        "chinwag recover --revoke {values}",
+        "choose “Recover the network” under Devices, and then remove the device",
+        "on one device, which becomes the founder",
+    ),
+    RemedyKind.TAKE_OVER: Instruction(
+        "chinwag task take-over {reference}", "choose “Take over” under Sharing"
+    ),
+    RemedyKind.REVISE_TO_OPEN: Instruction(
+        "chinwag task revise {reference} --privacy open", "choose “Go on by gossip” on Home"
+    ),
+    RemedyKind.LOWER_MINIMUM: Instruction(
+        "chinwag task revise {reference} --min-peers {values}", "choose “Revise” under Sharing"
+    ),
+    RemedyKind.PROPOSE_CLASSES: Instruction(
+        "chinwag task accept {reference} --propose", "choose “Add the classes” on Home"
+    ),
+    RemedyKind.REVISE_CLASSES: Instruction(
+        "chinwag task revise {reference} {values}", "choose “Revise” under Sharing"
+    ),
+    RemedyKind.MAP_LABELS: Instruction(
+        "chinwag data map {reference} {values}", "choose “Correct the spelling” on Home"
     ),
     RemedyKind.RESET_GRANT: Instruction(
         "chinwag grant {reference} --no-terms", "check the limits under Sharing"
@@ -306,6 +370,7 @@ def describe_wait(
         "progress": progress,
         "action": action,
         "text": _complete_sentence(_format_cause(wait, subject, now)),
+        "until": describe_ending(wait.cause),
     }
     if wait.precedes_approval:
         fields["precedes_approval"] = True
@@ -358,20 +423,24 @@ def _describe_remedy(remedy: Remedy, subject: Subject) -> ActionFields:
         reference=subject.reference or format_reference(subject.name, subject.id),
         cluster=shlex.quote(remedy.argument or "NAME"),
         advice=remedy.argument,
+        values=shlex.join(remedy.values),
     )
-    place = None
+    place = instruction.place
     if remedy.devices is None:
         place = "on another device"
     elif remedy.devices:
         place = f"on {_name_devices(remedy.devices, subject)}"
     devices = list(remedy.devices or ())
-    return {
+    fields: ActionFields = {
         "kind": remedy.kind.value,
         "devices": devices,
         "place": place,
         "command": command,
         "control": instruction.control,
     }
+    if remedy.values:
+        fields["values"] = list(remedy.values)
+    return fields
 
 
 def _format_cause(wait: Wait, subject: Subject, now: float | None) -> str:
@@ -415,7 +484,9 @@ def _format_fields(wait: Wait, subject: Subject, now: float | None) -> dict[str,
     if wait.deadline is not None and now is not None:
         minutes = max(math.ceil((wait.deadline - now) / 60), 1)
         values["remaining"] = format_duration(60 * minutes)
-    if wait.n_rows is not None and wait.n_devices is not None:
+    if wait.n_rows is not None and wait.n_devices == 1:
+        values["batch"] = f"{wait.n_rows} new rows here"
+    elif wait.n_rows is not None and wait.n_devices is not None:
         values["batch"] = f"{wait.n_rows} new rows on each of {wait.n_devices} devices"
     elif wait.n_rows is not None:
         values["batch"] = f"{wait.n_rows} new rows on every device"

@@ -33,6 +33,7 @@ from .io.growing_file_reader import ProgressCallback
 from .io.memory_source import MemorySource
 from .io.source_spec import Source, SourceLike
 from .io.table import Table, process_table, quote_cell, read_table
+from .mapping.class_label_mapping import NO_CLASS
 from .mapping.column_mapping import (
     adapt_to_encoded_table,
     check_distinct_columns,
@@ -102,12 +103,13 @@ def read_rows_and_table(
     is_growing: bool = False,
     allow_missing: bool = False,
     keep_outliers: bool = False,
+    skip_unknown_labels: bool = False,
     on_progress: Callable[[float], None] | None = None,
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
     """Load a task's features and targets from a data file, with the same arguments as `read_rows`.
 
     Return the encoded dataset, the opened table and a boolean mask of the table rows that the
-    dataset includes.
+    dataset includes. With `skip_unknown_labels`, a label that the task lacks is no error.
     """
 
     def load(table: Table) -> tuple[Rows, Table, NDArray[np.bool_]]:
@@ -119,6 +121,7 @@ def read_rows_and_table(
             on_progress,
             allow_missing=allow_missing,
             keep_outliers=keep_outliers,
+            skip_unknown_labels=skip_unknown_labels,
         )
         if column := mapping.get(WEIGHT_KEY):
             rows, is_kept = add_sample_weights(task, table, column, rows, is_kept)
@@ -219,6 +222,7 @@ def _load_rows(
     *,
     allow_missing: bool,
     keep_outliers: bool,
+    skip_unknown_labels: bool,
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
 
     inferring, reading = split_progress(on_progress)
@@ -235,8 +239,7 @@ def _load_rows(
         features.add(block)
         if target is not None:
             target.add(block)
-    if target is not None:
-        target.labels.check()
+    unknown = [] if target is None else target.check_labels(skip_unknown=skip_unknown_labels)
     X = features.matrix()
     notes = [*mapped.describe(), *features.notes()]
     y = np.zeros(len(X))
@@ -245,8 +248,9 @@ def _load_rows(
         y = target.y
         is_known = target.is_known
         notes += target.notes()
-        if not is_known.all():
-            notes.append(target.describe_missing(is_known))
+        is_labelled = is_known | (y == NO_CLASS) if unknown else is_known
+        if not is_labelled.all():
+            notes.append(target.describe_missing(is_labelled))
     if mapped.is_noisy:
         required = [index for index, column in enumerate(task.columns) if not column.is_gappy]
         is_complete = ~np.isnan(X[:, required]).any(axis=1)
@@ -266,6 +270,7 @@ def _load_rows(
         texts=features.texts(),
         positions=np.flatnonzero(is_kept),
         conventions=features.conventions(),
+        unknown_labels=tuple(unknown),
     )
     rows = _apply_secagg_limits(task, mapped.table, rows, allow_missing=allow_missing)
     if not allow_missing:
@@ -295,6 +300,7 @@ def _load_several_targets(
     *,
     allow_missing: bool,
     keep_outliers: bool,
+    skip_unknown_labels: bool,
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
     """Load the rows that have a label for any target. The table may lack some of the target
     columns.
@@ -324,8 +330,9 @@ def _load_several_targets(
     X = features.matrix()
     labels = np.full((len(X), len(names)), np.nan)
     notes = [*mapped.describe(), *features.notes()]
+    unknown = []
     for k, target in targets.items():
-        target.labels.check()
+        unknown += target.check_labels(skip_unknown=skip_unknown_labels)
         y = target.y[target.is_known]
         limited = _apply_secagg_limits(
             tasks[k],
@@ -357,6 +364,7 @@ def _load_several_targets(
         targets=labels,
         positions=np.flatnonzero(prepared.expand(is_read)),
         conventions=features.conventions(),
+        unknown_labels=tuple(unknown),
     )
     if not allow_missing:
         describe_row = partial(_describe_row, table, lines, is_read)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId
-from protocol.release_rule.plans import find_latest
+from protocol.release_rule.plans import ACTIVE, find_latest
 from protocol.release_rule.statements import Offer
 
 from ..core.events import TaskId
@@ -25,6 +25,10 @@ class TrainedTask(NamedTuple):
     task: Task
     contributors: Collection[PeerId]
     is_closed: bool = False
+    waived: Collection[PeerId] = ()
+    """The participants whose new rows hide nothing, because they have waived."""
+    participants: Collection[PeerId] = ()
+    """The devices that take part, including those that the latest model lacks."""
 
 
 def list_trained_tasks(node: Node) -> list[TrainedTask]:
@@ -41,9 +45,12 @@ def list_trained_tasks(node: Node) -> list[TrainedTask]:
             contributors = {
                 partner.peer for partner in context.view.partners(task_id, with_lost=True)
             }
-        tasks.append(
-            TrainedTask(task_id, task, contributors, is_closed=task_id in context.table.closed)
-        )
+        graph = node.ledger.state.graph
+        participants = {peer for peer, offer in offers.items() if offer.status in ACTIVE}
+        participants -= node.ledger.state.absences.revoked
+        waived = [peer for peer in participants if graph.resolve(peer + task_id) in graph.begun]
+        is_closed = task_id in context.table.closed
+        tasks.append(TrainedTask(task_id, task, contributors, is_closed, waived, participants))
     return tasks
 
 
@@ -67,15 +74,25 @@ def describe_effects(tasks: Iterable[TrainedTask], leaving: Set[PeerId], names: 
     outcomes: dict[str, list[str]] = {}
     delayed = []
     needs_device = False
-    for task_id, task, contributors, is_closed in tasks:
+    for task_id, task, contributors, is_closed, waived, participants in tasks:
         if leaving.isdisjoint(contributors):
             continue
-        n_remaining = len(set(contributors) - leaving)
-        outcome = _describe_outcome(task, n_remaining)
+        remaining = {*contributors, *participants} - leaving
+        n_remaining = len(remaining)
+        is_protected = _is_batched(task) and not set(contributors).intersection(leaving).issubset(
+            waived
+        )
+        outcome = _describe_outcome(task, n_remaining, is_protected=is_protected)
+        if is_protected and len(remaining.difference(waived)) < min(task.quorum, n_remaining):
+            outcome = (
+                "stay in the model until the other owners agree to go on after 30 days of absence. "
+                "New rows on the present devices cannot remove them, because too many of those have waived"
+            )
+            is_protected = False
         if is_closed:
             outcome = "stay in the model, because the task is closed"
         outcomes.setdefault(outcome, []).append(task.name)
-        if _is_batched(task):
+        if is_protected:
             delayed.append(format_reference(task.name, task_id))
             needs_device |= n_remaining < _count_needed_devices(task)
     sentences = [
@@ -90,7 +107,9 @@ def describe_effects(tasks: Iterable[TrainedTask], leaving: Set[PeerId], names: 
             f"To get on sooner, add the rows, or run `chinwag leave {reference} --at-once` on {names} before you revoke.",
         ]
     if needs_device:
-        sentences.append("Too few devices remain, so in any case another one has to join first.")
+        sentences.append(
+            "Too few devices remain, so another one has to join first, unless the task can go on by gossip."
+        )
     return sentences
 
 
@@ -106,7 +125,7 @@ def _is_batched(task: Task) -> bool:
     )
 
 
-def _describe_outcome(task: Task, n_remaining: int) -> str:
+def _describe_outcome(task: Task, n_remaining: int, *, is_protected: bool) -> str:
     if task.epsilon is not None:
         return "stay in the model, which is trained only once, with noise"
     if not task.has_private_sums:
@@ -119,7 +138,7 @@ def _describe_outcome(task: Task, n_remaining: int) -> str:
     n_needed = _count_needed_devices(task)
     if n_remaining < n_needed:
         conditions.append(f"{n_needed} devices take part again")
-    if _is_batched(task):
+    if is_protected:
         devices = "all" if task.has_submodels else task.quorum
         conditions.append(
             f"{devices} devices each have {task.thresholds.min_rows} new rows for training"

@@ -9,7 +9,7 @@ changed export date keeps the split.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -118,6 +118,7 @@ def load_split(
         mapping,
         is_growing=is_growing,
         keep_outliers=keep_outliers,
+        skip_unknown_labels=True,
         on_progress=on_progress,
     )
     release_free_memory()
@@ -138,6 +139,8 @@ def load_split(
         time = settings.get("split_time")
         fraction = 0.0 if settings.get("test") else fraction
         plan = _find_plan(_load_plans(path), table.names, by)
+        if plan is None and not by:
+            plan = _follow_renamed_columns(path, table.names, mapping)
         if by:
             hashed = [by]
         elif plan:
@@ -320,15 +323,36 @@ def _select_by_hash(
     positions = holdout.hash_to_unit(hashes, plan.key)
     if fraction not in plan.cutoffs:
         plan.cutoffs[fraction] = holdout.choose_cutoff(positions, fraction)
-        plans = {stored.key: stored for stored in (*_load_plans(path), plan)}
-        try:
-            write_atomic(path, msgspec.json.encode(list(plans.values())))
-        except OSError as error:
-            raise DataError(
-                f"{path} cannot be written: {error.strerror}.", "free some disk space"
-            ) from None
+        _save_plan(path, plan)
     is_test = positions < plan.cutoffs[fraction]
     return ~is_test if is_test.all() else is_test
+
+
+def _follow_renamed_columns(
+    path: Path, names: tuple[str, ...], mapping: Mapping[str, str]
+) -> SplitPlan | None:
+    """Save and return a copy of the split whose columns the owner has mapped to new names, if any.
+
+    A new split would exchange training and test rows, which the release rule counts as an edit.
+    """
+    renamed = [
+        msgspec.structs.replace(plan, columns=[mapping.get(name, name) for name in plan.columns])
+        for plan in _load_plans(path)
+    ]
+    plan = _find_plan(renamed, names, None)
+    if plan is not None:
+        _save_plan(path, plan)
+    return plan
+
+
+def _save_plan(path: Path, plan: SplitPlan) -> None:
+    plans = {(stored.key, *stored.columns): stored for stored in (*_load_plans(path), plan)}
+    try:
+        write_atomic(path, msgspec.json.encode(list(plans.values())))
+    except OSError as error:
+        raise DataError(
+            f"{path} cannot be written: {error.strerror}.", "free some disk space"
+        ) from None
 
 
 def _load_plans(path: Path) -> list[SplitPlan]:

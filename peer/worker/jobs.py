@@ -33,6 +33,7 @@ from ..core.jobs import (
     UpdateWeights,
 )
 from ..core.model_jobs import PredictNewest, UseModel
+from ..home.moved_files import suggest_relocation
 from ..learning.embeddings import find_embedding
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
@@ -59,9 +60,11 @@ from ..learning.secagg.training import run_training_job
 from ..learning.training import gossip_sgd
 from ..learning.training.local_baseline import fit_local_baseline
 from ..learning.trees.privacy_limits import TreeLimits, check_tree_limits
+from ..learning.unknown_labels import describe_unknown_labels
 from ..learning.unsent_statistics import Total
 from ..tabular.io.file_validation import source_label, source_version
 from ..tabular.io.growing_file_reader import ProgressCallback
+from ..tabular.loader import read_rows
 from .algorithm_steps import advance_algorithm, return_arrays
 from .dataset_registration import (
     identify_budget,
@@ -323,9 +326,7 @@ class JobRunner:
             remedy = shlex.join(["chinwag", "task", "accept", task.name, "--data", "FILE"])
             raise DataError(f"No data file is configured for {task.name}.", remedy)
         file_version = source_version(source) if task.has_private_sums else 0.0
-        opened = self._read_split(
-            task_id, task, {**job.settings, "source": source}, is_trial=job.is_trial
-        )
+        opened = self._read_split(task_id, task, {**job.settings, "source": source}, job)
         split = opened.data
         notes = list(split.notes)
         if opened.problem is None:
@@ -336,6 +337,8 @@ class JobRunner:
         else:
             budget = predict_budget(self._home, source)
         notes += _describe_lacking_rows(task, split)
+        if split.rows.unknown_labels:
+            notes.append(describe_unknown_labels(split.rows.unknown_labels, task.name))
         lacking = list_lacking_targets(task, split.train)
         if lacking and task.hides_device_totals:
             notes.append(
@@ -364,6 +367,8 @@ class JobRunner:
             origin_label=source_label(source),
             view=opened.view,
             file_problem=None if opened.problem is None else opened.problem.sentence,
+            file_advice=None if opened.problem is None else opened.problem.next,
+            unknown_labels=split.rows.unknown_labels,
             is_partly_labelled=is_partly_labelled(split.rows) if task.extra_targets else None,
             suspect_cells=split.rows.suspect_cells,
             lacks_target=bool(lacking),
@@ -379,14 +384,24 @@ class JobRunner:
         return arrays, result
 
     def _read_split(
-        self, task_id: bytes, task: Task, settings: ReadSettings, *, is_trial: bool
+        self, task_id: bytes, task: Task, settings: ReadSettings, job: OpenRows
     ) -> OpenedRows[DatasetSplit]:
         """Load a task's train/test split, or that of its last usable read while the file is short
         or unreadable. Raises DataError.
         """
 
         def open_rows(chosen: ReadSettings) -> OpenedRows[DatasetSplit]:
-            split, view = self._snapshots.open(task_id, task, chosen, self._on_progress)
+            try:
+                split, view = self._snapshots.open(task_id, task, chosen, self._on_progress)
+            except DataError as error:
+                if self._home is not None and not job.is_new_source:
+                    error.next = (
+                        suggest_relocation(Path(self._home), chosen["source"]) or error.next
+                    )
+                raise
+            if job.is_new_source and split.rows.unknown_labels:
+                # This raises the error that names the first such line and its repair.
+                read_rows(task, chosen["source"], chosen.get("map") or {})
             return OpenedRows(split, len(split.train), view)
 
         # A private task trains once, so it has no contribution to keep up to date. Without a home
@@ -394,7 +409,7 @@ class JobRunner:
         if task.epsilon is not None or self._snapshot_folder is None:
             return open_rows(settings)
         return get_last_reads(self._snapshot_folder).open(
-            task_id, settings, task.thresholds.min_rows, open_rows, is_trial=is_trial
+            task_id, settings, task.thresholds.min_rows, open_rows, is_trial=job.is_trial
         )
 
 

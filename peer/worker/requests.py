@@ -69,6 +69,8 @@ class OpenRows(Job[RowsOpened], frozen=True, kw_only=True):
     tree_limits: TreeLimits
     is_trial: bool = False
     """True if the read validates the owner's choice, for which earlier rows never stand in."""
+    is_new_source: bool = False
+    """True if the task does not run on this file yet, so that an unknown label is an error."""
 
 
 class MappedTask(Struct, frozen=True):

@@ -13,10 +13,11 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.task_lookup import find_task, match_entries
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_request
 from ..activity_lists import describe_other_request, list_other_requests, review_other_request
+from ..membership.departures import warn_of_departures
 from ..root_command import Command, yes_option
 from .own_columns import fetch_mappings, name_own_columns
 
@@ -32,6 +33,9 @@ KIND_LABELS = {
 
 MAX_WAIT_S: Final = 20.0
 """Seconds for which the command waits for the devices to compare a fresh change."""
+
+DECIDED_CAUSES: Final = ("approval", "quorum", "revoked", "revoked-after-waiver")
+"""The waits that show that the devices have compared their changes."""
 
 POLL_S: Final = 0.25
 """Seconds between two checks during that wait."""
@@ -107,6 +111,7 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
             request.next,
             Exit.REFUSED,
         )
+    warn_of_departures(out, control)
     if request.per_site and not is_per_site and not is_sure and out.is_terminal:
         out.print_info(*_summarize_request(out, request))
         is_per_site = click.confirm(
@@ -115,10 +120,21 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     out.print_info(*_format_approval(out, request, is_per_site, is_requested=request in requests))
     require_consent(out, is_sure, "Approve this?")
     body = {"exposes": request.exposes} | ({"per_site": True} if is_per_site else {})
-    answer = routes.APPROVE.call(control, request.id, body=body)
+    answer = routes.APPROVE.call(control, request.id, body=body, timeout_s=READ_TIMEOUT_S)
     label = "per-site updates" if is_per_site else KIND_LABELS[request.kind]
     out.print_result(unwrap_response(answer), f"Approved {label} for {request.name}.")
     out.next("chinwag status")
+
+
+def offer_approval(out: CommandOutput, control: Control, task: str) -> None:
+    """Let an owner who has just joined a running task, or added a class, decide on its update."""
+    if warn_of_departures(out, control):
+        return
+    if not _find_candidates(_wait_for_request(out, control, task), task):
+        return
+    out.print_info(_explain_delay(control, task))
+    if click.confirm("Review that approval now?", default=False):
+        click.get_current_context().invoke(approve, task=task, is_per_site=False, is_sure=False)
 
 
 def _find_candidates(response: OpenApprovals, task: str) -> list[OpenApproval]:
@@ -128,7 +144,7 @@ def _find_candidates(response: OpenApprovals, task: str) -> list[OpenApproval]:
 
 def _wait_for_request(out: CommandOutput, control: Control, task: str) -> OpenApprovals:
     """List the approvals once it is known whether the task's latest change needs one, or after
-    `MAX_WAIT_S`.
+    `MAX_WAIT_S`. The time of a running sum does not count.
     """
     deadline = time.monotonic() + MAX_WAIT_S
     if _is_undecided(control, task):
@@ -136,6 +152,8 @@ def _wait_for_request(out: CommandOutput, control: Control, task: str) -> OpenAp
             while _is_undecided(control, task) and time.monotonic() < deadline:
                 if _find_candidates(routes.APPROVALS.call(control), task):
                     break
+                if _is_training(control, task):
+                    deadline = time.monotonic() + MAX_WAIT_S
                 time.sleep(POLL_S)
     return routes.APPROVALS.call(control)
 
@@ -143,10 +161,15 @@ def _wait_for_request(out: CommandOutput, control: Control, task: str) -> OpenAp
 def _is_undecided(control: Control, task: str) -> bool:
     """Return True if the model lacks a change for which no owner has been asked yet."""
     for status in match_entries(routes.STATUS.call(control).tasks, task):
-        is_requested = status.wait is not None and status.wait.cause == "approval"
-        if status.is_current is False and not is_requested:
+        is_decided = status.wait is not None and status.wait.cause in DECIDED_CAUSES
+        if status.is_current is False and not is_decided:
             return True
     return False
+
+
+def _is_training(control: Control, task: str) -> bool:
+    statuses = match_entries(routes.STATUS.call(control).tasks, task)
+    return any(status.wait and status.wait.cause == "training" for status in statuses)
 
 
 def _explain_delay(control: Control, task: str) -> str:
@@ -154,7 +177,7 @@ def _explain_delay(control: Control, task: str) -> str:
     for status in match_entries(routes.STATUS.call(control).tasks, task):
         if status.wait is not None:
             return status.wait.text
-    return "If one is being summed, try again when it has ended."
+    return "Nothing was approved."
 
 
 def _summarize_request(out: CommandOutput, request: OpenApproval) -> list[str]:

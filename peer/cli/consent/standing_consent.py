@@ -93,6 +93,12 @@ use_option = click.option(
     help="The last day of the consent (default: in 90 days).",
 )
 @click.option("--no-end", is_flag=True, help="Keep the consent until you revoke it.")
+@click.option(
+    "--mine",
+    "is_mine",
+    is_flag=True,
+    help="DEVICE is yours: also accept open tasks and later columns, by default without an end date.",
+)
 @use_option
 @click.option(
     "--dry-run", "is_dry_run", is_flag=True, help="Show the terms in full, but allow nothing."
@@ -103,6 +109,7 @@ def allow(
     source: str | None,
     columns: tuple[str, ...],
     until: datetime | None,
+    is_mine: bool,
     is_dry_run: bool,
     is_sure: bool,
     **choices: Any,
@@ -125,6 +132,15 @@ def allow(
         )
     if until is not None and limits.no_end:
         raise click.UsageError("--no-end excludes --until.")
+    if is_mine and limits.noisy_only:
+        raise click.UsageError("--mine excludes --noisy-only.")
+    if is_mine:
+        limits = limits._replace(
+            open_tasks=True,
+            later_columns=not columns,
+            no_end=until is None,
+            updates=limits.updates or "immediate",
+        )
     if source is not None:
         limits = limits._replace(source=resolve_storable_source(source))
     if columns:

@@ -204,6 +204,24 @@ def map_columns(
     )
     if readings:
         print_first_answer(out, control, task_info.id)
+    elif out.is_terminal and not is_sure:
+        _offer_to_other_tasks(out, control, task_info.id, updates)
+
+
+def _offer_to_other_tasks(
+    out: CommandOutput, control: Control, repaired: str, updates: dict[str, str]
+) -> None:
+    """Offer the same mapping entries to each other task that waits for exactly those."""
+    entries = [f"{theirs}={ours}" for theirs, ours in updates.items()]
+    for task in routes.STATUS.call(control).tasks:
+        steps = [entry.next for entry in (task, *(task.other_waits or ()))]
+        is_needed = (
+            task.id != repaired
+            and shlex.join(["chinwag", "data", "map", task.name, *entries]) in steps
+        )
+        if is_needed and click.confirm(f"Repair {task.name} in the same way?", default=True):
+            mapping = load_mapping(out.home, task.id, task.name) | updates
+            accept_task(out, control, task.id, task.name, {}, mapping, updates)
 
 
 def _refer_to_study(

@@ -15,6 +15,7 @@ from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command, yes_option
+from .departures import offer_takeover
 
 if TYPE_CHECKING:
     from ...core.events import Address
@@ -309,6 +310,8 @@ def revoke(peer: str, dismiss: bool, is_sure: bool) -> None:
         "effects": preview.effects,
     }
     out.print_result(result, f"{name} is no longer a member.")
+    if out.is_terminal and not is_sure:
+        offer_takeover(control)
     if _has_open_invite(control):
         out.next(
             "chinwag invite --list",

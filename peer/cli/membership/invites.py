@@ -15,6 +15,7 @@ from ...text.formatting import format_duration, plural
 from ..duration_option import DurationOption
 from ..root_command import Command, is_given
 from .inviters import offer_second_inviter
+from .setup_command import format_setup_command
 
 if TYPE_CHECKING:
     from ...web.routes.invites import Invited
@@ -78,6 +79,9 @@ def invite(
       chinwag invite --devices 19 --ttl 7d    the same link for 19 devices
       chinwag invite --withdraw all
     """
+    from ...home.config import Home
+    from ...home.own_devices import owns_all_devices
+
     out = get_output()
     has_options = any(is_given(name) for name in CREATION_OPTIONS)
     if has_options + is_listing + (withdrawn is not None) > 1:
@@ -99,6 +103,9 @@ def invite(
         request["devices"] = devices
     response = routes.NEW_INVITE.call(control, body=request)
     command = f"chinwag {'join' if devices == 1 else 'setup'} {response.link}"
+    shown = command
+    if owns_all_devices(Home(out.home)):
+        shown = format_setup_command(out, response.link, ["--mine"], is_portable=True)
     if has_code or (has_code is None and out.is_terminal):
         # Invites are case-insensitive, and upper case makes the code a fifth smaller.
         code = render_qr_code(out, response.link.upper())
@@ -107,7 +114,7 @@ def invite(
     lines = [
         "On the other device run:" if devices == 1 else "On each of the other devices run:",
         "",
-        f"  {command}",
+        f"  {shown}",
         "",
     ]
     out.print_result(unwrap_response(response) | {"command": command}, *lines, *code)

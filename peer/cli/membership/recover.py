@@ -16,9 +16,11 @@ from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, format_time, get_output
 from ..consent.standing_consent import print_draft, use_option
 from ..duration_option import DurationOption
+from ..inbox import inbox
 from ..root_command import Command, yes_option
 from ..system.start import ensure_daemon
 from ..tasks.display import require_consent
+from .commands import revoke
 from .inviter_consent import (
     allow_inviter,
     allow_option,
@@ -47,6 +49,9 @@ KEPT: Final = "its id, datasets, consent, ledgers, privacy budgets and models"
     help="Move the standing consent that DEVICE has to the new founder.",
 )
 @allow_option
+@click.option(
+    "--revoke", "lost", metavar="DEVICE", help="Without LINK: also revoke the lost founder."
+)
 @trees_option
 @exact_answers_option
 @use_option
@@ -56,6 +61,7 @@ def recover(
     ttl: int | None,
     grantee: str | None,
     allow: bool,
+    lost: str | None,
     trees: bool,
     exact_answers: bool,
     use: str | None,
@@ -82,6 +88,8 @@ def recover(
     text = "".join(link)  # A terminal or mail client may have wrapped the link.
     if link and ttl is not None:
         raise click.UsageError("--ttl applies only to the device that creates the link.")
+    if link and lost is not None:
+        raise click.UsageError("--revoke applies only to the device that creates the link.")
     if allow and not link:
         raise click.UsageError("--allow applies only to the devices that follow a LINK.")
     if grantee is not None and (allow or not link):
@@ -99,11 +107,14 @@ def recover(
     if link:
         _follow_link(out, control, text, grantee, limits, allow=allow, is_sure=is_sure)
     else:
-        _create_link(out, control, ttl, is_sure)
+        _create_link(out, control, ttl, lost, is_sure)
 
 
-def _create_link(out: CommandOutput, control: Control, ttl: int | None, is_sure: bool) -> None:
-
+def _create_link(
+    out: CommandOutput, control: Control, ttl: int | None, lost: str | None, is_sure: bool
+) -> None:
+    if lost is not None:
+        lost = routes.REVOCATION_PREVIEW.call(control, lost).peer  # A wrong name changes nothing.
     status = routes.STATUS.call(control)
     request: dict[str, Any] = {} if ttl is None else {"ttl_s": ttl}
     if not status.membership.is_founder and not status.is_revoked:
@@ -132,6 +143,9 @@ def _create_link(out: CommandOutput, control: Control, ttl: int | None, is_sure:
         f"The link admits only members that this device does not know to be revoked, until {format_time(response.expires)}. "
         "Running this command again prints a new one."
     )
+    if lost is not None:
+        click.get_current_context().invoke(revoke, peer=lost, dismiss=False, is_sure=is_sure)
+        return
     out.next(
         "chinwag revoke DEVICE",
         "to remove the lost device; any member can then run: chinwag task take-over TASK",
@@ -193,6 +207,10 @@ def _follow_link(
         command = shlex.join(["chinwag", "recover", link, "--move-consent", holder])
         next_step = (command, f"{holder} has standing consent here; this moves it to {founder}")
     out.print_result(result, message)
+    tasks = routes.STATUS.call(control).tasks if out.is_terminal and not is_sure else []
+    if any(task.state == "offered" for task in tasks):
+        # The device that replaces the lost founder has yet to join the network's tasks.
+        click.get_current_context().invoke(inbox, lists_only=False)
     out.next(*next_step)
 
 

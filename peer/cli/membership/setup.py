@@ -13,7 +13,7 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
-from ...client.sources import is_empty_feed, is_feed_table
+from ...client.sources import is_empty_feed
 from ...client.standing_grants import GrantLimits
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
@@ -24,6 +24,7 @@ from ..root_command import Command, yes_option
 from ..system.service import install_service, starts_at_boot
 from ..system.start import ensure_daemon
 from .commands import at_option, format_membership, format_verification_words
+from .departures import warn_of_departures
 from .init import (
     ask_for_update_policy,
     data_option,
@@ -42,6 +43,7 @@ from .inviter_consent import (
     trees_option,
 )
 from .invites import describe_invite
+from .setup_command import format_setup_command
 from .setup_questions import (
     ask_for_device_count,
     confirm_own_devices,
@@ -258,14 +260,14 @@ def setup(
             "--service": is_service,
             "--yes": is_sure and (allow or is_mine),
         }
-        command = _format_command(
-            out, response.link, [flag for flag, is_set in flags.items() if is_set]
-        )
+        chosen = [flag for flag, is_set in flags.items() if is_set]
+        command = format_setup_command(out, response.link, chosen)
+        shown = format_setup_command(out, response.link, chosen, is_portable=True)
         result |= {"invite": unwrap_response(response), "command": command}
         lines += [
             "On each of the other devices run:",
             "",
-            f"  {command}",
+            f"  {shown}",
             "",
             *describe_invite(response, devices),
         ]
@@ -288,6 +290,7 @@ def _distinguish_name(
     suggestion = suggest_distinct_name(control)
     if suggestion is None:
         return []
+    warn_of_departures(out, control)
     if not is_mine and not is_prompted:
         command = shlex.join(["chinwag", "setup", "--name", suggestion])
         return [f"{out.bad('warning')}: Another device has this one's name. Run: {command}"]
@@ -384,29 +387,3 @@ def _join_once(
         "has_joined": True,
         "short": format_short_id(bytes.fromhex(answer.peer)),
     }
-
-
-def _format_command(out: CommandOutput, link: str, flags: list[str]) -> str:
-    """Return the command that sets up another device like this one."""
-    from ...home.datasets import DatasetRegistry
-
-    config = out.load_config()
-    source = config.rows.source
-    if source is not None and is_feed_table(out.home, source):
-        # The path of a feed's table depends on the home folder, whereas its name can be the same on
-        # all devices.
-        dataset = DatasetRegistry(out.home).find(source)
-        if dataset is not None:
-            source = dataset.name
-    words = ["chinwag", "setup", link]
-    options = {
-        "--data": source,
-        "--target": config.rows.target,
-        "--updates": config.peer.default_updates,
-    }
-    if "--mine" in flags:
-        del options["--updates"]
-    for option, value in options.items():
-        if value is not None:
-            words += [option, value]
-    return shlex.join([*words, *flags])

@@ -40,7 +40,7 @@ from .display import (
     wait_for_answer,
 )
 from .plans import PLAN_COMMANDS, PLAN_FILE, apply_plan_terms
-from .spellings import ask_for_meanings, format_unmatched, suggest_mapping
+from .spellings import advise_recoding, ask_for_meanings, format_unmatched, suggest_mapping
 
 if TYPE_CHECKING:
     from ...web.routes.studies import StudyCheck
@@ -292,11 +292,19 @@ def accept(
     unmatched = check.unmatched
     for line in format_unmatched(unmatched):
         out.note(line)
-    if unmatched and out.is_terminal and not is_sure:
+    is_frozen = (
+        offer.state == "running"
+        and offer.decision == "accepted"
+        and offer.updates == "batched"
+        and not offer.epsilon
+    )
+    if is_frozen and (unmatched or any(":" in text for text in mapping)):
+        out.note(advise_recoding(offer.name))
+    elif unmatched and out.is_terminal and not is_sure:
         entries |= ask_for_meanings(out, unmatched)
     elif unmatched:
         out.note(
-            f"If one is another spelling, map it before the study starts or is refreshed: {suggest_mapping(out, unmatched)}"
+            f"If one is another spelling, map it before the study first reads these rows: {suggest_mapping(out, unmatched)}"
         )
     if offer.has_plan:
         out.print_info(

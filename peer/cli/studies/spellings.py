@@ -4,6 +4,7 @@ asks what they mean.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
@@ -72,3 +73,12 @@ def suggest_mapping(out: CommandOutput, unmatched: Sequence[UnmatchedValue]) -> 
     """Return the current command with a --map option for the first differing value."""
     first = unmatched[0]
     return out.settings.extend_command("--map", f"{first.column}:{first.value}=VALUE")
+
+
+def advise_recoding(study: str) -> str:
+    """Return the advice for spellings that are noticed after a batched study has read the rows."""
+    definition = "recode(COLUMN, ('THEIRS', 'YOURS') = 'THEIRS', else = COLUMN)"
+    return (
+        "The study has read these rows already. With another mapping, its next refresh needs new rows on several sites, or permanent waivers. "
+        f'The analyst can merge spellings without either: chinwag study define NAME "{definition}" --study {shlex.quote(study)}'
+    )

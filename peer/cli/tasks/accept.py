@@ -5,13 +5,17 @@ categories.
 from __future__ import annotations
 
 from contextlib import nullcontext
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+import click
+
+from ...client import routes
 from ...client.proposals import find_proposal, send_proposal
-from ...client.responses import unwrap_response
+from ...client.responses import unwrap_response, view_response
 from ...client.sources import resolve_storable_source
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput
+from ..consent.approve import offer_approval
 from ..consent.own_columns import fetch_task_mapping
 from ..consent.standing_consent import offer_standing_consent
 from ..datasets.options import (
@@ -23,6 +27,7 @@ from ..datasets.options import (
 )
 from ..datasets.profile_cache import is_large
 from ..models.daemon_forecast import print_first_answer
+from ..studies.spellings import ask_for_meanings
 from .display import describe_at_once, format_acceptance, format_consent_request, require_consent
 from .local_choices import add_local_choices
 
@@ -30,6 +35,9 @@ if TYPE_CHECKING:
     from ...web.responses import Task
     from ...web.responses.tasks import ProposedValues
     from .option_records import AcceptOptions
+
+MAX_ASKED_LABELS: Final = 5
+"""More unknown labels than these suggest a wrong column, which no answer would repair."""
 
 
 def accept_built_in(
@@ -55,8 +63,16 @@ def accept_built_in(
     if dataset is None and card.decision == "offered" and not card.former_ids:
         message = f"This device has no rows for the task {card.name!r} yet."
         raise ControlError(message, out.settings.extend_command("--data", "FILE"), Exit.SCHEMA)
-    proposal = find_proposal(control, card, fields.get("source"), mapping, chosen.propose)
+    is_prompted = out.is_terminal and not chosen.is_sure
     own_mapping = fetch_task_mapping(control, card.id, fields.get("source"), mapping)
+    if is_prompted and dataset and (answers := _ask_for_columns(card, dataset, own_mapping)):
+        own_mapping |= answers
+        mapping = own_mapping
+    proposal = find_proposal(control, card, fields.get("source"), mapping, chosen.propose)
+    if is_prompted and 0 < len(proposal.doubtful) <= MAX_ASKED_LABELS and not card.extra_targets:
+        own_mapping |= _ask_for_labels(out, card, proposal.doubtful)
+        mapping = own_mapping
+        proposal = find_proposal(control, card, fields.get("source"), mapping, True)
     if not chosen.is_sure and media is None:
         out.print_info(*_preview_rows(out, card, proposal, dataset, own_mapping))
     out.print_info(
@@ -67,6 +83,7 @@ def accept_built_in(
     require_consent(out, chosen.is_sure, "Take part in this task?")
     if media is not None:
         media.register(out, control)
+    may_need_approval = is_prompted and _changes_protected_total(control, card, proposal)
     proposed = send_proposal(control, card, proposal)
     answer = accept_task(out, control, card.id, card.name, fields, mapping or None, mapping)
     out.print_result(
@@ -76,8 +93,48 @@ def accept_built_in(
     )
     if card.forecast:
         print_first_answer(out, control, answer.id)
+    if may_need_approval:
+        offer_approval(out, control, answer.id)
     offer_standing_consent(out, answer.id, is_sure=chosen.is_sure)
     out.next("chinwag watch")
+
+
+def _ask_for_columns(card: Task, source: str, mapping: dict[str, str]) -> dict[str, str]:
+    """Ask about each missing column that the file seems to have under another name."""
+    from ...learning.errors import DataError
+    from ...tabular.io.table import read_table
+    from ...tabular.mapping.column_mapping import ColumnMismatch, locate_columns
+    from ..datasets.row_preview import draft_from_card
+
+    task = draft_from_card(card)
+    try:
+        locate_columns(task, read_table(source), mapping, needs_target=task.has_target)
+    except ColumnMismatch as mismatch:
+        return {
+            theirs: ours
+            for theirs, ours in mismatch.suggested.items()
+            if ours in mismatch.found
+            and click.confirm(f"Is the task's column {theirs!r} called {ours!r} in this file?")
+        }
+    except DataError:
+        pass  # The preview reports it.
+    return {}
+
+
+def _ask_for_labels(out: CommandOutput, card: Task, labels: list[str]) -> dict[str, str]:
+    """Ask which class each label stands for. One without an entry is a class of its own."""
+    values = [{"column": card.target, "value": label, "choices": card.classes} for label in labels]
+    return ask_for_meanings(out, [view_response(value) for value in values])
+
+
+def _changes_protected_total(control: Control, card: Task, proposal: ProposedValues) -> bool:
+    """Return True if accepting adds a device or a class to a batched task that has a model."""
+    if card.updates != "batched" or card.epsilon:
+        return False
+    statuses = [task for task in routes.STATUS.call(control).tasks if task.id == card.id]
+    return any(
+        task.contributors and (proposal.classes or not task.is_included) for task in statuses
+    )
 
 
 def _find_saved_source(out: CommandOutput, card: Task) -> str | None:

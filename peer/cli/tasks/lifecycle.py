@@ -156,6 +156,11 @@ def take_over(names: tuple[str, ...]) -> None:
     help="Start once this many devices take part, and never use fewer.",
 )
 @updates_option
+@click.option(
+    "--privacy",
+    type=click.Choice(["open"]),
+    help="Go on by gossip, which needs only two devices. They see each other's statistics.",
+)
 @click.option("--ends", type=EndDateParam(), help="The last day of the task.")
 @yes_option
 def revise(name: str, is_sure: bool, **changes: Any) -> None:
@@ -174,6 +179,8 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
         "classes": split_values(changes["classes"]),
         "categories": group_values(changes["categories"]),
     }
+    if changes["privacy"] is None:
+        del changes["privacy"]  # The daemon of an earlier release rejects the field.
     preview = routes.REVISE_TASK.call(control, card.id, body=changes | {"is_preview": True})
     consent = "The other owners must accept it again: " + shlex.join(
         ["chinwag", "task", "accept", card.name]

@@ -136,6 +136,7 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
         out.print_info(publication, *draft.notes)
     add_local_choices(out, summary, fields, chosen, is_dry_run=chosen.is_dry_run)
     out.print_info(*(f"{out.bad('warning')}: {warning}" for warning in draft.warnings))
+    _warn_of_namesakes(out, control, name)
     if chosen.is_dry_run:
         out.print_result(
             {"card": unwrap_response(summary), "notes": draft.notes, "warnings": draft.warnings},
@@ -182,6 +183,15 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
             f"devices that have not allowed your tasks in advance take part with: {accept_command}"
         )
     out.next(command, hint)
+
+
+def _warn_of_namesakes(out: CommandOutput, control: Control, name: str) -> None:
+    for task in routes.TASKS.call(control).tasks:
+        if task.name == name and task.decision != "left" and not task.is_closed:
+            out.print_info(
+                f"{out.bad('warning')}: A task called {name} exists already ({task.id[:8]}), and this creates a second one. "
+                "To change the first, its author can revise or close it."
+            )
 
 
 def _format_accept_command(control: Control, name: str, task_id: str) -> str:

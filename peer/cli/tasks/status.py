@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import shlex
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from ...client.responses import unwrap_response
 from ...reports.metric_display import describe_serving, list_advice
 from ...terminal.output import CommandOutput
-from ...terminal.status_blocks import StatusBlock
+from ...terminal.status_blocks import StatusBlock, format_commands
 from ...text.formatting import format_bytes, format_count, format_list, format_score, plural
 from ..models.daemon_forecast import has_answer
 from ..models.forecast_answer import MAX_STATUS_SERIES, format_answers, format_warnings
@@ -27,6 +27,9 @@ if TYPE_CHECKING:
     )
     from ...web.routes.models import ModelReport
 
+DOUBTFUL_CAUSES: Final = ("error", "replaced", "unknown-labels")
+"""The causes for which the model of a running task may not match the files."""
+
 
 def build_task_block(
     out: CommandOutput, task: TaskStatus, served: ModelReport | None
@@ -40,6 +43,17 @@ def build_task_block(
         # A new class has revised the task, so this is not its first aggregate for the owner.
         devices = format_list(task.wait.devices)
         details = [f"the model keeps answering; its update with the new class waits for {devices}"]
+    state = task.state
+    wait = task.wait
+    if wait and state == "running" and wait.cause in DOUBTFUL_CAUSES:
+        state = "needs attention"
+    if wait and wait.until and state != "running" and not (wait.action or wait.deadline):
+        details.append(f"this lasts until {wait.until}")
+    for other in task.other_waits or ():
+        details += [
+            other.why,
+            *("  " + line.lstrip() for line in format_commands(out, [other.next])),
+        ]
     if task.submodels:
         details += task.submodels.summary
     if task.forecast:
@@ -72,7 +86,7 @@ def build_task_block(
     if task.evaluation:
         details.append(f"all devices together: {format_evaluation(task, task.evaluation)}")
     details.append(_describe_traffic(task))
-    return StatusBlock("task", task.name, qualifier, task.state, result, details, commands)
+    return StatusBlock("task", task.name, qualifier, state, result, details, commands)
 
 
 def describe_waiting_classes(
@@ -155,7 +169,7 @@ def format_evaluation(task: TaskStatus, evaluation: Evaluation) -> str:
 
 def _list_notices(out: CommandOutput, task: TaskStatus) -> list[str]:
     notices = []
-    if task.approval:
+    if task.approval and not (task.wait and task.wait.cause == "replaced"):
         notices.append(f"{out.strong('your approval is requested')}: {task.approval.exposes}")
     if task.notice:
         notices.append(f"{out.strong('note')}: {task.notice}")

@@ -534,8 +534,16 @@ class View:
         return (neighbour.name if neighbour else None) or format_short_id(peer)
 
     def list_names(self, peers: Iterable[PeerId]) -> list[str]:
-        """Return the sorted display names of some peers."""
-        return sorted(map(self.name, peers))
+        """Return the sorted display names of some peers. An absent namesake of this device also
+        gets its id, so that it is not taken for this device.
+        """
+        return sorted(map(self._name_distinctly, peers))
+
+    def _name_distinctly(self, peer: PeerId) -> str:
+        name = self.name(peer)
+        if peer != self._me and name == self._name and not self.is_linked(peer):
+            return f"{name} {format_short_id(peer)}"
+        return name
 
     def describe(
         self, tasks: Mapping[TaskId, str], revoked: Iterable[PeerId]

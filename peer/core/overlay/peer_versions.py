@@ -7,6 +7,7 @@ from __future__ import annotations
 from typing import Final
 
 from protocol.cards.task_notices import NOTICES
+from protocol.membership.identity import PeerId
 from protocol.secagg.session import SUMS
 
 from ..events import Action, Persist, Seconds
@@ -63,6 +64,10 @@ class MemberVersions:
                 self._capabilities[peer] = encoded
                 records.append(StoreValue(MEMBER_CAPABILITIES, peer, encoded))
         return [Persist(tuple(records))] if records else []
+
+    def get_first_meeting(self, peer: PeerId) -> int:
+        """Return the Unix time at which this device first met a member, or 0 if it never has."""
+        return self._first_met.get(peer.hex(), 0)
 
     def list_met_since(self, since: int) -> list[Link]:
         """Return the links to the confirmed members that this device first met at the Unix time

@@ -6,7 +6,7 @@ import math
 from typing import Final
 
 from protocol.membership.identity import PeerId
-from protocol.release_rule.plans import Cause
+from protocol.release_rule.plans import ACTIVE, Cause
 from protocol.release_rule.statements import Status, get_owner
 from protocol.secagg.attendance import ABSENT_DEVICES
 from protocol.secagg.session import REFUSED_BY_POLICY
@@ -50,7 +50,7 @@ class WaitFinder:
         if state.turn is not None:
             return Wait(WaitCause.TURN, deadline=state.turn.until, detail=state.turn.name)
         if self._is_waiting_for_rows():
-            return self._add_batch(Wait(WaitCause.NEW_ROWS))
+            return self._add_batch(Wait(WaitCause.NEW_ROWS, self._name_lacking_rows()))
 
         match self._decision.cause:
             case Cause.APPROVAL:
@@ -66,6 +66,33 @@ class WaitFinder:
                 return Wait(WaitCause.ABSENT, names, action=Remedy(RemedyKind.START_WITHOUT))
             case Cause.LOADING | Cause.WAIVING | None:
                 return self._find_slow_step()
+
+    def explain_waiting_rows(self) -> Wait:
+        """Return the wait of this device's added rows, with the rows that would release them."""
+        choice = self._state.choice
+        wait = Wait(WaitCause.FEW_NEW_ROWS, progress=Progress(choice.waiting_rows))
+        if choice.is_local:
+            return wait._replace(n_rows=self._terms.min_rows, n_devices=1)
+        if len(self._list_protected()) < self._terms.quorum:
+            return wait
+        return self._add_batch(wait._replace(devices=self._name_lacking_rows()))
+
+    def _list_active(self) -> set[PeerId]:
+        active = {peer for peer, offer in self._offers.items() if offer.status in ACTIVE}
+        return active - self._ledger.absences.revoked
+
+    def _list_protected(self) -> set[PeerId]:
+        """Return the devices whose new rows can hide others, because they have not waived."""
+        graph = self._ledger.graph
+        scope = self._terms.scope
+        return {
+            peer for peer in self._list_active() if graph.resolve(peer + scope) not in graph.begun
+        }
+
+    def _name_lacking_rows(self) -> list[str]:
+        return self._name(
+            peer for peer in self._list_protected() if not self._offers[peer].is_fresh
+        )
 
     def _is_waiting_for_rows(self) -> bool:
         """Return True if only waivers or fresh rows would allow the update, and no member asks for
@@ -235,7 +262,7 @@ class WaitFinder:
             return Wait(WaitCause.PEER_PAUSED, names, action=Remedy(RemedyKind.RESUME, names))
         offline -= self._ledger.absences.revoked
         if not offline:
-            return Wait(WaitCause.REVOKED, names)
+            return self._await_removal(names)
         awaited = self._name(offline)
         # A device that is connected but takes no part in the ledger runs a release without it.
         outdated = self._name(filter(self._context.view.is_linked, offline))
@@ -248,13 +275,20 @@ class WaitFinder:
             return self._add_batch(wait)
         return wait._replace(is_kept=True)
 
+    def _await_removal(self, revoked: list[str]) -> Wait:
+        if self._decision.can_use_fresh_rows:
+            return self._add_batch(
+                Wait(WaitCause.REVOKED, revoked, others=self._name_lacking_rows())
+            )
+        waived = self._list_active() - self._list_protected()
+        return Wait(WaitCause.REVOKED_AFTER_WAIVER, revoked, others=self._name(waived))
+
     def _await_start(self) -> Wait:
         peers = set(self._decision.peers)
         online = self._ledger.graph.online
         accepted = peers & self._offers.keys()
-        if self._context.table.lineage.list_former(TaskId(self._terms.scope)):
-            # Consent may carry over to a revision, so an absent device first has to return.
-            accepted |= {peer for peer in peers if not self._context.view.is_linked(peer)}
+        # An absent device first has to return, and its consent may then be there already.
+        accepted |= {peer for peer in peers if self._is_absent(peer)}
         wait = Wait(
             WaitCause.START,
             self._name(peers),
@@ -272,6 +306,12 @@ class WaitFinder:
         if math.isfinite(deadline) and len(ready) >= self._terms.floor:
             wait = wait._replace(deadline=deadline)
         return wait._replace(action=self._choose_start_remedy(wait, len(ready)))
+
+    def _is_absent(self, peer: PeerId) -> bool:
+        view = self._context.view
+        if self._context.table.lineage.list_former(TaskId(self._terms.scope)):
+            return peer != self._context.me and not view.is_linked(peer)
+        return peer in view.neighbours and view.neighbours[peer].is_lost
 
     def _choose_start_remedy(self, wait: Wait, n_ready: int) -> Remedy:
         task = self._participation.task if self._participation is not None else None

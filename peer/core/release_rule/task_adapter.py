@@ -13,7 +13,7 @@ from protocol.release_rule.statements import Status
 from protocol.secagg.attendance import AbsenceTerms
 from protocol.secagg.cohort import ParticipantState
 
-from ...status.waits import BLOCKED_CAUSES, Progress, Remedy, RemedyKind, Wait, WaitCause
+from ...status.waits import BLOCKED_CAUSES, Remedy, RemedyKind, Wait, WaitCause
 from ..events import Action, Seconds, TaskId
 from ..secagg.absence.absence_tracker import AbsenceTracker
 from ..secagg.absence.absence_waits import refine_absence_wait
@@ -21,6 +21,8 @@ from ..secagg.absence.model_coverage import CoverageReporter
 from ..secagg.statistics import SecureStatistics
 from ..tasks.participation import Participation
 from ..tasks.status_fields import TaskStatus
+from .blocking_reasons import LedgerReporter
+from .ledger_waits import WaitFinder
 
 if TYPE_CHECKING:
     from .coordinator import LedgerCoordinator
@@ -229,12 +231,22 @@ class LedgerTasks:
         wait = refine_absence_wait(
             wait, self._ledger.state, participation, self.get_tracker(participation), now
         )
+        if wait is not None and wait.cause == WaitCause.NEW_ROWS:
+            return self._offer_approval(participation.task_id, wait)
         if wait is None or BLOCKED_CAUSES.get(wait.cause) not in ("offline", "absent"):
             return wait
         state = self._ledger.state.scopes[participation.task_id]
         return wait._replace(precedes_approval=state.will_ask_owner)
 
-    def list_routine_waits(self, participation: Participation) -> list[Wait]:
+    def _offer_approval(self, scope: TaskId, wait: Wait) -> Wait:
+        """Add the approval that ends a wait for rows, with its price, if the owner can give one."""
+        pending = self._ledger.find_approval(scope)
+        if pending is None:
+            return wait
+        price = LedgerReporter(self._ledger.state).describe_exposure(pending)
+        return wait._replace(action=Remedy(RemedyKind.APPROVE), detail=price.removesuffix("."))
+
+    def list_routine_waits(self, participation: Participation, now: Seconds) -> list[Wait]:
         """Return the reasons why rows are missing from the model of a running task."""
         state = self._ledger.state.scopes.get(participation.task_id)
         if state is None:
@@ -244,7 +256,8 @@ class LedgerTasks:
         _, members = self._ledger.state.get_latest(participation.task_id)
         waits = []
         if state.choice.waiting_rows:
-            waits.append(Wait(WaitCause.FEW_NEW_ROWS, progress=Progress(state.choice.waiting_rows)))
+            wait = WaitFinder(self._ledger.state, state, now).explain_waiting_rows()
+            waits.append(self._offer_approval(participation.task_id, wait))
         if context.me not in members and len(members) >= state.terms.max_members:
             waits.append(Wait(WaitCause.COHORT_FULL, n_devices=state.terms.max_members))
         if isinstance(part, SecureStatistics) and part.is_aggregated and not part.is_counted:

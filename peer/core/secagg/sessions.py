@@ -380,7 +380,7 @@ class SecAggCoordinator:
             block = refine_group_wait(block, self.ledger, schedule, now)
         if not participation.has_ended(now):
             waits.append(self._noisy_tasks.find_block(participation))
-        return [*waits, block, *self._ledger_tasks.list_routine_waits(participation)]
+        return [*waits, block, *self._ledger_tasks.list_routine_waits(participation, now)]
 
     # Callbacks for protocol.secagg.session.AggregationContext
 

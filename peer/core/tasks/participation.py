@@ -424,6 +424,7 @@ class Participation:
         assert isinstance(result, RowsOpened)
         earlier_problem = self.file_problem
         self.file_problem = result.file_problem
+        self.problem_next = result.file_advice
         is_unchanged = (
             self.problem is None and self.statistics.is_taking_part and self.view == result.view
         )
@@ -431,7 +432,7 @@ class Participation:
             return self._adopt_rows(result, event.arrays, now)
         actions = [] if is_unchanged else self._adopt_rows(result, event.arrays, now)
         if earlier_problem is None:
-            actions.append(TaskFailed(self.task.name, self.file_problem, next=None))
+            actions.append(TaskFailed(self.task.name, self.file_problem, result.file_advice))
         return actions
 
     def _adopt_rows(self, opened: RowsOpened, arrays: Arrays, now: float) -> list[Action]:

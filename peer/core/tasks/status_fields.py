@@ -12,7 +12,7 @@ from ...learning.score_fields import Assessment, SubmodelReport
 
 if TYPE_CHECKING:
     from ...learning.evaluation import PooledEvaluation
-    from ...status.status_fields import BlockFields, WaitFields
+    from ...status.status_fields import BlockFields, WaitExplanation, WaitFields
 
 
 class CoveredDevice(TypedDict):
@@ -112,6 +112,7 @@ class TaskStatus(TypedDict, total=False):
     next: str | None
     notice: str | None
     warning: str | None
+    other_waits: list[WaitExplanation]
     unreadable: list[str]
     suspect_cells: list[SuspectCellFields]
     is_forgotten: bool | None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,10 +15,11 @@ from protocol.model_registry import KINDS
 from ...learning.encoded_dataset import MAX_VALUE
 from ...learning.errors import DataError
 from ...learning.measurement_units import convert_values
+from ...learning.unknown_labels import UnknownLabel
 from ..io.number_formats import NUMERIC_MISSING
 from ..io.table import capitalize_first, quote_cell
 from ..io.tokenizer import Block
-from ..mapping.class_label_mapping import NO_LABEL, LabelMapper
+from ..mapping.class_label_mapping import LabelMapper
 from ..mapping.column_mapping import get_column_cells
 from ..mapping.mapped_table import MappedTable
 from ..profiling.column_format_detector import CellExamples
@@ -40,6 +42,7 @@ class TargetBuilder:
         )
         self._is_noisy = mapped.is_noisy
         self._unusable = CellExamples()
+        self._label_counts: Counter[str] = Counter()
         self._values: list[NDArray[Any]] = [
             np.empty(0, dtype=np.int64 if task.is_classification else np.float64)
         ]
@@ -52,9 +55,16 @@ class TargetBuilder:
     def is_known(self) -> NDArray[np.bool_]:
         """A boolean mask of the rows that have a target value."""
         found: NDArray[np.bool_] = (
-            self.y != NO_LABEL if self._task.is_classification else ~np.isnan(self.y)
+            self.y >= 0 if self._task.is_classification else ~np.isnan(self.y)
         )
         return found
+
+    def check_labels(self, *, skip_unknown: bool) -> list[UnknownLabel]:
+        """Return the unknown labels if their rows may be skipped, and otherwise raise DataError."""
+        if skip_unknown:
+            return self.labels.list_skippable(self._label_counts)
+        self.labels.check()
+        return []
 
     def notes(self) -> list[str]:
         """Return notes for the owner on the labels or values that were not taken as they are
@@ -83,6 +93,7 @@ class TargetBuilder:
     def add(self, block: Block) -> None:
         cells = get_column_cells(block, self._place)
         if self._task.is_classification:
+            self._label_counts.update(cells)
             indices = {
                 cell: self.labels.index(cell, block.lines[cells.index(cell)])
                 for cell in dict.fromkeys(cells)

@@ -33,7 +33,7 @@ from ..io.table import process_table
 from ..loader import prepare_table, read_rows
 from ..profiling.column_profile import MAX_INTEGER_CLASSES, category_sort_key
 from ..profiling.column_types import MIN_CATEGORY_ROWS, group_spellings, is_valid_category
-from .class_label_mapping import NO, YES, card_key, class_key
+from .class_label_mapping import NO, YES, card_key, class_key, strip_ordinals
 from .mapped_table import MappedTable
 
 MIN_SIMILARITY: Final = 0.8
@@ -232,7 +232,7 @@ def _is_respelled(key: str, local: Mapping[str, int], listed: Collection[str]) -
     candidates = [
         text for text in listed if text and (text not in local or local[key] < MIN_CATEGORY_ROWS)
     ]
-    candidates = [text for text in candidates if _strip_ordinals(text) != _strip_ordinals(key)]
+    candidates = [text for text in candidates if strip_ordinals(text) != strip_ordinals(key)]
     is_initial = key.isalpha() and any(
         len(text + key) > 3 and (key == text[0] or text == key[0]) for text in candidates
     )
@@ -245,10 +245,3 @@ def _is_respelled(key: str, local: Mapping[str, int], listed: Collection[str]) -
         or is_abridged
         or bool(difflib.get_close_matches(key, candidates, 1, MIN_SIMILARITY))
     )
-
-
-def _strip_ordinals(text: str) -> str:
-    """Remove numbers, Roman numerals and single letters from a label, so that "stage 2" and "stage
-    3" compare equal.
-    """
-    return re.sub(r"[0-9]+|\b[ivx]+\b|\b\w\b", "", text.replace("_", " "))

@@ -8,6 +8,8 @@ labels are collected so that one command can fix them all.
 from __future__ import annotations
 
 import difflib
+import math
+import re
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -18,6 +20,7 @@ from protocol.cards.tasks import MAX_CLASSES, Task
 
 from ...learning.embeddings import find_embedding
 from ...learning.errors import DataError
+from ...learning.unknown_labels import UnknownLabel
 from ...text.cell_text import (
     MISSING,
     canonicalize_label,
@@ -33,6 +36,13 @@ NO_CLASS: Final = -1
 NO_LABEL: Final = -2
 """Sentinel indices for an unknown label, which `check` later rejects, and for a missing label."""
 
+MIN_SIMILARITY: Final = 0.75
+"""Similarity ratio from which a label may be a misspelling: one wrong letter in four."""
+
+MAX_MISSPELLED_SHARE: Final = 0.25
+"""Largest ratio of a misspelling's rows to those of its class. "warm" is no slip for "worm"
+if both are frequent.
+"""
 
 YES: Final = frozenset({"1", "yes", "y", "true", "positive"})
 NO: Final = frozenset({"0", "-1", "no", "n", "false", "negative"})
@@ -141,18 +151,47 @@ class LabelMapper:
             )
         return notes
 
-    def check(self) -> None:
-        """Raise DataError with a suggested fix if any unknown labels were seen."""
-        if self._is_noisy:
-            return
+    def list_skippable(self, counts: Mapping[str, int]) -> list[UnknownLabel]:
+        """Return the unknown labels, given the number of rows with each label, so that their rows
+        can be skipped. Raises DataError like `check` if no label is known or spellings collide.
+        """
+        if self._is_noisy or not self._seen_classes or self._find_collisions():
+            self.check()
+            return []
+        target = self._task.target.name
+        return [
+            UnknownLabel(target, label, counts[label], self._guess_meaning(label, counts))
+            for label in self._unknown
+        ]
+
+    def _guess_meaning(self, label: str, counts: Mapping[str, int]) -> str | None:
+        """Return the class that a label seems to misspell. "stage 3" is no slip for "stage 2"."""
+        candidates = [
+            name
+            for name in self._task.target.classes
+            if strip_ordinals(name.lower()) != strip_ordinals(label.lower())
+            and abs(len(name) - len(label)) <= 1
+            and counts[label] <= MAX_MISSPELLED_SHARE * counts.get(name, math.inf)
+        ]
+        similar = difflib.get_close_matches(label, candidates, 1, MIN_SIMILARITY)
+        return similar[0] if similar else self._find_synonym(label)
+
+    def _find_collisions(self) -> dict[str, str]:
+        """Return the labels that equal a class as numbers, although it has another spelling too."""
         spellings = Counter(
             [*self._seen_classes, *(index for index, _ in self._renumbered.values())]
         )
-        self._unknown |= {
+        return {
             label: where
             for label, (index, where) in self._renumbered.items()
             if spellings[index] > 1
         }
+
+    def check(self) -> None:
+        """Raise DataError with a suggested fix if any unknown labels were seen."""
+        if self._is_noisy:
+            return
+        self._unknown |= self._find_collisions()
         if not self._unknown:
             return
         target, classes = self._task.target.name, self._task.target.classes
@@ -236,14 +275,19 @@ class LabelMapper:
         return shlex.join(["chinwag", "data", "map", self._task.name, *pairs])
 
     def _suggest_fix(self) -> str:
-        """Return the suggested mapping, and suggest a new task if a label has no obvious class."""
+        """Return the suggested mapping, and how to add a label that has no obvious class."""
         command = self._suggest_mapping()
         if all(self._find_synonym(label) for label in self._unknown):
             return command
-        new = shlex.join(
-            ["chinwag", "task", "new", "NAME", "--class", ",".join(self._task.target.classes)]
+        name = self._task.name
+        if accepts_classes(self._task):
+            addition = shlex.join(["chinwag", "task", "accept", name, "--propose"])
+        else:
+            revise = ["chinwag", "task", "revise", name, "--class", ",".join(self._unknown)]
+            addition = f"ask its author for {shlex.join(revise)}"
+        return (
+            f"{command}   if it is another name for one of them; for a class of its own: {addition}"
         )
-        return f"{command}   if it is another name for one of them; a class of its own needs another task: {new}"
 
     def _find_synonym(self, label: str) -> str | None:
         """Return the class of a binary task that means the same as a yes/no label, such as "true"
@@ -296,3 +340,10 @@ def card_key(cell: str, has_decimal_comma: bool = False) -> str:
     task card.
     """
     return fold_label(canonicalize_label(cell, has_decimal_comma))
+
+
+def strip_ordinals(text: str) -> str:
+    """Remove numbers, Roman numerals and single letters from a label, so that "stage 2" and "stage
+    3" compare equal.
+    """
+    return re.sub(r"[0-9]+|\b[ivx]+\b|\b\w\b", "", text.replace("_", " "))

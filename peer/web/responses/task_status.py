@@ -8,7 +8,7 @@ from msgspec import UNSET, UnsetType
 
 from ...learning.forecasting.report import ForecastSummary
 from .base import Number, ResponseModel
-from .waits import WaitStatus
+from .waits import OtherWait, WaitStatus
 
 
 class Tenth(ResponseModel, frozen=True):
@@ -347,6 +347,7 @@ class TaskStatus(ResponseModel, frozen=True):
     cluster: str | UnsetType = UNSET
     suspect_cells: list[SuspectCell] | UnsetType = UNSET
     is_worse_than_local: bool | UnsetType = UNSET
+    other_waits: list[OtherWait] | UnsetType = UNSET
     forecast: ForecastSummary | UnsetType | None = UNSET
     submodels: Submodels | UnsetType | None = UNSET
     unread: UnreadRows | UnsetType = UNSET

@@ -19,7 +19,7 @@ class WaitProgress(ResponseModel, frozen=True):
 class WaitStatus(ResponseModel, frozen=True):
     """The reason why a task or study does not advance. `deadline` is the Unix time at which the
     wait ends by itself. `precedes_approval` is present if the owner will then be asked to approve
-    deleted or edited rows.
+    deleted or edited rows. `until` names the event that ends the wait, or is null if none can.
     """
 
     cause: str
@@ -29,3 +29,12 @@ class WaitStatus(ResponseModel, frozen=True):
     action: WaitAction | None
     text: str
     precedes_approval: bool | msgspec.UnsetType = msgspec.UNSET
+    until: str | msgspec.UnsetType | None = msgspec.UNSET
+
+
+class OtherWait(ResponseModel, frozen=True):
+    """A further wait of a task, with its cause and its next step in the terminal's wording."""
+
+    wait: WaitStatus
+    why: str
+    next: str | None

@@ -13,12 +13,14 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from protocol.cards.task_record import PER_SITE
+from protocol.release_rule.plans import Cause
 from protocol.release_rule.statements import Status
 
 from ...consent.approval_forms import ApprovalRequest, build_approval_form, build_per_site_form
 from ...consent.short_forms import ShortForm
 from ...core.events import Approve, DeleteSnapshots, ExtensionCommand, Seconds, TaskId
 from ...core.release_rule.blocking_reasons import LedgerReporter
+from ...core.release_rule.scope_state import SETTLE_S
 from ...core.studies.coordinator import Studies
 from ...local_api.api_client import ControlError, Exit, match_tasks
 from ..auth import NotFound
@@ -113,9 +115,7 @@ def routes(daemon: Daemon) -> list[Route]:
         reference = request.path_params["id"]
         if params.exposes is None and not _match_approvals(_list_approvals(daemon), reference):
             await _compare_appended_rows(daemon)
-        matches = _match_approvals(_list_approvals(daemon), reference) or _match_approvals(
-            _list_approvals(daemon, is_requested=False), reference
-        )
+        matches = await _find_approvals(daemon, reference)
         if len(matches) != 1:
             raise NotFound(
                 f"{len(matches)} approval requests match {reference[:64]!r}.", "chinwag approve"
@@ -178,6 +178,30 @@ async def _compare_appended_rows(daemon: Daemon) -> None:
         ready = [state for state in states if state.status == Status.READY]
         if all(state.is_compared and not state.is_reading for state in ready):
             return
+        await asyncio.sleep(READ_POLL_S)
+
+
+async def _find_approvals(daemon: Daemon, reference: str) -> list[OpenApproval]:
+    """Return the approvals that match a reference. A request is withdrawn while its task sums or
+    compares rows, so this waits until it has had the time to return.
+    """
+    states = daemon.node.ledger.state.scopes.values()
+    limit = time.monotonic() + MAX_READ_S
+    deadline = 0.0
+    while True:
+        matches = _match_approvals(_list_approvals(daemon), reference) or _match_approvals(
+            _list_approvals(daemon, is_requested=False), reference
+        )
+        busy = [
+            {"id": state.terms.scope.hex(), "name": state.terms.name}
+            for state in states
+            if state.running is not None
+            or (state.status == Status.READY and state.decision.cause == Cause.LOADING)
+        ]
+        if match_tasks(busy, reference):
+            deadline = min(time.monotonic() + 2 * SETTLE_S, limit)
+        if matches or time.monotonic() >= deadline:
+            return matches
         await asyncio.sleep(READ_POLL_S)
 
 

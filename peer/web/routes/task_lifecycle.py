@@ -7,22 +7,25 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
 from protocol.cards.task_notices import NOTICES
+from protocol.cards.task_requirements import STORED_STATISTICS
 from protocol.cards.task_revisions import is_covered_by_consent
 from protocol.cards.tasks import TASK, Task
 from protocol.signed_envelopes import card_id, sign_card
+from protocol.stored_statistics import MAX_CONTRIBUTORS
 from protocol.wire import WireError
 
 from ...core.events import AddTask, ExtensionCommand, TaskId
 from ...core.tasks.lifecycle import TaskLifecycle
 from ...core.tasks.status_fields import TaskStatus
 from ...core.tasks.summary import check_size, describe
+from ...drafting.network_view import Member
 from ...drafting.revision import Revision, warn_of_older_members
 from ...local_api.api_client import ControlError, Exit, check_task_supported
 from ...status.waits import WaitCause
@@ -38,6 +41,8 @@ from .datasets import Preview
 if TYPE_CHECKING:
     from ...core.tasks.status_fields import TaskStatus
 from ...daemon.process_lifecycle import Daemon
+
+DEPARTED_EXPOSURE: Final = "By subtracting their own statistics from an earlier total, the remaining devices can also work out those of a device that has left."
 
 
 class Revised(ResponseModel, frozen=True):
@@ -222,11 +227,15 @@ class LifecycleEndpoints:
                 Exit.REFUSED,
             )
         now = self._daemon.clock.now()
+        lifecycle = self._daemon.node.extensions.get(TaskLifecycle)
+        participants = lifecycle.list_participants(task_id, now)
+        members = msgspec.convert(lifecycle.versions.describe(), list[Member])
+        stores_statistics = len(members) < MAX_CONTRIBUTORS and all(
+            member.supports(STORED_STATISTICS) for member in members
+        )
         try:
             revised = params.apply(
-                task,
-                self._daemon.node.extensions.get(TaskLifecycle).list_participants(task_id, now),
-                int(now),
+                task, participants, int(now), stores_statistics=stores_statistics
             )
             if revised.author != identity.peer:
                 revised = replace(revised, author=identity.peer, network=identity.network)
@@ -249,6 +258,8 @@ class LifecycleEndpoints:
                 )
             await send_notice(self._daemon, "close", task_id, successor=revision)
         warnings = warn_of_older_members(self._daemon.status(), summary)
+        if task.hides_device_totals and not revised.has_private_sums:
+            warnings.append(DEPARTED_EXPOSURE)
         keeps_consent = is_covered_by_consent(task, revised)
         return Revised(revision.hex(), describe(revision, revised), keeps_consent, warnings)
 

@@ -47,3 +47,19 @@ def test_names_are_not_read_as_templates_or_shell_syntax():
     described = describe_wait(wait, Subject("a; rm {x}", bytes(32)))
     assert described["why"].endswith("[{total}]")
     assert described["next"] == "chinwag approve 00000000"
+
+
+def test_every_cause_names_its_ending_unless_it_is_final():
+    waits = [
+        describe_wait(Wait(cause, deadline=1.0, **FIELDS), SUBJECT, 0.0) for cause in WaitCause
+    ]
+    final = {each["wait"]["cause"] for each in waits if not each["wait"]["until"]}
+    assert final == {
+        "left",
+        "forgotten",
+        "closed",
+        "expired",
+        "declined",
+        "finished",
+        "trained-once",
+    }

@@ -8,7 +8,9 @@ import { formatList, formatTitle } from "./format.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { declineApproval, findMappingOf, state } from "./state.js";
 import { awaitsRevisedTotal, capitalize } from "./task-summary.js";
-import { renderAction } from "./waits.js";
+import { renderTaskAction } from "./wait-actions.js";
+
+const openApprovals = new Set(); // The ids of the tasks whose optional approval is shown. It outlives re-rendering.
 
 export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
 
@@ -38,15 +40,31 @@ export function renderBlock(task) {
 }
 
 /** Explain a wait that leaves the task running, with its button if the owner can end it here. */
-export const renderWait = (task) => [h("p", {}, task.wait.text), task.wait.action?.kind === "start-without" && renderRemedy(task)];
+export const renderWait = (task) => [h("p", {}, task.wait.text), task.state !== "paused" && task.wait.action && renderRemedy(task)];
 
-function renderRemedy(task) {
-	const { action } = task.wait;
-	if (task.approval) return h("p", {}, h("a", { href: "#/sharing" }, "See what you are asked to approve"));
-	if (action?.kind === "raise-budget") return h("p", {}, h("a", { href: "#/studies" }, "See your privacy budgets"));
-	if (action?.kind !== "start-without" || action.place) return action && renderAction(action);
-	const start = () => post(`/tasks/${task.id}/start`);
-	return h("div", { class: "acts" }, actionButton("Start without them", "The task no longer waits.", start, { class: "button plain" }));
+/** Explain the waits that accompany the main one. The page is not told when a changed file is about to be read. */
+export const renderOtherWaits = (task) =>
+	(task.other_waits ?? [])
+		.filter(({ wait }) => wait.cause !== "file-changed")
+		.map(({ wait }) => h("div", { class: "trouble" }, h("p", {}, wait.text), wait.action && renderTaskAction(task, wait.action)));
+
+export function renderRemedy(task) {
+	const { action, cause, deadline, until } = task.wait;
+	if (task.approval && cause !== "replaced") return h("p", {}, h("a", { href: "#/sharing" }, "See what you are asked to approve"));
+	if (!action) return until && !deadline && h("p", {}, `This lasts until ${until}.`);
+	if (action.kind !== "approve" || action.place) return renderTaskAction(task, action);
+	// Waiting classes have an offer of their own.
+	const approval = !task.classes?.waiting.length && state.optionalApprovals.find(({ id }) => id === task.id);
+	if (!approval) return false;
+	const close = () => openApprovals.delete(task.id);
+	if (openApprovals.has(task.id)) return renderApproval(approval, { title: "Share the waiting rows", onAccepted: close, onDeclined: close });
+	return h("div", { class: "acts" }, actionButton("Update now", "The form is shown.", () => openApprovals.add(task.id), { class: "button plain" }));
+}
+
+/** Return a task's waits on devices that may have been replaced, which an owner must see before approving. */
+function listDepartures(id) {
+	const task = state.status.tasks.find((each) => each.id === id);
+	return [task, ...(task?.other_waits ?? [])].map((entry) => entry?.wait).filter((wait) => ["replaced", "gone"].includes(wait?.cause));
 }
 
 /**
@@ -63,6 +81,7 @@ export function renderApproval(approval, { title, onAccepted, onDeclined = () =>
 	];
 	return renderRequestCard(
 		title ? h("h2", {}, title) : renderRequestTitle(form),
+		listDepartures(id).map(({ text }) => h("p", { class: "trouble" }, text)),
 		renderShortForm(nameOwnColumns(form, findMappingOf(id)), approval.dataset, approval.why && h("p", {}, toSentence(approval.why))),
 		waive && renderFold("More options", ...waive),
 		renderAnswerButtons(approve(Boolean(perSiteForm)), onDeclined),

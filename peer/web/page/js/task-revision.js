@@ -34,6 +34,17 @@ export function revisionView(card) {
 	return { page: h("div", { class: "narrow question" }, h("h1", {}, `Revise ${formatTitle(card.name)}`), introduction, form), update() {} };
 }
 
+/** Show the revision with which a secure task goes on by gossip. */
+export function gossipView(card) {
+	const changes = { privacy: "open" },
+		review = h("div", { class: "stack" });
+	post(`/tasks/${card.id}/revise`, { ...changes, is_preview: true }).then(
+		(preview) => review.replaceChildren(...renderReview(card, changes, preview)),
+		(error) => review.replaceChildren(h("p", { class: "trouble" }, error.message)),
+	);
+	return { page: h("div", { class: "narrow question" }, h("h1", {}, `Continue ${formatTitle(card.name)} by gossip`), review), update() {} };
+}
+
 /** Create the fields. `read` returns only the changed values, because even an unchanged `min_peers` would alter the start condition. */
 function createFields(card) {
 	const current = { ...card, ...card.thresholds },

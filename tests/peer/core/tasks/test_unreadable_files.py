@@ -46,7 +46,7 @@ def test_rotated_log_keeps_its_device_and_the_sleeper_in_the_model(updates):
         status["warning"]
         == "The data file on logger-3 is short or cannot be used as it is, so no new rows come from there."
     )
-    assert rotated.get_status(task)["warning"].startswith(
+    assert rotated.get_status(task)["why"].startswith(
         "log.csv has shrunk to 1 usable rows, and 5 are needed. This device keeps"
     )
 

@@ -4,12 +4,15 @@ in-process daemons.
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
 
 from peer.cli import main
 from peer.local_api.api_client import ControlError, Exit
+from peer.web.routes import disclosure_approvals
 from tests.peer.daemon.test_process_lifecycle import get, post, until
 from tests.peer.web.routes.feature_tours import run_network
 
@@ -124,3 +127,22 @@ def test_request_from_a_task_of_other_devices_names_the_dataset(tmp_path):
             assert "from site2" in request["form"]["reads"]
 
     asyncio.run(run_scenario())
+
+
+def test_approval_waits_for_the_request_that_a_running_sum_has_withdrawn(monkeypatch):
+    state = Mock(running=object(), status=None)
+    state.terms.scope = bytes(32)
+    state.terms.name = "dose"
+    daemon = Mock()
+    daemon.node.ledger.state.scopes = {bytes(32): state}
+    requests = []
+    monkeypatch.setattr(disclosure_approvals, "_list_approvals", lambda *_, **__: requests)
+
+    async def approve_during_sum():
+        finding = asyncio.create_task(disclosure_approvals._find_approvals(daemon, "dose"))
+        await asyncio.sleep(0)
+        state.running = None
+        requests.append(SimpleNamespace(id=bytes(32).hex(), name="dose"))
+        return await finding
+
+    assert [request.name for request in asyncio.run(approve_during_sum())] == ["dose"]

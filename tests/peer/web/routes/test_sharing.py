@@ -82,7 +82,7 @@ def test_declined_offer_survives_restart(tmp_path: Path) -> None:
         home = make_home(tmp_path, ONE)
         async with running(home) as daemon:
             task = (await post(daemon, "/tasks", TASK))["id"]
-            assert (await get(daemon))["tasks"][0]["next"] == "chinwag task show pumps"
+            assert (await get(daemon))["tasks"][0]["next"] == "chinwag task accept pumps"
             await post(daemon, f"/tasks/{task}/decline")
         async with running(home) as daemon:
             [card], [status] = (await get(daemon, "/tasks"))["tasks"], (await get(daemon))["tasks"]

@@ -1,0 +1,49 @@
+"""The waits of a task whose data file is unusable, or has labels that the task lacks."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from protocol.cards.task_revisions import accepts_classes
+
+from ...learning.unknown_labels import describe_unknown_labels
+from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
+from .participation import Participation
+
+
+def find_file_wait(participation: Participation) -> Wait | None:
+    """Return the error of a file for which earlier rows stand in. Without such rows, the same
+    error is the wait of a failed task.
+    """
+    if participation.file_problem is None or participation.problem or not participation.may_share:
+        return None
+    wait = Wait.from_error(participation.file_problem, participation.problem_next)
+    return wait._replace(is_kept=True)
+
+
+def find_label_wait(participation: Participation, maintainer: Sequence[str]) -> Wait | None:
+    """Return the wait of the rows that are skipped for their labels. `maintainer` is the place at
+    which the task can be revised.
+    """
+    opened = participation.opened
+    if opened is None or not opened.unknown_labels or not participation.may_share:
+        return None
+    task = participation.task
+    labels = opened.unknown_labels
+    # Misspellings come first, because a proposal would make classes of them too.
+    entries = [f"{each.target}:{each.text}={each.meaning}" for each in labels if each.meaning]
+    has_other_targets = any(each.target != task.target.name for each in labels)
+    if entries:
+        action = Remedy(RemedyKind.MAP_LABELS, values=entries)
+    elif task.is_extensible or (accepts_classes(task) and not has_other_targets):
+        action = Remedy(RemedyKind.PROPOSE_CLASSES)
+    else:
+        options = [f"--class={each.text}" for each in labels if each.target == task.target.name]
+        options += [
+            f"--category={each.target}={each.text}"
+            for each in labels
+            if each.target != task.target.name
+        ]
+        action = Remedy(RemedyKind.REVISE_CLASSES, maintainer, values=options)
+    detail = describe_unknown_labels(labels, task.name)
+    return Wait(WaitCause.UNKNOWN_LABELS, action=action, detail=detail)

@@ -1,0 +1,102 @@
+"""Advice for a secure task that has too few devices: who could join it, and how the present ones
+can go on by themselves.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from protocol.cards.open_revisions import MIN_OPEN_PEERS, find_gossip_obstacle
+from protocol.membership.identity import PeerId
+from protocol.release_rule.plans import ACTIVE
+
+from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
+from ..overlay.peer_versions import MemberVersions
+from ..release_rule.ledger_state import LedgerState
+from .participation import Participation
+
+ANSWER_S: Final = 3600
+"""Seconds for which an owner is expected to answer a request before others plan without it."""
+
+_SHORTAGES: Final = (WaitCause.QUORUM, WaitCause.START, WaitCause.OFFLINE)
+
+
+class ShortageAdvisor:
+    """Chooses among the actions that the present members can take for one task."""
+
+    def __init__(
+        self, ledger: LedgerState, participation: Participation, maintainer: PeerId | None
+    ) -> None:
+        self._ledger = ledger
+        self._view = ledger.context.view
+        self._participation = participation
+        self._maintainer = maintainer
+        self._offers = ledger.offers.get(participation.task_id, {})
+
+    def name_maintainer(self) -> list[str]:
+        """Return the place of a revision, as `Remedy.devices` gives it."""
+        if self._maintainer is None or self._maintainer == self._ledger.context.me:
+            return []
+        return self._view.list_names([self._maintainer])
+
+    def choose_action(self, wait: Wait | None) -> Wait | None:
+        """Give a wait that a further device would end the action for a device that exists."""
+        if wait is None or wait.cause not in (WaitCause.QUORUM, WaitCause.REVOKED_AFTER_WAIVER):
+            return wait
+        if wait.action not in (None, Remedy(RemedyKind.ACCEPT, None)):
+            return wait
+        undecided = self._list_undecided()
+        online = self._view.list_names(filter(self._view.is_linked, undecided))
+        if online:
+            return wait._replace(action=Remedy(RemedyKind.ACCEPT, online))
+        if wait.action is None:
+            return wait
+        offline = self._view.list_names(undecided)
+        if offline:
+            return wait._replace(action=Remedy(RemedyKind.START_DAEMON, offline), offline=offline)
+        identity = self._ledger.context.membership.identity
+        inviters = [] if identity.may_invite else [identity.certificate.invited_by]
+        return wait._replace(action=Remedy(RemedyKind.INVITE, self._view.list_names(inviters)))
+
+    def _list_undecided(self) -> set[PeerId]:
+        """Return the members that are not known to have accepted, declined or left the task."""
+        participants = self._view.list_participants(self._participation.task_id)
+        return self._view.neighbours.keys() - {
+            *self._offers,
+            *self._participation.excused,
+            *participants,
+        }
+
+    def find_alternative(
+        self, wait: Wait | None, versions: MemberVersions, now: float
+    ) -> Wait | None:
+        """Return the revision with which the present devices can go on, or why there is none."""
+        task = self._participation.task
+        online = self._ledger.graph.online
+        if wait is None or wait.cluster is not None or self._maintainer not in online:
+            return None
+        n_present = sum(
+            offer.status in ACTIVE for peer, offer in self._offers.items() if peer in online
+        )
+        is_short = wait.cause in _SHORTAGES and n_present < task.thresholds.min_peers
+        if not (is_short or wait.cause == WaitCause.REVOKED_AFTER_WAIVER):
+            return None
+        # Nobody is advised to give up protection while a device is deciding or restarting.
+        asked_at = max([task.created, *map(versions.get_first_meeting, self._list_undecided())])
+        kind = wait.action and wait.action.kind
+        is_deciding = kind in (RemedyKind.ACCEPT, RemedyKind.RESUME) and now < asked_at + ANSWER_S
+        is_restarting = self._ledger.absences.awaited - self._ledger.absences.revoked
+        if is_deciding or is_restarting or n_present < MIN_OPEN_PEERS:
+            return None
+        alternative = Wait(WaitCause.FEWER_DEVICES, offline=wait.offline, n_devices=n_present)
+        if is_short and n_present >= task.quorum * (task.clusters or 1):
+            action = Remedy(
+                RemedyKind.LOWER_MINIMUM, self.name_maintainer(), values=[str(n_present)]
+            )
+            return alternative._replace(action=action, is_kept=True)
+        obstacle = find_gossip_obstacle(task)
+        if obstacle is not None:
+            return Wait(WaitCause.NO_GOSSIP, detail=obstacle)
+        return alternative._replace(
+            action=Remedy(RemedyKind.REVISE_TO_OPEN, self.name_maintainer())
+        )

@@ -1,0 +1,36 @@
+"""The labels in a running task's file that are none of its classes. Their rows are skipped."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from ..text.formatting import format_list, plural
+from ..text.user_messages import UserMessage, add_hint
+
+
+class UnknownLabel(Struct, frozen=True):
+    """A label of the column `target`. `meaning` is the class that it seems to misspell, if any."""
+
+    target: str
+    text: str
+    n_rows: int
+    meaning: str | None = None
+
+
+def describe_unknown_labels(labels: Sequence[UnknownLabel], task_name: str) -> UserMessage:
+    """Count the skipped rows, and name the less likely of the two repairs."""
+    rows = plural(sum(label.n_rows for label in labels), "row is", "rows are")
+    texts = format_list([repr(label.text) for label in labels])
+    statement = f"{rows} skipped, because the task has no class {texts}."
+    guesses = [f"{label.text!r} may mean {label.meaning!r}" for label in labels if label.meaning]
+    if guesses:
+        return add_hint(
+            f"{statement} {format_list(guesses)}.",
+            "For a class of its own, accept the task again with --propose.",
+        )
+    entry = f"{labels[0].target}:{labels[0].text}=CLASS"
+    command = shlex.join(["chinwag", "data", "map", task_name, entry])
+    return add_hint(statement, f"If that is another name for one of its classes: {command}")

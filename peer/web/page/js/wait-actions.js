@@ -1,0 +1,42 @@
+// The controls with which an owner takes a wait's action in place. The daemon chooses the action.
+
+import { actionButton } from "./action-button.js";
+import { accept, post } from "./api.js";
+import { renderPathForm } from "./followed-file.js";
+import { h } from "./dom.js";
+import { findDatasetOf, findMappingOf, getCard } from "./state.js";
+import { renderAction, setsOption } from "./waits.js";
+
+const renderButton = (label, done, act) => h("div", { class: "acts" }, actionButton(label, done, act, { class: "button plain" }));
+
+const renderLink = (label, href) => h("p", {}, h("a", { href }, label));
+
+async function proposeClasses(task) {
+	const { classes, categories } = await post(`/tasks/${task.id}/compare`, { is_forced: true });
+	// The categories of inputs were not shown to the owner, so only those of further targets are sent.
+	const targets = Object.entries(categories).filter(([name]) => getCard(task).extra_targets?.includes(name));
+	await post(`/tasks/${task.id}/propose`, { classes, categories: Object.fromEntries(targets) });
+}
+
+function addMapping(task, values) {
+	const entries = values.map((text) => [text.slice(0, text.lastIndexOf("=")), text.slice(text.lastIndexOf("=") + 1)]);
+	return accept(task.id, { map: { ...findMappingOf(task.id), ...Object.fromEntries(entries) } });
+}
+
+const CONTROLS = {
+	"start-without": (task) => renderButton("Start without them", "The task no longer waits.", () => post(`/tasks/${task.id}/start`)),
+	"take-over": (task) => renderButton("Take over", "This device has taken over the task.", () => post(`/tasks/${task.id}/take-over`)),
+	"propose-classes": (task) => [h("p", {}, "Every member sees the names of added classes."), renderButton("Add the classes", "The classes were added.", () => proposeClasses(task))],
+	"map-labels": (task, { values }) => renderButton("Correct the spelling", "The rows are used now.", () => addMapping(task, values)),
+	"revise-to-open": (task) => renderLink("Go on by gossip", `#/sharing/gossip/${task.id}`),
+	"raise-budget": () => renderLink("See your privacy budgets", "#/studies"),
+	revoke: (task, { values }) => renderLink(`Remove ${values[0]} under Devices`, "#/devices"),
+};
+
+/** Render the control of an action that is taken on this device, or else the instruction for it. */
+export function renderTaskAction(task, action) {
+	if (action.place) return renderAction(action);
+	const dataset = findDatasetOf(task.id);
+	if (dataset && setsOption(action, "replace")) return renderPathForm(dataset, { id: `path-${task.id}`, label: "If the file has moved, give its new path on this device" });
+	return CONTROLS[action.kind]?.(task, action) ?? renderAction(action);
+}
