@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from protocol.light_dataclasses import dataclass
 
 from .suspect_cells import SuspectCell
+from .unknown_labels import UnknownLabel
 
 MAX_VALUE: Final = 1e50
 """Maximum magnitude of a value. The network-wide sum of squares of larger values could overflow
@@ -69,6 +70,7 @@ class Rows:
     """A sort key (n,) that follows time and is equal for the rows of one subject. Without it, the
     rows' own order stands for time.
     """
+    unknown_labels: tuple[UnknownLabel, ...] = ()
 
     def __len__(self) -> int:
         return len(self.X)
