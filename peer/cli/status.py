@@ -11,6 +11,7 @@ import click
 
 from ..client import routes
 from ..client.responses import unwrap_response
+from ..home.phone_files import read_phone_port
 from ..local_api.api_client import Control
 from ..terminal.output import CommandOutput, format_time, get_output, truncate_text
 from ..terminal.status_blocks import format_block, format_commands
@@ -183,6 +184,8 @@ def _format_status(out: CommandOutput, response: Status, now: float) -> list[str
         lines.append(
             f"  {out.bad('sharing is paused')} since {format_time(since, now)}: nothing derived from this device's rows leaves it"
         )
+    if (phone_port := read_phone_port(out.home)) is not None:
+        lines.append(f"  access from phones is on, at port {phone_port}")
     lines += [f"  broker {format_relay(out, relay)}" for relay in response.relays or []]
     explained = {task.why for task in response.tasks}
     for lost in response.lost_forwarders or []:

@@ -148,11 +148,11 @@ class TrainerJobs:
             task = TaskId(bytes.fromhex(status["id"]))
             size = self._watch.describe_size(task)
             ledger = self._node.ledger
-            can_share = ledger.find_approval(task) is not None
+            approval = ledger.find_approval(task)
             entries = {
                 "unread": self._node.pacer.describe(task, now),
                 "source_size": size,
-                "classes": describe_classes(ledger.context.table, task, can_share=can_share),
+                "classes": describe_classes(ledger.context.table, task, approval),
             }
             is_learning = (
                 status["state"] in ("running", "blocked", "failed") and "forecast" not in status

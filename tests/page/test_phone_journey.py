@@ -231,3 +231,7 @@ def test_new_link_logs_in_an_open_tab(group, phone):
     with phone.page.expect_response("**/session") as login:
         phone.page.evaluate("link => { location.href = link }", link)
     assert login.value.ok
+
+
+def test_status_says_that_access_is_on(group, phone):
+    assert "access from phones is on" in group[0].chinwag("status").out

@@ -79,7 +79,8 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
         for request in requests:
             out.next(request.next)
         for request in optional:
-            out.next(request.next, "to share its waiting rows now")
+            if not match_entries(requests, request.id):
+                out.next(request.next, "to share its waiting rows now")
         for _, other in others:
             out.next(other.command)
         return

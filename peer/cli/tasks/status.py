@@ -106,10 +106,7 @@ def describe_waiting_classes(
 
 def _describe_sharing(classes: ClassCoverage) -> str:
     rows = plural(classes.fewest_waiting or 0, "example")
-    return (
-        f"you can share them now; the others would see as few as {rows} as one sum, and more "
-        "examples hide each one better"
-    )
+    return f"you can share them now; the others would see {rows} of one class as one sum"
 
 
 def _describe_forecast(

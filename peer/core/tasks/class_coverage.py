@@ -9,6 +9,8 @@ import msgspec
 from ...learning.stats.sufficient_statistics import estimate_peer_count
 from ...learning.unsent_statistics import COUNT_TOLERANCE, Total, is_summed_classifier
 from ..events import TaskId
+from ..release_rule.exposure_text import count_smallest_group
+from ..release_rule.owner_approvals import PendingApproval
 from .latest_total import find_latest_total
 from .table import TaskTable
 
@@ -48,21 +50,27 @@ class ClassCoverage(TypedDict):
     fewest_waiting: int | None
 
 
-def describe_classes(table: TaskTable, task_id: TaskId, *, can_share: bool) -> ClassCoverage | None:
+def describe_classes(
+    table: TaskTable, task_id: TaskId, approval: PendingApproval | None
+) -> ClassCoverage | None:
     """Return the classes that a device has gained and those that wait, or None if it has no joint
-    classifier. `can_share` is True if the owner's approval would release waiting rows.
+    classifier. `approval` is the one with which the owner could release waiting rows, if any.
     """
     if _find_joint_total(table, task_id) is None:
         return None
     classes = list_classes(table, task_id, has_partners=True)
     waiting = [each for each in classes if each.state == "waiting"]
+    fewest = min((each.training_examples for each in waiting), default=None)
+    if waiting and approval is not None and approval.change is not None:
+        # The same approval releases the changes to all other classes.
+        fewest = count_smallest_group(approval.change)
     return {
         "known": sum(each.state in ("shared", "learned") for each in classes),
         "learned_from_others": [each.label for each in classes if each.state == "learned"],
         "waiting": [each.label for each in waiting],
         "can_personalize": is_summed_classifier(table.supported[task_id].task),
-        "can_share": can_share,
-        "fewest_waiting": min((each.training_examples for each in waiting), default=None),
+        "can_share": approval is not None,
+        "fewest_waiting": fewest,
     }
 
 

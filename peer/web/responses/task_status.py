@@ -184,8 +184,9 @@ class ClassCoverage(ResponseModel, frozen=True):
 
     This device has no row of the classes `learned_from_others`. The shared model has none yet of
     those that are `waiting`, but if `can_personalize` is true, the personalized model knows them.
-    If `can_share` is true, the owner's approval releases them. `fewest_waiting` counts the training
-    rows of the smallest waiting class, which the others would see as one sum.
+    If `can_share` is true, the owner's approval releases them. `fewest_waiting` is the smallest
+    group that this approval exposes, or else the number of training rows in the smallest waiting
+    class.
     """
 
     known: int

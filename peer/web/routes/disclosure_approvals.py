@@ -121,6 +121,9 @@ def routes(daemon: Daemon) -> list[Route]:
                 f"{len(matches)} approval requests match {reference[:64]!r}.", "chinwag approve"
             )
         [approval] = matches
+        # An owner who is asked for a waiver may instead approve the form for their waiting rows.
+        optional = _match_approvals(_list_approvals(daemon, is_requested=False), approval.id)
+        approval = next((each for each in optional if each.exposes == params.exposes), approval)
         if params.per_site and approval.per_site is None:
             raise ControlError(
                 "Only a request for a waiver can be answered with the per-site policy.",
@@ -140,6 +143,9 @@ def routes(daemon: Daemon) -> list[Route]:
             await submit_command(
                 daemon, ExtensionCommand(daemon.node.ledger.name, PER_SITE, {"scope": scope})
             )
+        elif approval.kind == "correction" and approval not in matches:
+            command = ExtensionCommand(daemon.node.ledger.name, approval.kind, {"scope": scope})
+            await submit_command(daemon, command)
         else:
             await submit_command(daemon, Approve(scope))
         return approval
@@ -228,6 +234,9 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[OpenAp
         approval = report["approval"]
         if not is_requested:
             pending = ledger.find_approval(scope)
+            if approval is not None and approval["kind"] == "waiver":
+                pending = ledger.find_early_release(scope)
+                approval = None
             if approval is None and pending is not None:
                 approval = reporter.describe_request(scope, pending)
             else:

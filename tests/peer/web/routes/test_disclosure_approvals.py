@@ -146,3 +146,32 @@ def test_approval_waits_for_the_request_that_a_running_sum_has_withdrawn(monkeyp
         return await finding
 
     assert [request.name for request in asyncio.run(approve_during_sum())] == ["dose"]
+
+
+@pytest.mark.slow
+def test_owner_who_is_asked_for_a_waiver_releases_only_waiting_rows(tmp_path):
+    async def run_scenario():
+        async with run_network(tmp_path, "north", "south", "west") as daemons:
+            north = daemons[0]
+            plan = await post(north, "/tasks/plan", {"card": CARD})
+            await post(north, "/tasks", plan["card"])
+
+            async def use_rows(number, count):
+                source = str(tmp_path / f"site{number}.csv")
+                write_rows(source, number, count)
+                await until(daemons[number], lambda status: bool(status["tasks"]))
+                await post(daemons[number], "/tasks/dose/accept", {"source": source, "holdout": 0})
+
+            for number in range(3):
+                await use_rows(number, 50)
+            await wait_for_rows(north, 150)
+            await use_rows(0, 54)
+            await until(north, lambda response: bool(response["optional"]), "/approvals")
+            await use_rows(2, 22)
+            assert (await wait_for_request(north))["kind"] == "waiver"
+            [offer] = (await get(north, "/approvals"))["optional"]
+            await post(north, "/approvals/dose", {"exposes": offer["exposes"]})
+            await wait_for_rows(north, 154)
+            assert (await wait_for_request(north))["kind"] == "waiver"
+
+    asyncio.run(run_scenario())
