@@ -68,6 +68,7 @@ EVENT_TEMPLATES: Final[Mapping[str, str]] = {
     "questions.changed": "the list of declined tasks changed",
     "standing.changed": "the standing consent for {name} has changed",
     "standing.accepted": "{task} from {author} was accepted under your standing consent for {dataset}",
+    "model.compared": "{task}: the auto model would be clearly better; see chinwag status",
     "standing.reviewed": "requests that no standing consent covers: {waiting}",
     "task.left": "this device has left {task}",
     "grant.changed": "the terms for {task} have changed",

@@ -115,7 +115,15 @@ class TrainerJobs:
             self.served.delete_outdated(accepted)
             for task in accepted:
                 if not self._open_lock.locked():  # The rows are about to be replaced.
-                    await self.served.refresh(task)
+                    await self._refresh_served_model(task)
+
+    async def _refresh_served_model(self, task: TaskId) -> None:
+        """Renew a stored model, and tell an open page if `auto` has become clearly better."""
+        before = self.served.get_file(task).read_index()
+        index = await self.served.refresh(task)
+        gain = None if index is None else index.gain
+        if gain is not None and gain.is_clear and (before is None or before.gain != gain):
+            self._publish("model.compared", {"task": self.find_name(task)})
 
     async def poll(self, tasks: list[dict[str, Any]], enqueue: Callable[[Event], None]) -> None:
         """Report the changed files of the accepted `tasks`, and refresh their forecasts."""

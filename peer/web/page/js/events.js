@@ -18,6 +18,7 @@ export const EVENT_EFFECTS = {
 	"identity.revoked": "reload",
 	"invites.closed": "reload",
 	"member.joined": "reload",
+	"model.compared": "reload",
 	"network.joined": "reload",
 	"peer.connected": "reload",
 	"peer.disconnected": "reload",
