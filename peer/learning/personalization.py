@@ -194,9 +194,13 @@ class _CorrectionFitter:
         self._shared, self._is_corrected = shared, is_corrected
         features = extract_features(shared, rows.X)
         self._mean = features.mean(axis=0)
-        centred = features - self._mean
-        self._basis = _compute_basis(centred, np.ptp(features, axis=0))
-        design = np.column_stack([np.ones(len(rows)), centred @ self._basis])
+        extent = np.ptp(features, axis=0)
+        # Each step replaces the last, because a copy of a long table takes much memory.
+        features = features - self._mean
+        self._basis = _compute_basis(features, extent)
+        features = features @ self._basis
+        design = np.column_stack([np.ones(len(rows)), features])
+        del features
         self._problem = build_problem(shared, rows, design, self._is_corrected)
         self._warm_starts: dict[tuple[int | None, int], Floats] = {}
 
