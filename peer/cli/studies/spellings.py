@@ -77,7 +77,7 @@ def suggest_mapping(out: CommandOutput, unmatched: Sequence[UnmatchedValue]) -> 
 
 def advise_recoding(study: str) -> str:
     """Return the advice for spellings that are noticed after a batched study has read the rows."""
-    definition = "recode(COLUMN, ('THEIRS', 'YOURS') = 'THEIRS', else = COLUMN)"
+    definition = "recode(COLUMN, ('A', 'YOUR_A') = 'A', ('B', 'YOUR_B') = 'B')"
     return (
         "The study has read these rows already. With another mapping, its next refresh needs new rows on several sites, or permanent waivers. "
         f'The analyst can merge spellings without either: chinwag study define NAME "{definition}" --study {shlex.quote(study)}'

@@ -245,7 +245,7 @@ def test_sleeping_device_that_an_update_has_omitted_waits_for_new_rows_unless_it
     world.wake(d)
     world.run()
     assert (rows(d, task), requests(world, task)) == (75, {})
-    assert block(d, task) == ("new-rows", "")
+    assert block(d, task) == ("new-rows", "abcd")
     approve(world, task, d)
     assert rows(d, task) == 95
 
