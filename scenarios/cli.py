@@ -4,6 +4,7 @@ fast.
 
 from __future__ import annotations
 
+import itertools
 import os
 import shlex
 from collections.abc import Sequence
@@ -159,7 +160,7 @@ def run(
             )
     failures = [result for result in run_results.cells if result.faults_found]
     for result in failures:
-        _print_failures(out, result, folder)
+        _print_failures(out, result, what, folder)
     out.print_info(f"report: {folder / 'report.html'}")
     out.next(f"chinwag scenario compare {shlex.quote(str(folder))}")
     return 1 if failures else None
@@ -279,6 +280,11 @@ def replay(what: str, seed: int | None, cell: str | None, last: int) -> int | No
     out = get_output()
     _announce_code(out, load_source(what))
     rerun = replay_cell(what, seed, cell)
+    if rerun.stored_on != "sim":
+        out.note(
+            "The stored run used real daemons, but replay only simulates. "
+            f"Use `scenario run` with --on {rerun.stored_on} to repeat it."
+        )
     result = rerun.result
     last_events = rerun.events[-last:] if last else []
     if out.is_json:
@@ -352,7 +358,7 @@ def _print_comparison(
             out.note(note)
 
 
-def _print_failures(out: CommandOutput, result: CellResult, folder: Path) -> None:
+def _print_failures(out: CommandOutput, result: CellResult, source: str, folder: Path) -> None:
     """Print the failed checks, the events before the first invariant violation, and the command
     that reproduces the run.
     """
@@ -363,9 +369,14 @@ def _print_failures(out: CommandOutput, result: CellResult, folder: Path) -> Non
     for violation in result.violations[:1]:
         for event in violation["events"]:
             out.note(format_event(event, result))
-    out.note(
-        f"  to reproduce: chinwag scenario replay {shlex.quote(str(folder))} --cell {shlex.quote(result.cell)} --seed {result.seed}"
-    )
+    if result.on == "sim":
+        words = ["replay", str(folder), "--cell", result.cell]
+    else:
+        # `replay` only simulates, and `run` refuses a folder that holds results.
+        folders = (folder / f"rerun-{result.seed}-{number}" for number in itertools.count(1))
+        unused = next(path for path in folders if not path.exists())
+        words = ["run", source, "--on", result.on, "--out", str(unused)]
+    out.note(f"  to reproduce: chinwag scenario {shlex.join(words)} --seed {result.seed}")
 
 
 def _limit_blas_threads() -> None:

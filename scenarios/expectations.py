@@ -39,13 +39,22 @@ def check(cell: Cell, result: CellResult) -> dict[str, str]:
     mean accuracy.
 
     Return a mapping from each applicable assertion's description to "holds" or a failure message.
+    A repeated description gets a number, so that no verdict replaces another.
     """
     applicable = [
         f
         for f in cell.findings
         if all(cell.get_setting(key) == value for key, value in f.when.items())
     ]
-    return {expectation.says: _evaluate(expectation, cell, result) for expectation in applicable}
+    verdicts: dict[str, str] = {}
+    for expectation in applicable:
+        description = expectation.says
+        number = 1
+        while description in verdicts:
+            number += 1
+            description = f"{expectation.says} ({number})"
+        verdicts[description] = _evaluate(expectation, cell, result)
+    return verdicts
 
 
 def _evaluate(expectation: Expectation, cell: Cell, result: CellResult) -> str:
@@ -114,7 +123,8 @@ def select_samples(expectation: Expectation, cell: Cell, result: CellResult) -> 
     count that it names, or else at the end.
     """
     count = len(result.peers)
-    member = assign_peer_roles(cell, count)
+    join_times = result.join_times
+    member = assign_peer_roles(cell, count, join_times)
     selected = member[expectation.peers] if expectation.peers in member else frozenset(range(count))
     latest: dict[int, Sample] = {}
     is_done: set[int] = set()
@@ -133,18 +143,13 @@ def select_samples(expectation: Expectation, cell: Cell, result: CellResult) -> 
     samples = [latest[peer] for peer in sorted(latest)]
     if expectation.peers != "present":
         return samples
-    return [sample for sample in samples if _is_online(sample, cell, result, member["late"])]
+    return [sample for sample in samples if _is_online(sample, result, join_times)]
 
 
-def _is_online(sample: Sample, cell: Cell, result: CellResult, late: frozenset[int]) -> bool:
+def _is_online(sample: Sample, result: CellResult, join_times: dict[int, float]) -> bool:
     """Return True if the peer had joined and was online at the time of the sample."""
     at, peer, *_ = sample
-    if any(
-        fault.kind == "join" and peer in (fault.peers or ()) and at < fault.at_s
-        for fault in cell.faults
-    ):
-        return False
-    if peer in late and at < cell.peers.late_at_s:
+    if at < join_times.get(peer, 0.0):
         return False
     off = (
         fault

@@ -25,6 +25,8 @@ class Replay:
     result: CellResult
     events: list[TraceEvent]
     is_same: bool | None
+    stored_on: str = "sim"
+    """The backend of the saved run. The rerun itself is always simulated."""
 
 
 def load_source(source: str) -> ScenarioFile:
@@ -48,11 +50,14 @@ def replay_cell(source: str, seed: int | None, name: str | None) -> Replay:
     seed = scenario.seeds[0] if seed is None else seed
     result, trace = runner.run_cell(cell, seed)
     is_same = None
+    stored_on = "sim"
     if is_folder and (stored := results.read_cell_files(folder, result.key)) is not None:
         old = results.load_cell(folder, result.key)
         if old is None or old.on == "sim":  # Runs on real daemons are not deterministic.
             is_same = stored == results.cell_files(result, trace)
-    return Replay(result, results.unpack_trace(trace), is_same)
+        else:
+            stored_on = old.on
+    return Replay(result, results.unpack_trace(trace), is_same, stored_on)
 
 
 def format_event(event: TraceEvent, result: CellResult) -> str:

@@ -23,7 +23,7 @@ from .array_datasets import read_examples
 from .array_sources import is_array_source
 from .cells import Cell, ScenarioError, ScenarioFile
 from .datasets import SYNTHETIC_SOURCE
-from .results import CellResult, Results, is_failure
+from .results import CellResult, Results
 from .scenario import DEFAULT_PEERS, expand_cells, partition_dataset
 from .settings import OWN_GOSSIP, SETTING_DEPENDENCIES, Data, Protocol
 from .sim.simulator import LARGE_NETWORK_PEERS
@@ -336,19 +336,6 @@ def _has_default_partition(cell: Cell, seed: int, key: str) -> bool:
 def _warn_of_run(cell: Cell, result: CellResult) -> Iterator[str]:
     """Yield warnings about an experiment that did not go as its author probably intended."""
     if not cell.has_user_code:
-        has_default_task = (
-            cell.protocol.absent == "auto"
-            and cell.protocol.privacy == "open"
-            and cell.churn.kind == "none"
-        )
-        has_failed = any(map(is_failure, result.findings.values()))
-        if (
-            has_failed
-            and has_default_task
-            and not _is_undisturbed(cell)
-            and not _cannot_keep_absent_peers(cell)
-        ):
-            yield 'This task keeps the rows of absent peers. If the expectations assume otherwise, set [protocol] absent = "forgotten".'
         return
     rounds = cell.algorithm.rounds
     end = result.samples[-1][0]

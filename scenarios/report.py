@@ -136,8 +136,11 @@ def _count_verdicts(verdicts: Sequence[str]) -> tuple[str, str]:
     passed = sum(v == HOLDS for v in verdicts)
     if not verdicts:
         return "–", ""
-    has_failure = any(map(is_failure, verdicts))
-    return f"{passed} of {len(verdicts)} hold", "attention" if has_failure else ""
+    failed = sum(map(is_failure, verdicts))
+    summary = f"{passed} of {passed + failed} hold"
+    if unobserved := len(verdicts) - passed - failed:
+        summary += f", {unobserved} not observed"
+    return summary, "attention" if failed else ""
 
 
 def _render_tile(name: str, value: str, kind: str = "") -> str:
@@ -562,11 +565,14 @@ def _render_peer_table(result: CellResult) -> str:
 
 def _group_by_peer(result: CellResult) -> list[list[Sample]]:
     """Return one time series of measurements per peer from an experiment's result, omitting
-    Byzantine peers.
+    Byzantine peers and the time before a late peer has started.
     """
     grouped: list[list[Sample]] = [[] for _ in result.peers]
+    join_times = result.join_times
     for sample in result.samples:
-        grouped[sample[1]].append(sample)
+        at, peer, *_ = sample
+        if at > join_times.get(peer, -math.inf):
+            grouped[peer].append(sample)
     return [
         samples
         for samples, peer in zip(grouped, result.peers, strict=True)
@@ -579,11 +585,14 @@ def _scores_at(run: Sequence[Sequence[Sample]], column: int, stop: float) -> lis
     had not passed `stop`.
 
     `column` is the index of that measure in a sample. A peer without a model scores 0. The list is
-    empty if no peer has a model, or if one was first sampled after it had passed `stop`.
+    empty if no peer has a model, or if one was first sampled after it had passed `stop`. If the
+    measure is time, such a peer has not started yet and is left out.
     """
     scores = []
     for samples in run:
         n_earlier = bisect_right(samples, stop, key=lambda s: s[column] or 0)
+        if n_earlier == 0 and column == 0:
+            continue
         if n_earlier == 0:
             return []
         scores.append(samples[n_earlier - 1][4])

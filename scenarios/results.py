@@ -173,7 +173,9 @@ class CellResult(msgspec.Struct, frozen=True):
     simulator measures it.
     """
     notes: tuple[str, ...] = ()
-    """The baselines that were left out, and the ways in which the peers differ from daemons."""
+    """The baselines that were left out, and the ways in which the run differs from its script
+    or from daemons.
+    """
 
     @property
     def key(self) -> tuple[str, int]:
@@ -203,13 +205,19 @@ class CellResult(msgspec.Struct, frozen=True):
         return [peer for k, peer in enumerate(self.peers) if k in measured and peer.liar is None]
 
     @property
+    def join_times(self) -> dict[int, float]:
+        """Return the time at which each late peer joined, keyed by its index."""
+        joins = [fault for fault in self.faults if fault["kind"] == "join"]
+        return {peer: join["at"] for join in joins for peer in join["peers"]}
+
+    @property
     def faults_found(self) -> dict[str, str]:
         """Return the failure message of every violated invariant and unmet expectation, keyed by
         name.
         """
         return {
             name: verdict
-            for name, verdict in {**self.verdicts, **self.findings}.items()
+            for name, verdict in (*self.verdicts.items(), *self.findings.items())
             if is_failure(verdict)
         }
 

@@ -284,7 +284,7 @@ def _run_any_kind(
         courses=dict(baseline_results.courses),
         verdicts=dict(outcome.verdicts),
         findings={},
-        faults=tuple(results.serialize_fault(fault) for fault in world.faults),
+        faults=_list_faults(world, outcome),
         talked=count_pair_exchanges(
             outcome.trace, [plan.name for plan in world.peers], outcome.seconds
         ),
@@ -292,9 +292,33 @@ def _run_any_kind(
         coverage=outcome.coverage,
         violations=tuple(_serialize_violation(violation) for violation in outcome.violations),
         samples=tuple((s.at, s.peer, s.exchanges, s.bytes_sent, s.score) for s in outcome.samples),
-        notes=(*_describe_reduced_view(cell, world, on), *baseline_results.notes),
+        notes=(
+            *_describe_reduced_view(cell, world, on),
+            *_describe_joins(world, outcome, seed),
+            *baseline_results.notes,
+        ),
     )
     return result, outcome.trace
+
+
+def _list_faults(world: World, outcome: Outcome) -> tuple[results.FaultRecord, ...]:
+    """Return the injected faults and the joins of all late peers, in the order of their times."""
+    joiners: dict[float, list[int]] = {}
+    for number, plan in enumerate(world.peers):
+        if plan.joins_at > 0:
+            joined_at = outcome.join_times.get(number, plan.joins_at)
+            joiners.setdefault(joined_at, []).append(number)
+    faults = [results.serialize_fault(fault) for fault in world.faults]
+    for at, peers in joiners.items():
+        faults.append(results.FaultRecord(at=at, until=None, kind="join", peers=peers, value=None))
+    return tuple(sorted(faults, key=lambda fault: fault["at"]))
+
+
+def _describe_joins(world: World, outcome: Outcome, seed: int) -> Iterator[str]:
+    """Yield a note for each late daemon, which may need much time to start on a busy machine."""
+    for number, at in sorted(outcome.join_times.items()):
+        plan = world.peers[number]
+        yield f"With seed {seed}, {plan.name} was due at {plan.joins_at:g} s and joined at {at:.1f} s."
 
 
 def count_pair_exchanges(

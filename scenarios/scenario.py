@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import itertools
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -514,14 +514,17 @@ def _build_edges(cell: Cell, count: int, seed: int) -> topology.Pairs | None:
         raise ScenarioError(f"[peers] {error}.") from None
 
 
-def assign_peer_roles(cell: Cell, count: int) -> dict[str, frozenset[int]]:
+def assign_peer_roles(
+    cell: Cell, count: int, joiners: Iterable[int] = ()
+) -> dict[str, frozenset[int]]:
     """Return the indices of the late, slow and Byzantine ("liars") peers, and of all remaining
-    peers ("others").
+    peers ("others"). The `joiners` are late too, whether or not `[peers] late` selects them.
     """
     last = {
         name: frozenset(range(count - round(share * count), count))
         for name, share in (("late", cell.peers.late), ("slow", cell.peers.slow))
     }
+    last["late"] = last["late"].union(joiners)
     byzantine = round(cell.attack.share * count) if cell.attack.kind != "none" else 0
     roles = {**last, "liars": frozenset(range(byzantine))}
     return {**roles, "others": frozenset(range(count)).difference(*roles.values())}

@@ -222,3 +222,5 @@ class Outcome:
     """A time series of (time, share of the devices, share of their rows) in the model, averaged
     over the running peers.
     """
+    join_times: dict[int, float] = field(default_factory=dict)
+    """The time at which each late daemon had joined the task. Simulated peers join on schedule."""

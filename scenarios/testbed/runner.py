@@ -69,7 +69,8 @@ def run_live(world: World, seed: int, on: Literal["processes", "lan"]) -> Outcom
     unsupported or the daemons fail to start.
     """
     if reason := find_unsupported_reason(world, on):
-        raise ControlError(reason, "rerun with --on sim", Exit.USAGE)
+        backend = "sim" if find_unsupported_reason(world, "lan") else "lan"
+        raise ControlError(reason, f"rerun with --on {backend}", Exit.USAGE)
     with (
         tempfile.TemporaryDirectory(prefix="chinwag-scenario-") as folder,
         _open_hosts(world, on) as (hosts, lan),
@@ -188,6 +189,7 @@ class _Testbed:
         so they accept the task then.
         """
         self._joined: set[int] = set()
+        self._join_times: dict[int, float] = {}
         self._died: list[str] = []
         self._isolated: list[frozenset[int]] = []
         """The groups of devices that are currently isolated by a partition or a link failure."""
@@ -280,7 +282,14 @@ class _Testbed:
             if is_failure(message)
         )
         return Outcome(
-            self.samples, trace, verdicts, peers, self.monitor.spread, self.ended, violations
+            self.samples,
+            trace,
+            verdicts,
+            peers,
+            self.monitor.spread,
+            self.ended,
+            violations,
+            join_times=self._join_times,
         )
 
     # Internals
@@ -361,6 +370,8 @@ class _Testbed:
         if self.world.peers[k].rows is not None:
             client.post(f"/tasks/{self.task}/accept", {}, READ_TIMEOUT_S)
         self._joined.add(k)
+        if self.world.peers[k].joins_at > 0:
+            self._join_times.setdefault(k, round(self._now(), 3))
 
     def _start(self, k: int) -> None:
         self._expected_up.add(k)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -13,6 +14,7 @@ import pytest
 
 import chinwag
 from peer.terminal.output import CommandOutput, GlobalOptions
+from scenarios import runner
 from scenarios.progress import Progress
 from scenarios.scenario import list_builtin_scenarios
 
@@ -235,3 +237,22 @@ def test_progress_estimates_remaining_time(capsys: pytest.CaptureFixture[str]) -
         progress.on_cell_finished(40.0, "second")
         assert progress.left_s == 0.0
     assert capsys.readouterr().err.splitlines() == [" 50 %  first  20 s left", "100 %  second"]
+
+
+def test_failure_on_daemons_is_reproduced_on_daemons(
+    run_cli: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run_world = runner._run_world
+    backends = []
+
+    def simulate(world: Any, seed: int, on: str) -> Any:
+        backends.append(on)
+        return run_world(world, seed, "sim")
+
+    monkeypatch.setattr(runner, "_run_world", simulate)
+    (tmp_path / "my file.toml").write_text(TINY.replace(', "gaussian-nb"', "") + FAILS)
+    _, _, err = run_cli("run", "my file.toml", "--on", "lan", "--seed", "7", "--out", "here")
+    offered = err.partition("to reproduce: chinwag scenario ")[2].splitlines()[0]
+    assert run_cli(*shlex.split(offered))[0] == 1
+    assert backends == ["lan", "lan"]
+    assert "only simulates" in run_cli("replay", "here", "--seed", "7")[2]

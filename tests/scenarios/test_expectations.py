@@ -6,6 +6,7 @@ import pytest
 
 from scenarios.expectations import check
 from scenarios.results import HOLDS, CellResult, PeerScore, Sample
+from scenarios.runner import run_cell
 from scenarios.scenario import expand_cells, parse
 
 SAMPLES: tuple[Sample, ...] = (
@@ -17,6 +18,7 @@ SAMPLES: tuple[Sample, ...] = (
 
 
 FAULTS = (
+    {"at": 2.5, "until": None, "kind": "join", "peers": [2], "value": None},
     {"at": 2.5, "until": None, "kind": "stop", "peers": [1], "value": None},
     {"at": 0.5, "until": 1.5, "kind": "crash", "peers": [1], "value": None},
 )
@@ -98,3 +100,35 @@ def test_expectation_applies_only_to_matching_cells() -> None:
     few, many = expand_cells(swept)
     assert check(few, result) == {}
     assert "no peer" in check(many, result)["s"]
+
+
+def run_scenario(text: str) -> CellResult:
+    head = "[scenario]\nbaselines = []\n[data]\nsource = 'synthetic'\nrows = 200\n[stop]\nseconds = 4\n"
+    [cell] = expand_cells(parse(f"{head}[peers]\ncount = 3\n{text}", "x"))
+    return run_cell(cell, 1)[0]
+
+
+def test_expectations_with_the_same_description_all_count() -> None:
+    finding = "[[finding]]\nsays = 's'\nmeasure = 'mean'\nat_least = {}\n"
+    result = run_scenario("".join(map(finding.format, (2, 2, 0))))
+    assert list(result.findings) == ["s", "s (2)", "s (3)"]
+    assert list(result.faults_found) == ["s", "s (2)"]
+
+
+@pytest.mark.parametrize(
+    "joiner",
+    [
+        "late = 0.3\nlate_at_s = 3\n",
+        "[[fault]]\nkind = 'join'\nat_s = 3\npeers = [1]\n",
+        "[[fault]]\nkind = 'join'\nat_s = 3\nshare = 0.3\n",
+    ],
+)
+def test_every_way_to_join_makes_a_peer_late(joiner: str) -> None:
+    bounds = {"late": "at_most = 0", "others": "at_least = 0.01", "present": "at_least = 0.01"}
+    findings = [
+        f"[[finding]]\nsays = '{peers}'\npeers = '{peers}'\nmeasure = 'worst'\nat_s = 2\n{bound}\n"
+        for peers, bound in bounds.items()
+    ]
+    result = run_scenario(joiner + "".join(findings))
+    assert result.findings == dict.fromkeys(bounds, HOLDS)
+    assert list(result.join_times.values()) == [3]

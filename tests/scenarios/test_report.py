@@ -128,7 +128,7 @@ def test_unobserved_invariant_is_neither_pass_nor_failure() -> None:
     found = page(unseen)
     assert "not observed in 1 of 1" in found
     assert "8, seed 1: not observed: nobody looked" in found
-    assert "1 of 2 hold" in found
+    assert "1 of 1 hold, 1 not observed" in found
     assert "✗" not in found
 
 
@@ -203,3 +203,15 @@ def test_curve_never_shows_a_later_score() -> None:
     assert report._scores_at([samples], 2, 8) == []
     assert report._scores_at([samples], 2, 10) == [0.25]
     assert report._scores_at([samples], 2, 14) == [0.39]
+
+
+def test_score_over_time_leaves_out_peers_that_have_not_started() -> None:
+    samples = ((1.0, 0, 1, 9, 0.8), (1.0, 1, 0, 0, None), (2.0, 0, 2, 9, 0.8), (2.0, 1, 0, 0, None))
+    join = {"at": 1.5, "until": None, "kind": "join", "peers": [1], "value": None}
+    mean, *_ = report._build_time_curves([result(peers=2, samples=samples, faults=(join,))])
+    assert [point[:2] for point in mean.points] == [(1.0, 0.8), (2.0, 0.4)]
+
+
+def test_expectation_named_like_an_invariant_does_not_hide_its_failure() -> None:
+    cell = result(verdicts={"finite": "NaN"}, findings={"finite": "holds"})
+    assert cell.faults_found == {"finite": "NaN"}
