@@ -17,6 +17,7 @@ from .disclosure.noise_notes import restore_note
 from .interval_precision import extend_precision, format_inference
 from .labels import Labels
 from .queries.query_results import (
+    EVENTS,
     HIDDEN,
     MISSING_VALUES,
     OVERALL,
@@ -389,6 +390,15 @@ def _describe_missing(answer: Answer) -> str:
     return ", ".join(parts)
 
 
+def _count_suppressed(answer: Answer) -> int:
+    """Count the suppressed cells of the main table and of a regression's event counts."""
+    events = answer.get_section(EVENTS)
+    if events is None:
+        return answer.suppressed
+    cells = [cell for row in events.table for cell in row[events.keys :]]
+    return answer.suppressed + sum(isinstance(cell, str) for cell in cells)
+
+
 def list_footnotes(answer: Answer, share: float | None) -> list[str]:
     """Return the footnotes of a query result: the method, the device and row counts, missing and
     suppressed values, and other notes.
@@ -403,7 +413,7 @@ def list_footnotes(answer: Answer, share: float | None) -> list[str]:
         facts += [
             _describe_rows(answer),
             f"missing: {missing or 'none'}",
-            f"suppressed cells: {answer.suppressed or 'none'}",
+            f"suppressed cells: {_count_suppressed(answer) or 'none'}",
         ]
     if share is not None:
         facts.append(
