@@ -35,6 +35,9 @@ if TYPE_CHECKING:
 LEVEL_NAMES: Final = ("member", "open", "secure", "training")
 EXTENSIONS: Final = "extensions"
 
+PROGRESS_INTERVAL_S: Final = 15.0
+"""The least time between two lines of progress, which keeps the log of a full check short."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class CheckOptions(SharedOptions):
@@ -212,6 +215,7 @@ def _run_stage(
 
     out.print_info(f"{stage}: running {plural(len(cases), 'case')}")
     began = time.monotonic()
+    reported_at = began
     outcomes = []
     with closing(run.run(cases)) as results:
         for outcome in results:
@@ -224,6 +228,9 @@ def _run_stage(
                 or outcome.case.role is Role.PARTICIPANT
             ):
                 print_outcome(out, outcome)
+            if time.monotonic() - reported_at >= PROGRESS_INTERVAL_S:
+                reported_at = time.monotonic()
+                out.print_info(f"{stage}: {len(outcomes)} of {len(cases)} cases finished")
             if is_failure and options.stops_early:
                 break
     passed = sum(outcome.is_passed for outcome in outcomes)
