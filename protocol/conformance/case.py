@@ -94,6 +94,8 @@ class Case:
     """
     is_optional: bool = False
     """True if no conformance level requires the case, although one requires its clause."""
+    needs_training: bool = False
+    """True if the case applies a rule of an earlier level to the parts of a trained model."""
 
     @property
     def key(self) -> Key:
@@ -127,6 +129,7 @@ def case(
     is_early: bool = False,
     is_last: bool = False,
     is_optional: bool = False,
+    needs_training: bool = False,
 ) -> Callable[[Script], Script]:
     """Return a decorator that registers a function as a conformance test of a specification
     clause.
@@ -147,6 +150,7 @@ def case(
                 is_early,
                 is_last,
                 is_optional,
+                needs_training,
             )
         )
         return run

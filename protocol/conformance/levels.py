@@ -123,6 +123,8 @@ def find_level(case: Case) -> ConformanceLevel | None:
     """Return the first level that requires a case, or None if it tests an extension."""
     if case.id in EXCEPTIONS:
         return EXCEPTIONS[case.id]
+    if case.needs_training:
+        return TRAINING
     needs_inviter = case.profile == "join" and case.role is Role.LISTENER
     if case.is_optional or needs_inviter:
         return None

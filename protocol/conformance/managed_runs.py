@@ -39,7 +39,7 @@ CROWDED_SECTIONS: Final = ("5.9", "5.10", "5.11")
 def split_into_batches(cases: Iterable[Case]) -> list[list[Case]]:
     """Group the cases that can share a target. Those that run beside daemons come last."""
     batches: dict[tuple[Role, str], list[Case]] = {}
-    for case in sorted(cases, key=lambda case: list(Role).index(case.role)):
+    for case in sorted(cases, key=lambda case: (list(Role).index(case.role), case.needs_training)):
         batches.setdefault((case.role, _name_batch(case)), []).append(case)
     return list(batches.values())
 
@@ -49,6 +49,10 @@ def _name_batch(case: Case) -> str:
         return case.id  # A program joins only once.
     if case.role is not Role.LISTENER:
         return ""
+    if case.needs_training:
+        return (
+            "trained parts"  # These rely on the arithmetic of training, so they follow its cases.
+        )
     if find_level(case) is TRAINING:
         return TRAINING.name  # These cases build on each other, so their order matters.
     section = case.clause.rpartition(".")[0]

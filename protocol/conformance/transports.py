@@ -223,24 +223,14 @@ class ListeningConnector:
         except OSError as error:
             raise Unclean(f"the TLS handshake failed: {describe_error(error)}") from None
 
-    def record_failed_dials(self, count: int) -> list[float]:
-        """Drop `count` connection attempts by the tested peer, and return their times in seconds to
-        measure its retry backoff.
-
-        Raises Unclean if it stops retrying.
-        """
-        found: list[float] = []
-        with self.listeners.pop(0) as listener:
-            listener.settimeout(self.patience_s)
-            for _ in range(count):
-                try:
-                    listener.accept()[0].close()
-                except TimeoutError:
-                    raise Unclean(
-                        f"the target dialled {len(found)} times and then not any more"
-                    ) from None
-                found.append(time.monotonic())
-        return found
+    def drop_dial(self, listener: socket.socket) -> float:
+        """Drop the next connection attempt and return its time. Raises Unclean if none comes."""
+        listener.settimeout(self.patience_s)
+        try:
+            listener.accept()[0].close()
+        except TimeoutError:
+            raise Unclean(f"the target did not dial for {self.patience_s:g} s") from None
+        return time.monotonic()
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,7 @@ from protocol.conformance.runner import select_cases
 
 from .mutants.javascript import JAVASCRIPT_MUTANTS
 from .mutants.javascript_mistakes import JAVASCRIPT_MISTAKES
+from .mutants.legal_variants import LEGAL_VARIANTS
 from .mutants.mechanical import list_changes
 from .mutants.table import MUTANTS
 
@@ -47,7 +48,9 @@ def test_mutant_names_are_unique():
 
 
 @pytest.mark.parametrize(
-    "mutants", [MUTANTS, JAVASCRIPT_MUTANTS + JAVASCRIPT_MISTAKES], ids=["Python", "JavaScript"]
+    "mutants",
+    [MUTANTS, JAVASCRIPT_MUTANTS + JAVASCRIPT_MISTAKES + LEGAL_VARIANTS],
+    ids=["Python", "JavaScript"],
 )
 def test_mutated_text_occurs_exactly_once(mutants):
     edits = [edit for mutant in mutants for edit in mutant.edits]

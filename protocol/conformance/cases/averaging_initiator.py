@@ -25,13 +25,13 @@ from protocol.messages import (
     Refuse,
     Resolve,
 )
-from protocol.tensors import Arrays, decode, encode
+from protocol.tensors import Arrays, Manifest, encode
 
 from ..case import case
 from ..fixtures import STATISTICS, Kit
 from ..peer_test_harness import Trial, Wire
 from ..verdicts import Failed
-from .exchange_fixtures import ROWS, check_arrays_close, mix_states
+from .exchange_fixtures import ROWS, check_arrays_close, decode_payload, mix_states
 
 EXCHANGE: Final = "exchange"
 
@@ -58,10 +58,13 @@ class AnsweredProposal:
     wire: Wire
     proposal: Propose
     ours: Arrays
+    manifest: Manifest = STATISTICS
+    encoding: str = "f64"
+    weight: int = 1
 
     @property
     def payload(self) -> bytes:
-        return encode(STATISTICS, self.ours, "f64", None)
+        return encode(self.manifest, self.ours, self.encoding, None)
 
     @property
     def commit_digest(self) -> bytes:
@@ -73,7 +76,7 @@ class AnsweredProposal:
     def accept(self, **changes: Any) -> None:
         fields = {
             "xid": self.proposal.xid,
-            "weight": 1,
+            "weight": self.weight,
             "size": len(self.payload),
             "digest": hashlib.sha256(self.payload).digest(),
         }
@@ -89,7 +92,7 @@ class AnsweredProposal:
         payload = self.wire.receive_payload(self.proposal.xid, self.proposal.size)
         if hashlib.sha256(payload).digest() != self.proposal.digest:
             raise Failed("the payload does not match the digest in PROPOSE")
-        return dict(decode(STATISTICS, payload, "f64"))
+        return decode_payload(self.manifest, payload, self.encoding)
 
     def run_until_commit(self) -> Arrays:
         """Accept the tested peer's averaging proposal, swap arrays and verify its commit request
@@ -287,6 +290,12 @@ def resolve_aborted(t: Trial) -> None:
     exchange = start_responding(t)
     theirs = exchange.run_until_commit()
     exchange.wire.link.close()
+    # Neither an unanswered question nor another peer's answer ends the doubt (SPEC 5.4.8).
+    exchange.await_resolve()
+    exchange.wire.link.close()
+    bystander = t.handshake()
+    bystander.send_messages(Done(xid=exchange.proposal.xid))
+    bystander.expect_alive()
     asked = exchange.await_resolve()
     exchange.wire.send_messages(Aborted(xid=asked.xid))
     check_arrays_close(peek_next_state(exchange), theirs, "after ABORTED in answer to RESOLVE")

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 import numpy as np
@@ -33,13 +34,42 @@ from .exchange_fixtures import ScriptedExchange, check_arrays_close, make_exchan
 
 EXCHANGE: Final = "exchange"
 
+PartScript = Callable[[Trial, ScriptedExchange], None]
+
+
+@dataclass(frozen=True, slots=True)
+class PartRule:
+    """A case that holds for every part. It gets an exchange that has not been proposed yet."""
+
+    clause: str
+    name: str
+    run: PartScript
+
+
+PART_RULES: Final[list[PartRule]] = []
+"""The cases that `trained_parts.py` repeats for `weights` and `drift`."""
+
+
+def part_case(clause: str, name: str) -> Callable[[PartScript], PartScript]:
+    """Return a decorator that registers a case for `statistics` and adds it to PART_RULES."""
+
+    def register(run: PartScript) -> PartScript:
+        add_case(clause, name, lambda t: run(t, make_exchange(t)), profile=EXCHANGE)
+        PART_RULES.append(PartRule(clause, name, run))
+        return run
+
+    return register
+
 
 def check_unchanged(exchange: ScriptedExchange, before: Arrays) -> None:
     check_arrays_close(exchange.peek_as_new_peer(), before, "the state must be unchanged")
 
 
-def check_epoch_refused(t: Trial, proposed: Epoch, current: Epoch) -> None:
-    refusal = make_exchange(t, epoch=proposed).expect_refusal("epoch")
+def check_epoch_refused(exchange: ScriptedExchange, proposed: Epoch) -> None:
+    current = exchange.epoch
+    other = exchange.connect_new_peer()
+    other.peek_state()  # A peer that is still training could refuse for that reason.
+    refusal = replace(other, epoch=proposed, xid=other.trial.kit.xid()).expect_refusal("epoch")
     if (refusal.epoch, refusal.starter) != (current.number, current.starter):
         raise Failed(f"the target reports that it is in epoch {refusal.epoch}")
 
@@ -71,7 +101,7 @@ def epoch_resets_state(t: Trial) -> None:
 def impossible_epoch(t: Trial) -> None:
     now = make_exchange(t)
     now.complete()
-    check_epoch_refused(t, Epoch(2**53, t.kit.founder.peer), now.epoch)
+    check_epoch_refused(now, Epoch(2**53, t.kit.founder.peer))
 
 
 @case("5.1.2", "epochs of the same number compare by their starters", profile=EXCHANGE)
@@ -87,11 +117,10 @@ def starters_compare(t: Trial) -> None:
 # Proposals.
 
 
-@case("5.2.7", "PROPOSE in a past epoch is refused with the current epoch", profile=EXCHANGE)
-def past_epoch(t: Trial) -> None:
-    now = make_exchange(t)
+@part_case("5.2.7", "PROPOSE in a past epoch is refused with the current epoch")
+def past_epoch(t: Trial, now: ScriptedExchange) -> None:
     now.complete()
-    check_epoch_refused(t, Epoch(now.epoch.number - 1, now.me.peer), now.epoch)
+    check_epoch_refused(now, Epoch(now.epoch.number - 1, now.me.peer))
 
 
 def _add_refused_case(what: str, reason: str, **changes: Any) -> None:
@@ -110,21 +139,17 @@ _add_refused_case("in another encoding", "encoding", encoding="f32")
 _add_refused_case("of a part that the task does not have", "schema", part="weights")
 
 
-@case("5.2.4", "PROPOSE with the xid of an exchange that was applied", profile=EXCHANGE)
-def xid_again(t: Trial) -> None:
-    exchange = make_exchange(t)
+@part_case("5.2.4", "PROPOSE with the xid of an exchange that was applied")
+def xid_again(t: Trial, exchange: ScriptedExchange) -> None:
     exchange.complete()
     exchange.wire.send_messages(exchange.proposal())
     exchange.wire.expect(Refuse, xid=exchange.xid)
 
 
-@case(
-    "5.1.1", "PROPOSE of the same subject by another peer, while one is under way", profile=EXCHANGE
-)
-def one_per_subject(t: Trial) -> None:
-    first = make_exchange(t)
+@part_case("5.1.1", "PROPOSE of the same subject by another peer, while one is under way")
+def one_per_subject(t: Trial, first: ScriptedExchange) -> None:
     first.propose()
-    make_exchange(t, epoch=first.epoch).expect_refusal("busy")
+    first.connect_new_peer().expect_refusal("busy")
 
 
 @case("5.1.1", "a second PROPOSE on the same connection", profile=EXCHANGE)
@@ -302,9 +327,8 @@ def two_in_a_row(t: Trial) -> None:
     check_arrays_close(second.peek_as_new_peer(), state, "after the second DONE")
 
 
-@case("5.4.4", "COMMIT with another digest", profile=EXCHANGE)
-def wrong_digest(t: Trial) -> None:
-    exchange = make_exchange(t)
+@part_case("5.4.4", "COMMIT with another digest")
+def wrong_digest(t: Trial, exchange: ScriptedExchange) -> None:
     theirs, _ = exchange.swap()
     exchange.expect_commit_aborted(bytes(32))
     check_unchanged(exchange, theirs)
@@ -341,9 +365,8 @@ def commit_elsewhere(t: Trial) -> None:
     check_unchanged(exchange, mix_states(exchange.ours, theirs))
 
 
-@case("5.4.4", "COMMIT after the connection of its PROPOSE was lost", profile=EXCHANGE)
-def commit_after_loss(t: Trial) -> None:
-    exchange = make_exchange(t)
+@part_case("5.4.4", "COMMIT after the connection of its PROPOSE was lost")
+def commit_after_loss(t: Trial, exchange: ScriptedExchange) -> None:
     theirs, digest = exchange.swap()
     exchange.expect_commit_aborted(digest, reconnect(t, exchange))
     check_unchanged(exchange, theirs)
@@ -359,13 +382,13 @@ def commit_of_past_epoch(t: Trial) -> None:
     exchange.expect_commit_aborted(digest)
 
 
-@case("5.4.4", "a second COMMIT has no effect", profile=EXCHANGE)
-def commit_twice(t: Trial) -> None:
-    exchange = make_exchange(t)
-    theirs, digest = exchange.swap()
+@part_case("5.4.4", "a second COMMIT has no effect")
+def commit_twice(t: Trial, exchange: ScriptedExchange) -> None:
+    _, digest = exchange.swap()
     exchange.commit(digest)
+    applied = replace(exchange).peek_state()  # The copy takes a new xid.
     exchange.expect_commit_aborted(digest)
-    check_unchanged(exchange, mix_states(exchange.ours, theirs))
+    check_unchanged(exchange, applied)
 
 
 @case("5.6.4", "replies for unknown exchanges are ignored", profile=EXCHANGE)
@@ -401,9 +424,8 @@ def single_unsolicited_chunk(t: Trial) -> None:
     wire.expect_alive()
 
 
-@case("5.6.2", "ABORTED from the initiator cancels the exchange", profile=EXCHANGE)
-def initiator_aborts(t: Trial) -> None:
-    exchange = make_exchange(t)
+@part_case("5.6.2", "ABORTED from the initiator cancels the exchange")
+def initiator_aborts(t: Trial, exchange: ScriptedExchange) -> None:
     theirs, digest = exchange.swap()
     exchange.wire.send_messages(Aborted(xid=exchange.xid))
     exchange.expect_commit_aborted(digest)
@@ -428,31 +450,27 @@ def resolve_same_connection(t: Trial) -> None:
     exchange.expect_resolve_done()
 
 
-@case("5.5.2", "RESOLVE of an exchange that was applied, on another connection", profile=EXCHANGE)
-def resolve_new_connection(t: Trial) -> None:
-    exchange = make_exchange(t)
+@part_case("5.5.2", "RESOLVE of an exchange that was applied, on another connection")
+def resolve_new_connection(t: Trial, exchange: ScriptedExchange) -> None:
     exchange.complete()
     exchange.wire = reconnect(t, exchange)
     exchange.expect_resolve_done()
 
 
-@case(
+@part_case(
     "5.4.7",
     "RESOLVE of an exchange that was applied, after others have been applied with other peers",
-    profile=EXCHANGE,
 )
-def remembers_each_initiator(t: Trial) -> None:
-    first = make_exchange(t)
+def remembers_each_initiator(t: Trial, first: ScriptedExchange) -> None:
     first.complete()
     for _ in range(3):
-        make_exchange(t, epoch=first.epoch).complete()
+        first.connect_new_peer().complete()
     first.wire = reconnect(t, first)
     first.expect_resolve_done()
 
 
-@case("5.5.2", "RESOLVE of another peer's exchange", profile=EXCHANGE)
-def resolve_by_other_peer(t: Trial) -> None:
-    exchange = make_exchange(t)
+@part_case("5.5.2", "RESOLVE of another peer's exchange")
+def resolve_by_other_peer(t: Trial, exchange: ScriptedExchange) -> None:
     exchange.complete()
     exchange.expect_resolve_aborted(t.handshake())
 
@@ -477,16 +495,13 @@ def resolve_in_between(t: Trial) -> None:
     check_unchanged(exchange, dict(t.kit.statistics()))
 
 
-@case(
-    "5.5.3",
-    "RESOLVE on another connection aborts the exchange, and a late COMMIT has no effect",
-    profile=EXCHANGE,
+@part_case(
+    "5.5.3", "RESOLVE on another connection aborts the exchange, and a late COMMIT has no effect"
 )
-def late_commit(t: Trial) -> None:
-    exchange = make_exchange(t)
+def late_commit(t: Trial, exchange: ScriptedExchange) -> None:
     theirs, digest = exchange.swap()
     wire = t.await_hello(exchange.me)
-    wire.send_messages(t.kit.hello(), Resolve(xid=exchange.xid, task=t.kit.task_id))
+    wire.send_messages(t.kit.hello(), Resolve(xid=exchange.xid, task=exchange.about.task))
     wire.expect(Aborted, xid=exchange.xid)
     exchange.wire.send_messages(Commit(xid=exchange.xid, digest=digest))
     # The target may already have closed the older connection as a duplicate (SPEC 3.7.2), so that
@@ -498,9 +513,8 @@ def late_commit(t: Trial) -> None:
     check_unchanged(exchange, theirs)
 
 
-@case("5.5.4", "RESOLVE of an exchange that waits for COMMIT", profile=EXCHANGE)
-def resolve_applies_nothing(t: Trial) -> None:
-    exchange = make_exchange(t)
+@part_case("5.5.4", "RESOLVE of an exchange that waits for COMMIT")
+def resolve_applies_nothing(t: Trial, exchange: ScriptedExchange) -> None:
     theirs, digest = exchange.swap()
     exchange.expect_resolve_aborted()
     exchange.expect_commit_aborted(digest)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import pairwise
 from typing import Final
 
 from zeroconf import ServiceInfo
 
 from protocol.membership.identity import Identity, MemberCertificate
-from protocol.messages import Hello, Records
+from protocol.messages import Close, CloseCode, Hello, Ping, Pong, Records, Revocation
 
 from ..case import Role, case
 from ..peer_test_harness import Trial, Wire
@@ -25,6 +25,7 @@ from ..transports import (
     make_tls_context,
 )
 from ..verdicts import Failed, Unclean, Unimplemented
+from .dissemination import expect_forwarded, revoke_by_root
 from .peer_records import receive_target_record
 from .tls import require_tcp
 
@@ -35,8 +36,12 @@ MAX_TXT_BYTES: Final = 200
 DISCOVERY_TIMEOUT_S: Final = 5.0
 """Timeout for discovering the target by mDNS."""
 
-DIALS: Final = 5
-"""Number of failed dials to observe. With backoff doubling from about 1 s, they take about 15 s."""
+MAX_WAITS: Final = 16
+MIN_GROWTH: Final = 3.0
+LONG_WAIT_RANGE_S: Final = (1.0, 30.0)
+"""The least backoff that SPEC 3.9.3 permits: within so many waits, one is so many times the first,
+clamped to this range.
+"""
 
 
 def discover_target(t: Trial) -> tuple[Mdns, ServiceInfo]:
@@ -147,7 +152,41 @@ def redial(t: Trial) -> None:
     member = t.kit.new_member()
     with require_listening(t).listeners.pop(0) as listener:
         expect_dial(t, listener, member, "at first").link.close()
-        expect_dial(t, listener, member, "after the connection was cut")
+        wire = expect_dial(t, listener, member, "after the connection was cut")
+        wire.send_messages(Close(code=int(CloseCode.SHUTDOWN)))
+        wire.link.close()
+        expect_dial(t, listener, member, "after the listener had shut down")
+
+
+def list_hosts(wire: Wire) -> list[str]:
+    """Return three hosts at which the tested peer reaches the kit. On the same computer, they are
+    an IPv4 address, an IPv6 address if there is one, and a name.
+    """
+    assert isinstance(wire.link, Socket)
+    host = wire.link.socket.getsockname()[0]
+    if host != "127.0.0.1":
+        return [host] * 3
+    with suppress(OSError), socket.create_server(("::1", 0), family=socket.AF_INET6):
+        return [host, "[::1]", "localhost"]
+    return [host, host, "localhost"]
+
+
+def expect_dial_from_record(t: Trial, wire: Wire, member: Identity, position: int) -> Wire:
+    """Send a record with three addresses, of which only that at `position` answers."""
+    with ExitStack() as stack:
+        listeners = []
+        addresses = []
+        for host in list_hosts(wire):
+            family = socket.AF_INET6 if ":" in host else socket.AF_INET
+            listener = stack.enter_context(socket.socket(family))
+            listener.bind((host.strip("[]"), 0))
+            listeners.append(listener)
+            addresses.append(f"{host}:{listener.getsockname()[1]}")
+        listeners[position].listen()
+        record = t.kit.record(member, addresses=tuple(addresses), sequence=position + 1)
+        wire.send_messages(Records(cards=(record,)))
+        what = f"after record {position + 1} of a member, in which only {addresses[position]} of {', '.join(addresses)} answers"
+        return expect_dial(t, listeners[position], member, what)
 
 
 @case("3.9.3", "the target dials a member that it knows only from a record", role=Role.DIALER)
@@ -155,19 +194,46 @@ def dial_from_record(t: Trial) -> None:
     member = t.kit.new_member()
     with require_listening(t).listeners.pop(0) as known:
         wire = expect_dial(t, known, t.kit.new_member(), "at first")
-    assert isinstance(wire.link, Socket)
-    host = wire.link.socket.getsockname()[0]
-    with socket.create_server((host, 0)) as listener:
-        address = f"{host}:{listener.getsockname()[1]}"
-        wire.send_messages(Records(cards=(t.kit.record(member, addresses=(address,)),)))
-        expect_dial(t, listener, member, f"after a record with the address {address}")
+    # The member moves twice, and each of its records has new addresses.
+    for position in range(3):
+        expect_dial_from_record(t, wire, member, position).link.close()
+
+
+@case(
+    "6.6.9",
+    "a revocation is forwarded and applied on connections that the target dialled",
+    role=Role.DIALER,
+)
+def dialled_peer_revoked(t: Trial) -> None:
+    member = t.kit.new_member()
+    with require_listening(t).listeners.pop(0) as listener:
+        revoked = expect_dial(t, listener, member, "at first")
+        observer = expect_dial_from_record(t, revoked, t.kit.new_member(), 0)
+        card = revoke_by_root(t, member.peer)
+        revoked.send_messages(Revocation(card=card))
+        revoked.expect_close(CloseCode.REVOKED)
+        expect_forwarded(observer, card)
+        # The target cannot know who answers at its owner's address, so it may dial once more.
+        connector = ListeningConnector([listener], DISCOVERY_TIMEOUT_S)
+        with suppress(Unclean):
+            wire = t.attach(connector.open(member))
+            wire.send_messages(t.kit.hello(), Ping())
+            while (message := wire.next()) is not None:
+                if isinstance(message, Pong):
+                    raise Failed("the target has dialled a revoked peer and keeps the connection")
 
 
 @case("3.9.3", "the target backs off after failed dials", role=Role.DIALER)
 def dial_backoff(t: Trial) -> None:
-    times = require_listening(t).record_failed_dials(DIALS)
-    delays = [after - before for before, after in pairwise(times)]
-    if delays[-1] < 2 * delays[0]:
-        raise Failed(
-            "between its dials it waited " + ", ".join(f"{gap:.1f}" for gap in delays) + " s"
-        )
+    connector = require_listening(t)
+    shortest_s, longest_s = LONG_WAIT_RANGE_S
+    with connector.listeners.pop(0) as listener:
+        times = [connector.drop_dial(listener)]
+        for _ in range(MAX_WAITS):
+            times.append(connector.drop_dial(listener))
+            waits = [after - before for before, after in pairwise(times)]
+            goal_s = min(max(MIN_GROWTH * waits[0], shortest_s), longest_s)
+            if waits[-1] >= goal_s:
+                return
+    listed = ", ".join(f"{wait:.1f}" for wait in waits)
+    raise Failed(f"the target waited {listed} s between dials; one wait must reach {goal_s:.1f} s")

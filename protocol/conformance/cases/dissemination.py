@@ -6,7 +6,7 @@ A signed document, or *card*, is a task definition, a peer record or a membershi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -81,6 +81,15 @@ def expect_forwarded(wire: Wire, card: bytes, what: str = "the forwarded card") 
     wire.expect_matching(lambda message: card in extract_cards(message), what)
 
 
+def expect_all_forwarded(wire: Wire, cards: Sequence[bytes]) -> None:
+    """Wait for the tested peer to send all these cards, in any order."""
+    missing = set(cards)
+    while missing:
+        what = f"{len(missing)} of {len(cards)} cards"
+        message = wire.expect_any(Records | Revocation | TaskCard, what)
+        missing.difference_update(extract_cards(message))
+
+
 def expect_not_forwarded(wire: Wire, card: bytes, kind: str = "record") -> None:
     """Check that the tested peer stays connected and does not gossip `card`, a signed task
     definition, peer record or revocation.
@@ -145,13 +154,15 @@ def collect_greeting(t: Trial, **hello: Any) -> list[Message | Chunk]:
     return messages
 
 
-def check_card_forwarded(t: Trial, kind: str, card: bytes) -> None:
+def check_card_forwarded(t: Trial, kind: str, card: bytes, n_observers: int = 1) -> None:
     """Send the tested peer a signed document, such as a task definition, and check that it gossips
-    the document to another peer.
+    the document to other peers.
     """
-    observer, wire = connect_observer(t), t.handshake()
+    observers = [connect_observer(t) for _ in range(n_observers)]
+    wire = t.handshake()
     wire.send_messages(wrap_card(kind, card))
-    expect_forwarded(observer, card)
+    for observer in observers:
+        expect_forwarded(observer, card)
     wire.expect_alive()
 
 

@@ -185,8 +185,12 @@ class ScriptedExchange:
         """Connect as a new peer and return the tested peer's current arrays, by starting an
         averaging exchange and aborting it.
         """
-        me = self.trial.kit.new_member()
-        return replace(self, wire=self.trial.handshake(me), me=me).peek_state()
+        return self.connect_new_peer().peek_state()
+
+    def connect_new_peer(self, me: Identity | None = None) -> ScriptedExchange:
+        """Return another peer's exchange of the same subject, which has not been proposed yet."""
+        me = me or self.trial.kit.new_member()
+        return replace(self, wire=self.trial.handshake(me), me=me, xid=self.trial.kit.xid())
 
 
 def make_exchange(

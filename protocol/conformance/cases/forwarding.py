@@ -4,7 +4,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from random import Random
 
 from protocol.cards.tasks import Column
@@ -20,7 +22,7 @@ from protocol.forwarding.messages import (
 )
 from protocol.messages import Hello, TaskCard
 
-from ..case import case
+from ..case import add_case, case
 from ..forwarded_streams import StreamEnd, TlsStream
 from ..peer_test_harness import Trial, Wire
 from ..transports import make_tls_context
@@ -68,6 +70,28 @@ def open_stream(t: Trial, pair: Pair) -> bytes:
     pair.origin.send_messages(StreamOpen(stream, pair.path))
     pair.destination.expect(StreamOpen, stream=stream, path=pair.path)
     return stream
+
+
+EndScript = Callable[[Pair, list[bytes]], None]
+
+
+def case_for_both_ends(clause: str, name: str) -> Callable[[EndScript], None]:
+    """Return a decorator that registers a case on three open streams, and a second case in which
+    the origin and the destination swap their parts.
+    """
+
+    def run(script: EndScript, is_swapped: bool, t: Trial) -> None:
+        pair = connect_pair(t)
+        streams = [open_stream(t, pair) for _ in range(3)]
+        if is_swapped:
+            pair = Pair(pair.destination, pair.origin, pair.path[::-1])
+        script(pair, streams)
+
+    def register(script: EndScript) -> None:
+        add_case(clause, name, partial(run, script, False), profile=RECORDS)
+        add_case(clause, f"{name}, at the other end", partial(run, script, True), profile=RECORDS)
+
+    return register
 
 
 def expect_data(wire: Wire, expected: bytes) -> None:
@@ -118,40 +142,41 @@ def false_path_is_refused(t: Trial) -> None:
     pair.destination.expect_silence(SILENCE_S, [StreamOpen])
 
 
-@case("23.3.3", "a forwarder waits for credit", profile=RECORDS)
-def forwarder_waits_for_credit(t: Trial) -> None:
-    pair = connect_pair(t)
-    stream = open_stream(t, pair)
+@case_for_both_ends("23.3.3", "a forwarder waits for credit")
+def forwarder_waits_for_credit(pair: Pair, streams: list[bytes]) -> None:
+    stream = streams[1]
     held = fill_forwarder(pair, stream)
     pair.destination.expect_silence(SILENCE_S, [StreamData])
     pair.destination.send_messages(StreamCredit(stream, len(held)))
     expect_data(pair.destination, held)
 
 
-@case("23.3.4", "the end of a stream follows its last data", profile=RECORDS)
-def close_follows_data(t: Trial) -> None:
-    pair = connect_pair(t)
-    stream = open_stream(t, pair)
+@case_for_both_ends("23.3.4", "the end of a stream follows its last data")
+def close_follows_data(pair: Pair, streams: list[bytes]) -> None:
+    stream = streams[1]
     held = fill_forwarder(pair, stream)
     pair.origin.send_messages(StreamClose(stream))
     pair.destination.expect_silence(SILENCE_S, [StreamClose])
     pair.destination.send_messages(StreamCredit(stream, MAX_WINDOW_BYTES))
     expect_data(pair.destination, held)
     pair.destination.expect(StreamClose, stream=stream)
+    # The other streams stay open, and have their own credit.
+    for other in (streams[0], streams[2]):
+        pair.origin.send_messages(StreamData(other, b"x"))
+        pair.destination.expect(StreamData, stream=other, data=b"x")
 
 
-@case("23.3.4", "a stream ends with a connection on its path", profile=RECORDS)
-def lost_connection_closes_stream(t: Trial) -> None:
-    pair = connect_pair(t)
-    stream = open_stream(t, pair)
+@case_for_both_ends("23.3.4", "a stream ends with a connection on its path")
+def lost_connection_closes_stream(pair: Pair, streams: list[bytes]) -> None:
     pair.destination.link.close()
-    pair.origin.expect(StreamClose, stream=stream)
+    closed = {pair.origin.expect(StreamClose).stream for _ in streams}
+    if closed != set(streams):
+        raise Failed("the target did not close each stream of the lost connection")
 
 
-@case("23.3.5", "many small segments do not exceed a rate limit", profile=RECORDS)
-def segments_are_not_rate_limited(t: Trial) -> None:
-    pair = connect_pair(t)
-    stream = open_stream(t, pair)
+@case_for_both_ends("23.3.5", "many small segments do not exceed a rate limit")
+def segments_are_not_rate_limited(pair: Pair, streams: list[bytes]) -> None:
+    stream = streams[1]
     n_segments = 1000
     pair.origin.send_messages(*[StreamData(stream, b"x")] * n_segments)
     expect_data(pair.destination, b"x" * n_segments)
@@ -215,10 +240,9 @@ def stream_to_target(t: Trial) -> None:
         expect_forwarded(receiver, card)
 
 
-@case("23.3.3", "new credit is added to the credit that is left", profile=RECORDS)
-def credit_is_added(t: Trial) -> None:
-    pair = connect_pair(t)
-    stream = open_stream(t, pair)
+@case_for_both_ends("23.3.3", "new credit is added to the credit that is left")
+def credit_is_added(pair: Pair, streams: list[bytes]) -> None:
+    stream = streams[1]
     pair.destination.send_messages(StreamCredit(stream, 1))
     pair.destination.expect_alive()  # The credit must arrive before the data.
     window = bytes(INITIAL_WINDOW_BYTES)

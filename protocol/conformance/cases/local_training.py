@@ -17,6 +17,7 @@ from typing import Final
 import numpy as np
 
 from protocol.messages import Aborted
+from protocol.tensors import Arrays
 
 from ..case import Level, add_case, case
 from ..live_network import wait_until
@@ -35,6 +36,14 @@ N_ROWS: Final = 300
 
 COPIES: Final = make_table("target", 2, CLASSES)[1:] * N_ROWS
 """Copies of a row that has a blank, and whose class is the last on the card."""
+
+COMPLETE_COPIES: Final = make_table("target", 1, CLASSES) * N_ROWS
+"""Copies of a row without a blank."""
+
+N_SORTED_COPIES: Final = 1100
+"""Rows per class in a sorted table. Neither 60 batches of 32 rows nor one of 2,048 reach its last
+class.
+"""
 
 PARTNER_TABLE: Final = make_table("partner", 30, CLASSES)
 """So few rows that the copies lie near the pooled mean, where no peer clips its gradient."""
@@ -83,6 +92,18 @@ class TrainingProbe:
         xid = self.fixture.trial.kit.xid()
         return replace(self.link, about=about, xid=xid, ours=arrays, weight=weight)
 
+    def prepare_drift(self) -> ScriptedExchange:
+        """Return an exchange of `drift` with a partner that has a third of the rows and h = 0."""
+        zeros = split_weights(np.zeros_like(self.read_weights()))
+        ours = {
+            "rows": np.array(N_ROWS / 3),
+            "starter": np.array(1.0),
+            "size": np.array(0.0),
+            **zeros,
+        }
+        about = self.fixture.part_spec("drift", build_manifest(ours), "f32")
+        return replace(self.link, about=about, xid=self.fixture.trial.kit.xid(), ours=ours)
+
     def read_weights(self) -> Floats:
         return stack_weights(self.prepare(self.expected.weights).peek_state())
 
@@ -99,10 +120,22 @@ class TrainingProbe:
         exchange = self.prepare(ours, weight)
         offered, digest = exchange.swap()
         exchange.commit(digest)
-        self.expected.weights = stack_weights(offered)
-        difference = stack_weights(exchange.ours) - self.expected.weights
-        self.expected.apply_exchange(weight / (weight + N_ROWS) * difference)
+        self.follow_exchange(exchange, offered, offered)
+
+    def follow_exchange(self, exchange: ScriptedExchange, offered: Arrays, held: Arrays) -> None:
+        """Advance `expected` from the `held` weights through an exchange and a local update."""
+        self.expected.weights = stack_weights(held)
+        difference = stack_weights(exchange.ours) - stack_weights(offered)
+        self.expected.apply_exchange(exchange.weight / (exchange.weight + N_ROWS) * difference)
         self.expected.train()
+
+    def check_row_count(self, n_rows: int) -> None:
+        """Raise Failed unless the tested peer gives its weights the weight of so many rows."""
+        exchange = self.prepare(self.expected.weights)
+        weight = exchange.begin().weight
+        exchange.wire.send_messages(Aborted(xid=exchange.xid))
+        if weight != n_rows:
+            raise Failed(f"Accept.weight is {weight}, not {n_rows}")
 
     def check_first_weights(self) -> None:
         """Check the magnitude of the weights before any exchange, and adopt them as `expected`.
@@ -131,10 +164,7 @@ def check_class_means(found: Floats, expected: Floats, what: str) -> None:
 
 @case("5.2.5", "the weight of `weights` is the number of rows", profile=OWNER)
 def weight_counts_rows(t: Trial) -> None:
-    probe = TrainingProbe(t)
-    weight = probe.prepare(probe.expected.weights).begin().weight
-    if weight != N_ROWS:
-        raise Failed(f"Accept.weight is {weight}, not {N_ROWS}")
+    TrainingProbe(t).check_row_count(N_ROWS)
 
 
 def check_layout(encoding: str, t: Trial) -> None:
@@ -189,10 +219,45 @@ def mean_loss(t: Trial) -> None:
 
 
 @case("7.5.2", "a local update uses the scale of the pooled statistics", profile=OWNER)
-def pooled_scale(t: Trial) -> None:
-    probe = TrainingProbe(t)
+def pooled_scale(t: Trial, table: Table = COMPLETE_COPIES) -> None:
+    probe = TrainingProbe(t, table)
     probe.exchange(is_echo=True)
     probe.check_weights("after a local update")
+
+
+add_case(
+    "7.5.2",
+    "a missing value is 0 after scaling",
+    partial(pooled_scale, table=COPIES),
+    profile=OWNER,
+)
+
+
+@case(
+    "7.5.4",
+    "batches cover a long table that is sorted by class, also after it is replaced",
+    profile=OWNER,
+)
+def batches_cover_rows(t: Trial) -> None:
+    rows = make_table("layout", len(CLASSES), CLASSES)
+    table = [row for row in rows for _ in range(N_SORTED_COPIES)]
+    probe = TrainingProbe(t, table, rows)
+    check_table_is_learned(probe, table)
+    # The same features now have other classes, and the number of rows changes too.
+    table = [{**row, "y": CLASSES[CLASSES.index(row["y"]) - 1]} for row in table[::2]]
+    probe.fixture.accept_table(table)
+    wait_until(partial(check_table_is_learned, probe, table), "training on the new rows")
+
+
+def check_table_is_learned(probe: TrainingProbe, table: Table) -> None:
+    """Let the tested peer train alone, and check that it classifies and counts all rows."""
+    for _ in range(3):
+        probe.exchange(is_echo=True)
+    model = ReferenceTrainer(probe.fixture.task, table, probe.expected.scale)
+    model.weights = probe.read_weights()
+    if n_wrong := (model.predict() != model.labels).sum():
+        raise Failed(f"{n_wrong} of the target's own {len(table)} rows get the wrong class")
+    probe.check_row_count(len(table))
 
 
 @case(
@@ -254,16 +319,22 @@ def control_variate_rescaled(t: Trial) -> None:
 
 
 @case("7.5.8", "the converged `drift` is subtracted from the control variate", profile=OWNER)
-def drift_subtracted(t: Trial) -> None:
+def drift_subtracted(t: Trial, *, is_restarted: bool = False) -> None:
     probe = TrainingProbe(t, VARIED_TABLE)
     probe.exchange()
     probe.begin_epoch(PARTNER_TABLE)
-    probe.read_weights()
-    # The partner of that exchange has gone. The new one has a third of the rows and h = 0.
-    zeros = split_weights(np.zeros_like(probe.expected.control))
-    ours = {"rows": np.array(N_ROWS / 3), "starter": np.array(1.0), "size": np.array(0.0), **zeros}
-    about = probe.fixture.part_spec("drift", build_manifest(ours), "f32")
-    converge(t, replace(probe.link, about=about, xid=t.kit.xid(), ours=ours))
+    # The partner of that exchange has gone.
+    _, state = converge(t, probe.prepare_drift())
+    if is_restarted:
+        restart_target(t)
+        probe.link.wire = t.handshake(probe.link.me)
+    # The same quotient must not be subtracted again.
+    converge(t, replace(probe.prepare_drift(), ours=state))
     probe.expected.control = probe.expected.control / 4
     probe.exchange(is_echo=True)
     check_class_means(probe.read_weights(), probe.expected.weights, "after a local update")
+
+
+restart_case("7.5.8", "after a restart: the converged `drift` has been subtracted exactly once")(
+    partial(drift_subtracted, is_restarted=True)
+)

@@ -6,7 +6,7 @@ from typing import TypedDict
 
 from protocol.membership.identity import Identity
 from protocol.membership.peer_records import PeerRecord, open_record, sign_record
-from protocol.messages import CloseCode, Records
+from protocol.messages import MAX_CARDS, CloseCode, Records
 from protocol.signed_envelopes import card_id, sign_card
 
 from ..case import Level, add_case, case
@@ -19,6 +19,7 @@ from .dissemination import (
     check_card_ignored,
     check_card_rejected,
     connect_observer,
+    expect_all_forwarded,
     expect_forwarded,
     expect_not_forwarded,
     revoke_by_root,
@@ -41,7 +42,39 @@ add_malformed_card_cases("record", "4.7.1", body)
     level=Level.SHOULD,
 )
 def new_record_forwarded(t: Trial) -> None:
-    check_card_forwarded(t, "record", t.kit.record(t.kit.new_member()))
+    check_card_forwarded(t, "record", t.kit.record(t.kit.new_member()), n_observers=3)
+
+
+@case(
+    "4.7.2",
+    "more records than fit into one message are all forwarded",
+    profile=RECORDS,
+    level=Level.SHOULD,
+    is_early=True,
+)
+def many_records(t: Trial) -> None:
+    cards = tuple(t.kit.record(t.kit.new_member()) for _ in range(MAX_CARDS + 3))
+    observer = connect_observer(t)
+    # The second message begins with a known record, which must not hide the new ones.
+    t.handshake().send_messages(
+        Records(cards=cards[:MAX_CARDS]), Records(cards=cards[MAX_CARDS - 1 :])
+    )
+    expect_all_forwarded(observer, cards)
+
+
+@case("3.3.9", "the greeting holds other members' records", profile=RECORDS, level=Level.SHOULD)
+def greeting_holds_records(t: Trial) -> None:
+    observer = connect_observer(t)
+    members = [t.kit.new_member() for _ in range(3)]
+    for member in members:
+        card = t.kit.record(member)
+        t.handshake(member).send_messages(Records(cards=(card,)))
+        expect_forwarded(observer, card)
+    # A sample may hold the records of earlier cases instead of these.
+    wire = t.handshake()
+    cards: set[bytes] = set()
+    while len(cards) <= len(members):
+        cards.update(wire.expect_any(Records, "the records of three other members").cards)
 
 
 @case("4.7.1", "a malformed second record in a message closes the connection", profile=RECORDS)

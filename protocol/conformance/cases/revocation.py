@@ -91,7 +91,14 @@ def get_revocation_digest(t: Trial) -> bytes:
 
 @case("4.5.1", "a new revocation is forwarded to every other connection", profile=RECORDS)
 def new_revocation_forwarded(t: Trial) -> None:
-    check_card_forwarded(t, "revocation", revoke_by_root(t, t.kit.new_member().peer))
+    check_card_forwarded(t, "revocation", revoke_by_root(t, t.kit.new_member().peer), n_observers=3)
+
+
+@case("4.5.1", "an inviter's revocation is forwarded to every other connection", profile=RECORDS)
+def inviter_revocation_forwarded(t: Trial) -> None:
+    inviter = t.kit.inviter(t.kit.fresh_name())
+    card = revoke_by_inviter(inviter, t.kit.issue_member(inviter))
+    check_card_forwarded(t, "revocation", card, n_observers=3)
 
 
 @case("4.5.1", "a revocation is forwarded before a record received with it", profile=RECORDS)
@@ -193,9 +200,10 @@ def expect_admitted(t: Trial, me: Identity) -> None:
 def transitive_revocation(t: Trial) -> None:
     inviter = t.kit.inviter(t.kit.fresh_name())
     member = t.kit.issue_member(inviter)
-    wire = connect_as(t, member)
+    wires = [connect_as(t, each) for each in (member, inviter, t.kit.issue_member(inviter))]
     send_revocations(t, revoke_by_root(t, inviter.peer))
-    wire.expect_close(CloseCode.REVOKED)
+    for wire in wires:
+        wire.expect_close(CloseCode.REVOKED)
     expect_revoked(t, member)
 
 
@@ -410,7 +418,12 @@ def _add_superseded_case(what: str, is_root_first: bool) -> None:
         guests = [revoke_by_inviter(inviter, t.kit.issue_member(inviter)) for _ in range(3)]
         root = revoke_by_root(t, inviter.peer)
         wanted = _expected_set(t, root)
-        _check_set_after(t, [root, *guests] if is_root_first else [*guests, root], wanted, what)
+        _check_set_after(
+            t,
+            [root, *guests] if is_root_first else [*guests, root],
+            wanted,
+            "an inviter's cards and its own revocation",
+        )
 
     add_case(
         "6.6.6", f"the root revokes an inviter, {what} that inviter's cards", run, profile=RECORDS

@@ -102,6 +102,11 @@ def largest_values(t: Trial) -> None:
     check_averaging(check_offered_statistics(t, table))
 
 
+@case("7.3.3", "the statistics of a long table hold all its rows", profile=OWNER)
+def long_table(t: Trial) -> None:
+    check_offered_statistics(t, make_table(t.kit.fresh_name(), 4099), **describe_open_task("ridge"))
+
+
 @case("5.3.3", "a state of several chunks is sent and received", profile=OWNER)
 def several_chunks(t: Trial) -> None:
     columns = tuple(Column(f"x{index}", False) for index in range(WIDE_COLUMNS))

@@ -104,14 +104,26 @@ def withdrawal(t: Trial) -> None:
 @case("19.1.4", "the result is the mean of the stored statistics", profile=OWNER)
 def result_is_the_mean(t: Trial) -> None:
     fixture, wire = start_task(t)
-    forwarded = Kit.statistics(OURS)
-    signer = offer_statistics(t, fixture, wire, forwarded)
-    wait_for_index(wire, fixture, signer.peer)
+    # One index offers several cards, which the target may request in any order.
+    signers = sorted((t.kit.new_member() for _ in range(3)), key=attrgetter("peer"))
+    entries = tuple(IndexEntry(signer.peer, 1, int(t.kit.now)) for signer in signers)
+    cards: dict[bytes, StatisticsCard] = {
+        signer.peer: sign_statistics(t, fixture, signer, Kit.statistics(OURS * n_copies))
+        for n_copies, signer in enumerate(signers, 1)
+    }
+    wire.send_messages(StatisticsIndex(fixture.id, entries))
+    while cards:
+        request = wire.expect_matching(
+            lambda m: isinstance(m, StatisticsRequest) and m.peer in cards,
+            "a request for each offered card",
+        )
+        wire.send_messages(cards.pop(request.peer))
+    wait_for_index(wire, fixture, request.peer)
     xid = t.kit.xid()
     wire.send_messages(Fetch(xid=xid, task=fixture.id, part="statistics"))
     result = wire.expect(Result, xid=xid)
-    own = Kit.statistics(ROWS, starter=1.0)
-    expected = {name: (own[name] + forwarded[name]) / 2 for name in own}
+    pooled = Kit.statistics(ROWS + OURS * (1 + 2 + 3), starter=1.0)
+    expected = {name: values / (1 + len(signers)) for name, values in pooled.items()}
     check_arrays_close(
         decode(STATISTICS, wire.receive_payload(xid, result.size), "f64"), expected, "the result"
     )

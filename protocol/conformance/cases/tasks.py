@@ -67,7 +67,7 @@ add_malformed_card_cases("task", "4.6.1", lambda t, me: make_task(t, me).encode(
     level=Level.SHOULD,
 )
 def new_task_forwarded(t: Trial) -> None:
-    check_card_forwarded(t, "task", make_task_card(t))
+    check_card_forwarded(t, "task", make_task_card(t), n_observers=3)
 
 
 @case("4.6.1", "a duplicate task is not forwarded", profile=RECORDS)

@@ -150,7 +150,9 @@ def stochastic_rounding(t: Trial) -> None:
     found = [exchange.peek_state() for _ in range(30)]
     for name in ("coef", "intercept"):
         offered = np.array([offer[name] for offer in found])
-        if np.ptp(offered, axis=0).max() > 1.01 * np.abs(offered).max() / 127:
+        # The sender chooses the size of a step, but each number lies between two adjacent steps.
+        is_extreme = (offered == offered.min(axis=0)) | (offered == offered.max(axis=0))
+        if not is_extreme.all():
             raise Failed(f"{name} differs by more than a step of int8")
         if name == "coef" and not np.ptp(offered, axis=0).any():
             raise Failed("the weights are rounded in the same way each time")

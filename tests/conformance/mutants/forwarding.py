@@ -76,4 +76,11 @@ FORWARDING_MUTANTS = (
         "self.context.me not in path[1:-1]",
         ("23.3.1",),
     ),
+    Mutant(
+        "overlooks-lost-origin",
+        SWITCH,
+        "(stream.source, stream.target):\n                is_lost",
+        "(stream.target,):\n                is_lost",
+        ("23.3.4",),
+    ),
 )

@@ -139,6 +139,13 @@ LEARNING = (
     Mutant(
         "accepts-minus-128", TENSORS, "if bool(np.any(steps == -128)):", "if False:", ("5.3.5",)
     ),
+    Mutant(
+        "trains-on-first-rows",
+        "peer/learning/training/gossip_sgd.py",
+        "random.integers(0, len(rows), (steps, BATCH))",
+        "random.integers(0, min(len(rows), 256), (steps, BATCH))",
+        ("7.5.4",),
+    ),
     Mutant("rounds-to-the-nearest", TENSORS, "generator.random(values.shape)", "0.5", ("5.3.7",)),
     Mutant(
         "skips-weight-rescaling",

@@ -1,4 +1,4 @@
-"""Every mutant of the JavaScript peer fails a case of its own clause."""
+"""Every mutant of the JavaScript peer fails a case of its own clause, and no legal variant does."""
 
 import os
 import re
@@ -20,13 +20,14 @@ from protocol.conformance.verdicts import Behaviour
 from ...interop.javascript_peer import SOURCE
 from .javascript import JAVASCRIPT_MUTANTS
 from .javascript_mistakes import JAVASCRIPT_MISTAKES
+from .legal_variants import LEGAL_VARIANTS
 
 CONCURRENCY = 4
 """Number of mutants to run in parallel. Cases spend most of their time waiting."""
 
 
-def find_failure(mutant, profiles, folder):
-    """Return the outcome of the first case that the mutant fails, or None if it survives."""
+def run_cases(mutant, profiles, folder):
+    """Return a generator of the outcomes of the cases for a mutant's clauses."""
     source = shutil.copytree(SOURCE, folder / "js")
     for edit in mutant.edits:
         file = source / Path(edit.file).name
@@ -35,7 +36,12 @@ def find_failure(mutant, profiles, folder):
     program = Program(["node", f"--openssl-config={source}/tickets.cnf", f"{source}/main.js"])
     run = ManagedRun(program, create_daemon, folder, timeout_s=10.0, is_strict=True)
     selected = select_cases(cases(), profiles, Role(mutant.role), mutant.clauses)
-    with closing(run.run(selected)) as outcomes:
+    return run.run(selected)
+
+
+def find_failure(mutant, profiles, folder):
+    """Return the outcome of the first case that the mutant fails, or None if it survives."""
+    with closing(run_cases(mutant, profiles, folder)) as outcomes:
         for outcome in outcomes:
             if outcome.behaviour is Behaviour.FAILED:
                 return outcome
@@ -61,3 +67,11 @@ def test_each_mutant_fails_a_case_of_its_clause(mutants, profiles, tmp_path):
         mutant.name for mutant, failure in zip(chosen, failures, strict=True) if not failure
     ]
     assert survivors == []
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("variant", LEGAL_VARIANTS, ids=lambda variant: variant.name)
+def test_legal_variant_passes(variant, tmp_path):
+    outcomes = list(run_cases(variant, PROFILES, tmp_path))
+    assert outcomes
+    assert [f"{each.case.id}: {each.says}" for each in outcomes if not each.is_passed] == []

@@ -39,7 +39,8 @@ export function runLocalUpdate(rows, weights, control, alpha, exchanges) {
   const rate = INITIAL_LEARNING_RATE / Math.sqrt(1 + exchanges / 20);
   const batches = Math.ceil(rows.length / BATCH_ROWS);
   let w = weights;
-  for (let step = 0; step < STEPS; step++) {
+  // The steps are numbered across updates, because a long table has more batches than one update has steps.
+  for (let step = exchanges * STEPS; step < (exchanges + 1) * STEPS; step++) {
     const gradient = computeGradient(
       rows.filter((_, i) => i % batches === step % batches),
       w,

@@ -56,6 +56,18 @@ def applied_exchanges_survive(t: Trial) -> None:
     check_arrays_close(pending.peek_state(), state, "after the restart")
 
 
+@restart_case("5.4.5", "after two restarts: each of three tasks has its state and applied xid")
+def every_task_survives(t: Trial) -> None:
+    tasks = [accept_and_exchange(t) for _ in range(3)]
+    # A peer may rewrite its storage when it starts, so only a second restart shows the result.
+    restart_target(t)
+    restart_target(t)
+    for _, exchange, state in tasks:
+        reconnect(exchange)
+        exchange.expect_resolve_done()
+        check_arrays_close(exchange.peek_state(), state, "after the restarts")
+
+
 def restart_after_outcome(t: Trial, exchange: AnsweredProposal, outcome: Done | Aborted) -> None:
     """End an exchange that the target has committed to, restart the target, and check that it is
     no longer in doubt.

@@ -18,6 +18,7 @@ from ..dissemination import (
     check_card_forwarded,
     check_card_ignored,
     connect_observer,
+    expect_all_forwarded,
     expect_forwarded,
     expect_not_forwarded,
     revoke_by_inviter,
@@ -125,12 +126,13 @@ def sequence_survives(t: Trial) -> None:
 
 @restart_case("4.6.1", "after a restart: a task card is still forwarded", level=Level.SHOULD)
 def task_card_survives(t: Trial) -> None:
-    _, card = t.kit.make_task()
-    check_card_forwarded(t, "task", card)
+    cards = [t.kit.make_task()[1] for _ in range(3)]
+    for card in cards:
+        check_card_forwarded(t, "task", card)
     # Unlike a revocation, a task card may be forwarded before it is stored.
     t.handshake().pause(1.0)
     restart_target(t)
-    expect_forwarded(t.handshake(), card)
+    expect_all_forwarded(t.handshake(), cards)
 
 
 @restart_case("7.2.1", "after a restart: a task that the owner has not accepted is still refused")

@@ -33,7 +33,7 @@ from ...reference_statistics import (
     derive_moments,
 )
 from ...sample_tables import Table, describe_secure_task, make_table
-from ...verdicts import Failed
+from ...verdicts import Failed, Hung
 from ..task_fixtures import OWNER, make_manifest
 from .absent_devices import ScriptedFleet
 from .cohort_fixtures import fetch_aggregate
@@ -97,9 +97,15 @@ class DefaultSession:
         statistics = [
             compute_statistics(self._task, table, members_moments) for table in self._tables[1:]
         ]
-        contributed = self._run_step(
-            [encode_second_input(arrays, self._fractional_bits) for arrays in statistics]
-        )
+        inputs = [encode_second_input(arrays, self._fractional_bits) for arrays in statistics]
+        try:
+            contributed = self._run_step(inputs)
+        except Hung as timeout:
+            if moments[2].all():
+                raise
+            raise Hung(
+                f"the target gave no input to step 1, where a pooled deviation of 0 must not be used as a divisor: {timeout}"
+            ) from None
         expected = select_summed(compute_statistics(self._task, self._tables[0], moments))
         values = decode_second_input(contributed, self._fractional_bits)
         actual = {

@@ -1,0 +1,82 @@
+"""Cases in which the tested peer initiates exchanges with several partners (SPEC 5.5, 5.6).
+
+Each case has a task of its own, so that the loss of its partners disturbs no other case.
+"""
+
+from __future__ import annotations
+
+from protocol.messages import Aborted, Done, Ping, Pong, Propose, Resolve
+
+from ..case import case
+from ..peer_test_harness import Trial
+from .averaging_initiator import PATIENCE_S, AnsweredProposal
+from .data_changes_and_leaving import accept_and_exchange
+from .exchange_fixtures import ScriptedExchange, check_arrays_close
+from .restarts.fixtures import restart_case, restart_target
+from .result_download import wait_for_message
+from .task_fixtures import OWNER, announce_task
+
+
+def await_proposal(partner: ScriptedExchange) -> AnsweredProposal:
+    """Announce that a simulated peer takes part, and wait for a proposal of its subject."""
+    about = partner.about
+    announce_task(partner.trial, partner.wire, partner.me, about.task)
+    proposal = wait_for_message(
+        partner.wire,
+        lambda message: isinstance(message, Propose) and message.part == about.part,
+        f"PROPOSE of {about.part}",
+        PATIENCE_S,
+    )
+    return AnsweredProposal(
+        partner.trial,
+        partner.wire,
+        proposal,
+        partner.ours,
+        about.manifest,
+        about.encoding,
+        partner.weight,
+    )
+
+
+def resolve_doubt(partner: ScriptedExchange, outcome: Done | Aborted) -> None:
+    """Connect again, answer the tested peer's RESOLVE, and disconnect."""
+    wire = partner.trial.handshake(partner.me)
+    question = Resolve(xid=outcome.xid, task=partner.about.task)
+    wait_for_message(wire, lambda message: message == question, "RESOLVE", PATIENCE_S)
+    wire.send_messages(outcome, Ping())
+    wait_for_message(wire, lambda message: isinstance(message, Pong), "PONG", PATIENCE_S)
+    wire.link.close()
+
+
+@case("5.6.1", "proposals cross with those of a lower and of a higher peer id", profile=OWNER)
+def crossing_on_both_sides(t: Trial) -> None:
+    _, exchange, _ = accept_and_exchange(t)
+    # Of many members, one almost always has a lower id than the target, and one a higher id.
+    members = sorted((t.kit.new_member() for _ in range(100)), key=lambda member: member.peer)
+    for member in (members[0], members[-1]):
+        partner = exchange.connect_new_peer(member)
+        partner.patience_s = 0.0
+        answer = await_proposal(partner)
+        if member.peer < t.kit.target.peer:
+            partner.complete()
+        else:
+            partner.expect_refusal("busy")
+            answer.run_until_commit()
+        partner.wire.link.close()
+
+
+@restart_case("5.5.1", "after a restart: exchanges in doubt with three partners are all resolved")
+def several_doubts_survive(t: Trial) -> None:
+    _, exchange, _ = accept_and_exchange(t)
+    partners = [exchange.connect_new_peer() for _ in range(3)]
+    xids = []
+    for partner in partners:
+        answer = await_proposal(partner)
+        answer.run_until_commit()
+        xids.append(answer.proposal.xid)
+        partner.wire.link.close()
+    restart_target(t)
+    for partner, xid, outcome in zip(partners, xids, (Done, Aborted, Done), strict=True):
+        resolve_doubt(partner, outcome(xid=xid))
+    # Each of the two updates covers half of the distance between the same two states.
+    check_arrays_close(exchange.peek_as_new_peer(), exchange.ours, "after DONE, ABORTED and DONE")

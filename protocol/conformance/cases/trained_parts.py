@@ -1,0 +1,168 @@
+"""Cases that apply the rules of exchanges (SPEC 5.1 to 5.6) to the parts `weights` and `drift`.
+
+COMMIT, DONE and RESOLVE name no part, so a peer can get them right for `statistics` alone.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+import numpy as np
+
+from protocol.messages import Aborted, Done
+from protocol.tensors import Arrays
+
+from ..case import case
+from ..peer_test_harness import Trial
+from ..reference_statistics import check_statistics
+from ..reference_training import stack_weights
+from ..verdicts import Failed
+from .averaging_responder import PART_RULES, PartRule, check_unchanged
+from .data_changes_and_leaving import check_not_contributing
+from .exchange_fixtures import mix_states
+from .local_training import COPIES, N_ROWS, PARTNER_TABLE, TOLERANCES, VARIED_TABLE, TrainingProbe
+from .restarts.fixtures import RESTART, restart_target
+from .several_partners import await_proposal, resolve_doubt
+from .task_fixtures import OWNER
+
+TOLERANCE: Final = TOLERANCES["f32"]
+
+
+class PartProbe:
+    """A task on which the tested peer has trained, and an unproposed `exchange` of one part."""
+
+    def __init__(self, t: Trial, part: str) -> None:
+        self.training = TrainingProbe(t, COPIES if part == "weights" else VARIED_TABLE)
+        # From its first exchange on, a peer trains only after an exchange.
+        self.training.exchange()
+        self.exchange = self.training.prepare(1.0 - self.training.read_weights())
+        if part == "drift":
+            # The control variate enters `drift` only in the next epoch (SPEC 7.5.7).
+            self.training.begin_epoch(PARTNER_TABLE)
+            self.exchange = self.training.prepare_drift()
+
+    def check_applied(self, offered: Arrays, held: Arrays) -> None:
+        """Check that the tested peer has applied the exchange once to the state that it `held`."""
+        exchange = self.exchange
+        found = exchange.peek_as_new_peer()
+        if exchange.about.part == "drift":
+            check_statistics(found, mix_states(exchange.ours, offered), "after DONE", TOLERANCE)
+            return
+        self.training.follow_exchange(exchange, offered, held)
+        model = self.training.expected
+        # Local updates need not be durable, so a peer may run one more when it starts.
+        for _ in range(2):
+            if np.allclose(stack_weights(found), model.weights, TOLERANCE, TOLERANCE):
+                return
+            model.train()
+        raise Failed("the target's weights do not continue from those of the confirmed exchange")
+
+
+ProbeScript = Callable[[Trial, PartProbe], None]
+
+
+def add_part_cases(clause: str, name: str, script: ProbeScript, profile: str = OWNER) -> None:
+    """Register a case for each trained part."""
+
+    def run(part: str, t: Trial) -> None:
+        probe = PartProbe(t, part)
+        script(t, probe)
+        probe.training.fixture.erase()  # A record has room for only 32 tasks.
+
+    for part in ("weights", "drift"):
+        register = case(
+            clause,
+            f"{part}: {name}",
+            profile=profile,
+            is_last=profile == RESTART,
+            needs_training=True,
+        )
+        register(partial(run, part))
+
+
+def follow_rule(rule: PartRule, t: Trial, probe: PartProbe) -> None:
+    rule.run(t, probe.exchange)
+
+
+def refuse_nan(t: Trial, probe: PartProbe) -> None:
+    exchange = probe.exchange
+    payload = exchange.payload[:-4] + np.array(np.nan, "<f4").tobytes()
+    exchange.begin(digest=hashlib.sha256(payload).digest())
+    exchange.send_payload(payload)
+    exchange.wire.expect(Aborted, xid=exchange.xid)
+
+
+def leave_epoch(t: Trial, probe: PartProbe) -> None:
+    _, digest = probe.exchange.swap()
+    probe.training.begin_epoch(PARTNER_TABLE)
+    probe.training.read_weights()
+    probe.exchange.expect_commit_aborted(digest)
+
+
+def leave_task(t: Trial, probe: PartProbe) -> None:
+    _, digest = probe.exchange.swap()
+    probe.training.fixture.leave()
+    probe.exchange.expect_commit_aborted(digest)
+    check_not_contributing(probe.training.fixture, probe.exchange.connect_new_peer())
+
+
+def crash_responder(t: Trial, probe: PartProbe) -> None:
+    exchange = probe.exchange
+    # The same initiator's exchange of another part must be remembered too (SPEC 5.4.7).
+    statistics = probe.training.link
+    statistics.ours = statistics.peek_state()
+    statistics.xid = t.kit.xid()
+    statistics.complete()
+    offered, digest = exchange.swap()
+    exchange.commit(digest)
+    restart_target(t)
+    exchange.wire = statistics.wire = t.handshake(exchange.me)
+    exchange.expect_resolve_done()
+    statistics.expect_resolve_done()
+    probe.check_applied(offered, offered)
+
+
+def interrupt_initiator(
+    outcome: type[Done | Aborted], t: Trial, probe: PartProbe, *, is_crash: bool = False
+) -> None:
+    answer = await_proposal(probe.exchange)
+    weight = N_ROWS if answer.proposal.part == "weights" else 1
+    if answer.proposal.weight != weight:
+        raise Failed(f"Propose.weight is {answer.proposal.weight}, not {weight}")
+    offered = answer.run_until_commit()
+    answer.wire.link.close()
+    if is_crash:
+        restart_target(t)
+    # A restarted peer may have trained again, and adds the update to that state (SPEC 5.4.6).
+    held = probe.exchange.peek_as_new_peer()
+    resolve_doubt(probe.exchange, outcome(xid=answer.proposal.xid))
+    if outcome is Done:
+        probe.check_applied(offered, held)
+    else:
+        check_unchanged(probe.exchange, offered)
+
+
+for _rule in PART_RULES:
+    add_part_cases(_rule.clause, _rule.name, partial(follow_rule, _rule))
+add_part_cases("5.3.5", "a payload whose last number is NaN", refuse_nan)
+add_part_cases("5.4.4", "COMMIT after the target has entered a higher epoch", leave_epoch)
+add_part_cases("5.6.2", "nothing is exchanged after the owner has left the task", leave_task)
+add_part_cases("5.4.8", "an initiator in doubt applies DONE", partial(interrupt_initiator, Done))
+add_part_cases(
+    "5.4.9", "an initiator in doubt obeys ABORTED", partial(interrupt_initiator, Aborted)
+)
+add_part_cases(
+    "5.4.5",
+    "a responder that crashes after DONE keeps its update and the xid",
+    crash_responder,
+    RESTART,
+)
+add_part_cases(
+    "5.5.1",
+    "an initiator that crashes after COMMIT resolves the exchange and applies its update",
+    partial(interrupt_initiator, Done, is_crash=True),
+    RESTART,
+)
