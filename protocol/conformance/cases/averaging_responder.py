@@ -386,6 +386,7 @@ def commit_of_past_epoch(t: Trial) -> None:
 def commit_twice(t: Trial, exchange: ScriptedExchange) -> None:
     _, digest = exchange.swap()
     exchange.commit(digest)
+    exchange.expect_commit_aborted(digest)
     applied = replace(exchange).peek_state()  # The copy takes a new xid.
     exchange.expect_commit_aborted(digest)
     check_unchanged(exchange, applied)

@@ -218,13 +218,15 @@ def mean_loss(t: Trial) -> None:
     probe.check_weights("after a local update")
 
 
-@case("7.5.2", "a local update uses the scale of the pooled statistics", profile=OWNER)
 def pooled_scale(t: Trial, table: Table = COMPLETE_COPIES) -> None:
     probe = TrainingProbe(t, table)
     probe.exchange(is_echo=True)
     probe.check_weights("after a local update")
 
 
+add_case(
+    "7.5.2", "a local update uses the scale of the pooled statistics", pooled_scale, profile=OWNER
+)
 add_case(
     "7.5.2",
     "a missing value is 0 after scaling",
@@ -318,7 +320,6 @@ def control_variate_rescaled(t: Trial) -> None:
     check_class_means(probe.read_weights(), probe.expected.weights, "after a local update")
 
 
-@case("7.5.8", "the converged `drift` is subtracted from the control variate", profile=OWNER)
 def drift_subtracted(t: Trial, *, is_restarted: bool = False) -> None:
     probe = TrainingProbe(t, VARIED_TABLE)
     probe.exchange()
@@ -335,6 +336,12 @@ def drift_subtracted(t: Trial, *, is_restarted: bool = False) -> None:
     check_class_means(probe.read_weights(), probe.expected.weights, "after a local update")
 
 
+add_case(
+    "7.5.8",
+    "the converged `drift` is subtracted from the control variate",
+    drift_subtracted,
+    profile=OWNER,
+)
 restart_case("7.5.8", "after a restart: the converged `drift` has been subtracted exactly once")(
     partial(drift_subtracted, is_restarted=True)
 )

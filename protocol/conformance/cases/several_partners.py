@@ -76,7 +76,8 @@ def several_doubts_survive(t: Trial) -> None:
         xids.append(answer.proposal.xid)
         partner.wire.link.close()
     restart_target(t)
-    for partner, xid, outcome in zip(partners, xids, (Done, Aborted, Done), strict=True):
-        resolve_doubt(partner, outcome(xid=xid))
+    resolve_doubt(partners[0], Done(xid=xids[0]))
+    resolve_doubt(partners[1], Aborted(xid=xids[1]))
+    resolve_doubt(partners[2], Done(xid=xids[2]))
     # Each of the two updates covers half of the distance between the same two states.
     check_arrays_close(exchange.peek_as_new_peer(), exchange.ours, "after DONE, ABORTED and DONE")
