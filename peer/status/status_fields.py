@@ -18,7 +18,7 @@ class ActionFields(TypedDict):
     command: str
     control: str | None
     options: NotRequired[list[str]]
-    values: NotRequired[list[str]]
+    operands: NotRequired[list[str]]
 
 
 class ProgressFields(TypedDict):

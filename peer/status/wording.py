@@ -439,7 +439,7 @@ def _describe_remedy(remedy: Remedy, subject: Subject) -> ActionFields:
         "control": instruction.control,
     }
     if remedy.values:
-        fields["values"] = list(remedy.values)
+        fields["operands"] = list(remedy.values)
     return fields
 
 

@@ -50,7 +50,7 @@ class WaitAction(ResponseModel, frozen=True):
     """The action that ends a wait or repairs an error.
 
     `place` is null if it is taken on this device, and `control` if the page cannot take it.
-    `options` names the options that a repair sets, and `values` holds the last arguments of the
+    `options` names the options that a repair sets, and `operands` holds the last arguments of the
     command, such as the id of a device.
     """
 
@@ -60,7 +60,7 @@ class WaitAction(ResponseModel, frozen=True):
     command: str
     control: str | None
     options: list[str] | msgspec.UnsetType = msgspec.UNSET
-    values: list[str] | msgspec.UnsetType = msgspec.UNSET
+    operands: list[str] | msgspec.UnsetType = msgspec.UNSET
 
 
 class MessageDetails(ResponseModel, frozen=True):

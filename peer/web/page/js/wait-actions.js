@@ -18,8 +18,8 @@ async function proposeClasses(task) {
 	await post(`/tasks/${task.id}/propose`, { classes, categories: Object.fromEntries(targets) });
 }
 
-function addMapping(task, values) {
-	const entries = values.map((text) => [text.slice(0, text.lastIndexOf("=")), text.slice(text.lastIndexOf("=") + 1)]);
+function addMapping(task, operands) {
+	const entries = operands.map((text) => [text.slice(0, text.lastIndexOf("=")), text.slice(text.lastIndexOf("=") + 1)]);
 	return accept(task.id, { map: { ...findMappingOf(task.id), ...Object.fromEntries(entries) } });
 }
 
@@ -27,10 +27,10 @@ const CONTROLS = {
 	"start-without": (task) => renderButton("Start without them", "The task no longer waits.", () => post(`/tasks/${task.id}/start`)),
 	"take-over": (task) => renderButton("Take over", "This device has taken over the task.", () => post(`/tasks/${task.id}/take-over`)),
 	"propose-classes": (task) => [h("p", {}, "Every member sees the names of added classes."), renderButton("Add the classes", "The classes were added.", () => proposeClasses(task))],
-	"map-labels": (task, { values }) => renderButton("Correct the spelling", "The rows are used now.", () => addMapping(task, values)),
+	"map-labels": (task, { operands }) => renderButton("Correct the spelling", "The rows are used now.", () => addMapping(task, operands)),
 	"revise-to-open": (task) => renderLink("Go on by gossip", `#/sharing/gossip/${task.id}`),
 	"raise-budget": () => renderLink("See your privacy budgets", "#/studies"),
-	revoke: (task, { values }) => renderLink(`Remove ${values[0]} under Devices`, "#/devices"),
+	revoke: (task, { operands }) => renderLink(`Remove ${operands[0]} under Devices`, "#/devices"),
 };
 
 /** Render the control of an action that is taken on this device, or else the instruction for it. */
