@@ -140,7 +140,8 @@ class StatusReporter:
             own_wait = own_wait._replace(is_kept=self._holds_deleted_rows(participation))
         wait = choose_wait([own_wait, *waits])
         if own_wait is not None and own_wait.cause == WaitCause.FEW_ROWS and not needs_approval:
-            wait = own_wait  # This device's own rows are what the aggregate lacks.
+            # This device's own rows are what the aggregate lacks.
+            wait = own_wait._replace(is_kept=secagg.ledger.state.is_included(participation.task_id))
         wait = diagnosis.explain(wait, set(self._view.list_participants(participation.task_id)))
 
         is_contributing = participation.decision == "accepted" and participation.has_rows

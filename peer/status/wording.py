@@ -125,7 +125,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.PAUSED: "{detail}: this device shares nothing[{if_kept}, but its model still predicts]",
     WaitCause.ERROR: "{detail}[{if_kept} This device keeps its earlier rows in the model until the file can be used.]",
     WaitCause.READING: "reading the rows",
-    WaitCause.FEW_ROWS: "{done} training rows here, but the task needs {total}: this device only predicts",
+    WaitCause.FEW_ROWS: "{done} training rows here, but the task needs {total}: this device only predicts[{if_kept}; its earlier rows are still in the model]",
     WaitCause.FEW_PEERS: "{done} of {total} peers are here: this device contributes nothing until there are enough",
     WaitCause.FROZEN: "{done} of {total} peers are here: until there are more, the model stays as it is, including departed devices' data",
     WaitCause.REMOVAL: (

@@ -34,7 +34,7 @@ KIND_LABELS = {
 MAX_WAIT_S: Final = 20.0
 """Seconds for which the command waits for the devices to compare a fresh change."""
 
-DECIDED_CAUSES: Final = ("approval", "quorum", "revoked", "revoked-after-waiver")
+DECIDED_CAUSES: Final = ("approval", "few-rows", "quorum", "revoked", "revoked-after-waiver")
 """The waits that show that the devices have compared their changes."""
 
 POLL_S: Final = 0.25

@@ -155,18 +155,18 @@ def test_renamed_class_can_be_approved_at_once(tmp_path, label):
 def test_approve_says_what_holds_up_the_update(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("peer.cli.consent.approve.MAX_WAIT_S", 0.5)
 
-    def lacks_quorum(status):
+    def lacks_rows(status):
         wait = status["tasks"][0]["wait"]
-        return wait is not None and wait["cause"] == "quorum"
+        return wait is not None and wait["cause"] == "few-rows"
 
     async def run():
         async with run_network(tmp_path, "north", "south", "west") as daemons:
             await share_birds(tmp_path, daemons)
             await post(daemons[0], f"{CLASSES}/delete", {"label": "owl"})
-            await until(daemons[0], lacks_quorum)
+            await until(daemons[0], lacks_rows)
             arguments = ["--home", str(tmp_path / "north"), "approve", "birds", "--yes"]
             assert await asyncio.to_thread(main, arguments) == 4
 
     with encoding_numbers():
         asyncio.run(run())
-    assert "each needs 20 training rows" in capsys.readouterr().err
+    assert "but the task needs 20" in capsys.readouterr().err
