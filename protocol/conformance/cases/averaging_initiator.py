@@ -27,7 +27,7 @@ from protocol.messages import (
 )
 from protocol.tensors import Arrays, Manifest, encode
 
-from ..case import case
+from ..case import Level, case
 from ..fixtures import STATISTICS, Kit
 from ..peer_test_harness import Trial, Wire
 from ..verdicts import Failed
@@ -256,6 +256,16 @@ def nan_in_answer(t: Trial) -> None:
     spoiled = exchange.payload[:16] + np.array(np.nan, "<f8").tobytes() + exchange.payload[24:]
     exchange.accept(digest=hashlib.sha256(spoiled).digest())
     exchange.send(spoiled)
+    exchange.receive_state()
+    exchange.wire.expect(Aborted, xid=exchange.proposal.xid)
+
+
+@case("7.4.1", "impossible statistics in answer", profile=EXCHANGE, level=Level.SHOULD)
+def impossible_answer(t: Trial) -> None:
+    exchange = start_responding(t)
+    exchange.ours = {**exchange.ours, "starter": np.array(17.0)}
+    exchange.accept()
+    exchange.send()
     exchange.receive_state()
     exchange.wire.expect(Aborted, xid=exchange.proposal.xid)
 

@@ -256,4 +256,19 @@ JAVASCRIPT_MISTAKES = (
         "this.state = emptyState",
         ("5.4.5",),
     ),
+    Mutant(
+        "last-invite-address-only",
+        "tests/interop/js/joining.js",
+        "of invite.addresses)",
+        "of invite.addresses.slice(-1))",
+        ("3.9.3",),
+        role="joiner",
+    ),
+    Mutant(
+        "initiator-skips-validation",
+        "tests/interop/js/exchange.js",
+        "!other || !this.isPlausibleState(other)",
+        '!other || (exchange.role === "responder" && !this.isPlausibleState(other))',
+        ("7.4.1",),
+    ),
 )

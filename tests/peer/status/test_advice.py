@@ -77,7 +77,9 @@ def test_reinstalled_device_is_retired_before_any_waiver(monkeypatch, name):
 def test_newcomer_is_warned_of_a_contributor_whose_name_it_never_learns(monkeypatch):
     _, task, a, _, old, new = replace_device(monkeypatch, "c", absence_s=900)
     assert "replaced" in list_waits(a, task)
-    assert list_waits(new, task)["gone"]["wait"]["action"]["operands"] == [format_short_id(old.peer)]
+    assert list_waits(new, task)["gone"]["wait"]["action"]["operands"] == [
+        format_short_id(old.peer)
+    ]
 
 
 def test_devices_that_only_share_a_name_go_on(monkeypatch):
