@@ -136,7 +136,7 @@ def _describe_scores(task: TaskStatus, served: ModelReport | None) -> tuple[str,
     if task.now is None or serves_shared_model(task):
         return result, []
     return f"shared model: {result}", [
-        f"serves {describe_serving(unwrap_response(task.serving))}, whose score is not ready; see chinwag compare"
+        f"serves {describe_serving(unwrap_response(task.serving))}, whose score is not ready"
     ]
 
 
