@@ -21,7 +21,8 @@ _CAUSES: Final = {
     # key in RowCounts: (for one row, for several)
     "changed": ("was changed", "were changed"),
     "removed": ("was removed", "were removed"),
-    "added": ("was added", "were added"),
+    # The examples of a renamed class also count as added.
+    "added": ("was added or changed", "were added or changed"),
     "reselected": (
         "is in only one of this and an earlier analysis",
         "are in only one of this and an earlier analysis",
@@ -42,7 +43,7 @@ def count_smallest_group(change: Mapping[str, int]) -> int:
 
 
 def describe_change(change: Mapping[str, int]) -> str:
-    """Return a phrase such as "3 rows were removed and 1 row was added"."""
+    """Return a phrase such as "3 rows were changed and 1 row was removed"."""
     phrases = []
     for cause, (singular, plural) in _CAUSES.items():
         if change[cause] == 1:
