@@ -113,8 +113,11 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
             Exit.REFUSED,
         )
     warn_of_departures(out, control)
-    if request.per_site and not is_per_site and not is_sure and out.is_terminal:
+    can_choose = out.is_terminal and not is_per_site and not is_sure
+    if can_choose and request.kind == "waiver":
         out.print_info(*_summarize_request(out, request))
+        request = _offer_waiting_rows(control, request)
+    if can_choose and request.per_site:
         is_per_site = click.confirm(
             "Move this dataset to per-site updates instead of exposing every edit?", default=True
         )
@@ -136,6 +139,21 @@ def offer_approval(out: CommandOutput, control: Control, task: str) -> None:
     out.print_info(_explain_delay(control, task))
     if click.confirm("Review that approval now?", default=False):
         click.get_current_context().invoke(approve, task=task, is_per_site=False, is_sure=False)
+
+
+def _offer_waiting_rows(control: Control, waiver: OpenApproval) -> OpenApproval:
+    """Return the approval of the task's waiting rows if there are any and the owner prefers it.
+    Otherwise, return the waiver.
+    """
+    offers = []
+    with suppress(ControlError):  # The daemon may run an earlier release, which lacks this route.
+        response = routes.REFRESH_APPROVALS.call(control)
+        offers = match_entries(response.optional or [], waiver.id)
+    corrections = [offer for offer in offers if offer.kind == "correction"]
+    question = "Share only this device's waiting rows, and leave the waiver unanswered?"
+    if corrections and click.confirm(question, default=True):
+        return corrections[0]
+    return waiver
 
 
 def _find_candidates(response: OpenApprovals, task: str) -> list[OpenApproval]:

@@ -3,6 +3,7 @@ in-process daemons.
 """
 
 import asyncio
+import io
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -12,6 +13,7 @@ import pytest
 
 from peer.cli import main
 from peer.local_api.api_client import ControlError, Exit
+from peer.terminal.output import CommandOutput
 from peer.web.routes import disclosure_approvals
 from tests.peer.daemon.test_process_lifecycle import get, post, until
 from tests.peer.web.routes.feature_tours import run_network
@@ -149,7 +151,15 @@ def test_approval_waits_for_the_request_that_a_running_sum_has_withdrawn(monkeyp
 
 
 @pytest.mark.slow
-def test_owner_who_is_asked_for_a_waiver_releases_only_waiting_rows(tmp_path):
+def test_owner_who_is_asked_for_a_waiver_releases_only_waiting_rows(tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(CommandOutput, "is_terminal", True)
+
+    async def approve(answers, *options):
+        monkeypatch.setattr("sys.stdin", io.StringIO(answers))
+        await run_command(tmp_path / "north", "approve", "dose", *options)
+        captured = capsys.readouterr()
+        return captured.out + captured.err
+
     async def run_scenario():
         async with run_network(tmp_path, "north", "south", "west") as daemons:
             north = daemons[0]
@@ -173,5 +183,21 @@ def test_owner_who_is_asked_for_a_waiver_releases_only_waiting_rows(tmp_path):
             await post(north, "/approvals/dose", {"exposes": offer["exposes"]})
             await wait_for_rows(north, 154)
             assert (await wait_for_request(north))["kind"] == "waiver"
+
+            # The command line offers the same choice. Declining it leads on to the waiver.
+            await use_rows(0, 58)
+            await until(north, lambda response: bool(response["optional"]), "/approvals")
+            await wait_for_request(north)
+            assert "per-site updates instead" in await approve("n\nn\nn\n")
+            output = await approve("y\ny\n")
+            assert "leave the waiver unanswered?" in output
+            assert "4 rows were added or changed" in output
+            assert "Approved a correction" in output
+            await wait_for_rows(north, 158)
+
+            await use_rows(0, 62)
+            await until(north, lambda response: bool(response["optional"]), "/approvals")
+            await wait_for_request(north)
+            assert "Approved a waiver" in await approve("", "--yes")
 
     asyncio.run(run_scenario())
