@@ -39,7 +39,10 @@ def status() -> None:
     control = Control.of(out.home)
     device = routes.STATUS.call(control)
     if out.is_json:
-        out.print_result(unwrap_response(device))
+        result = unwrap_response(device)
+        if (phone_port := read_phone_port(out.home)) is not None:
+            result["phone_port"] = phone_port
+        out.print_result(result)
         return
     now = time.time()
     studies = fetch_studies(control)

@@ -30,6 +30,12 @@ def test_json_status_is_the_daemon_response(chinwag: Run, daemon: Any, sample: A
     assert chinwag("status", "--json").json == sample.status()
 
 
+def test_json_status_shows_access_from_phones(chinwag: Run, daemon: Any, sample: Any) -> None:
+    daemon.respond("GET /status", sample.status())
+    (daemon.home / "phones.json").write_text('{"port": 8787}')
+    assert chinwag("status", "--json").json["phone_port"] == 8787
+
+
 def test_isolated_peer_shows_isolation_time(chinwag: Run, daemon: Any, sample: Any) -> None:
     since = time.mktime((*time.localtime()[:3], 14, 2, 0, 0, 0, -1))
     daemon.respond("GET /status", sample.status(alone_since=since, live_peers=0, known_peers=0))
