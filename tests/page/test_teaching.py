@@ -149,10 +149,10 @@ def accept_task(window, classes):
 
 
 @pytest.mark.timeout(900)
-def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows):
+def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows, monkeypatch):
+    monkeypatch.setattr("tests.page.browsers.TIMEOUT_MS", ENCODING_TIMEOUT_MS)
     phones = [windows(device.host, **PHONE) for device in group]
     for device, phone in zip(group, phones, strict=True):
-        phone.context.set_default_timeout(ENCODING_TIMEOUT_MS)
         phone.page.goto(device.chinwag("open", "--json").json["url"])
     first = phones[0]
     create_task(first)
