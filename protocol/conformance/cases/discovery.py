@@ -6,12 +6,14 @@ import socket
 import ssl
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
 from zeroconf import ServiceInfo
 
 from protocol.membership.identity import Identity, MemberCertificate
+from protocol.membership.joining import invite_link, read_link
 from protocol.messages import Close, CloseCode, Hello, Ping, Pong, Records, Revocation
 
 from ..case import Role, case
@@ -26,6 +28,7 @@ from ..transports import (
 )
 from ..verdicts import Failed, Unclean, Unimplemented
 from .dissemination import expect_forwarded, revoke_by_root
+from .joiner import joiner_case, start_joiner
 from .peer_records import receive_target_record
 from .tls import require_tcp
 
@@ -237,3 +240,19 @@ def dial_backoff(t: Trial) -> None:
                 return
     listed = ", ".join(f"{wait:.1f}" for wait in waits)
     raise Failed(f"the target waited {listed} s between dials; one wait must reach {goal_s:.1f} s")
+
+
+@joiner_case("3.9.3", "a joiner tries each address of the invite")
+def several_addresses(t: Trial) -> None:
+    def add_closed_ports(link: str) -> str:
+        invite = read_link(link)
+        host = invite.addresses[0].rpartition(":")[0]
+        first, last = (f"{host}:{each.getsockname()[1]}" for each in (before, after))
+        addresses = (first, *invite.addresses, last)
+        return invite_link(replace(invite, addresses=addresses))
+
+    # A socket that is bound but does not listen refuses connections.
+    with socket.socket() as before, socket.socket() as after:
+        before.bind(("", 0))
+        after.bind(("", 0))
+        start_joiner(t, add_closed_ports).receive_join()

@@ -4,10 +4,9 @@ inviter and its reply (SPEC 6.3).
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -15,7 +14,7 @@ from cryptography.exceptions import InvalidSignature
 
 from protocol.frames import encode_frame
 from protocol.membership.identity import Identity, public_key
-from protocol.membership.joining import Invite, invite_link, read_link
+from protocol.membership.joining import Invite, invite_link
 from protocol.messages import Close, CloseCode, Join, Joined, Ping
 
 from ..case import Level, Role, case
@@ -269,22 +268,6 @@ _add_rejected_case(
 
 
 # Invite links.
-
-
-@joiner_case("3.9.3", "a joiner tries each address of the invite")
-def several_addresses(t: Trial) -> None:
-    def add_closed_ports(link: str) -> str:
-        invite = read_link(link)
-        host = invite.addresses[0].rpartition(":")[0]
-        first, last = (f"{host}:{each.getsockname()[1]}" for each in (before, after))
-        addresses = (first, *invite.addresses, last)
-        return invite_link(replace(invite, addresses=addresses))
-
-    # A socket that is bound but does not listen refuses connections.
-    with socket.socket() as before, socket.socket() as after:
-        before.bind(("", 0))
-        after.bind(("", 0))
-        start_joiner(t, add_closed_ports).receive_join()
 
 
 def _add_invalid_link_case(what: str, transform: Callable[[str], str]) -> None:
