@@ -69,6 +69,7 @@ export function renderServing({ id, serving, assessment, auto_gain: gain }, card
 			h("p", { class: "trouble" }, `“${rare.name}” is rare (${digits.format(100 * rare.share)} %). To miss it less often, weight the classes.`),
 		renderField("This device answers with", use),
 		report && serving.use !== report.served && ["best", "auto"].includes(serving.use) && h("p", {}, `Cross-validation on your training rows chose the ${report.served} model.`),
+		report?.served === "auto" && h("p", {}, "Cross-validation on your training rows chose how to adapt the model to this device."),
 		card.classes.length > 0 && h("label", { class: "tick" }, balanced, "Weight all classes equally"),
 		positive && renderField(`Or answer “${positive}” when its probability exceeds`, threshold),
 		h("div", {}, button),
