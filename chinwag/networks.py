@@ -383,8 +383,11 @@ def _warn_of_batched_targets(task: Task, tables: list[Rows]) -> None:
 
 def _include_all_peers(task: Task, peers: int) -> Task:
     """Return a securely aggregated task that trains only once all simulated peers are present."""
-    task = replace(task, thresholds=Thresholds(1, peers))
-    if peers <= MAX_COHORT_SIZE:
+    # A peer can sit out only if the others still reach `min_peers`.
+    may_sit_out = bool(task.extra_targets) and task.updates == "batched"
+    min_peers = task.thresholds.min_peers if may_sit_out else peers
+    task = replace(task, thresholds=Thresholds(1, min_peers))
+    if peers <= MAX_COHORT_SIZE and not may_sit_out:
         return task
     # Each group waits for its own expected peers. Only a task with a wait for absent devices is
     # trained over groups (SPEC 5.11).
