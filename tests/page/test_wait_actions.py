@@ -32,8 +32,9 @@ def test_waits_are_ended_on_the_page(windows, devices):
     page.goto(hub.chinwag("open", "--json").json["url"])
 
     path = path.rename(hub.home / "moved.csv")
+    # The split is random, and at least one of the misspelt rows must become a training row.
     with path.open("a") as file:
-        file.write(format_rows(7, 40, "leak", 70) + format_rows(8, 2, "wron", 60))
+        file.write(format_rows(7, 40, "leak", 70) + format_rows(8, 8, "wron", 60))
     page.get_by_label("If the file has moved").fill(str(path), timeout=60_000)
     assert audit_page(page, "moved-file", schemes=("light",)) == []
     page.get_by_role("button", name="Follow this file").click()
