@@ -54,7 +54,7 @@ else:
     table = table.assign(prediction=model.classes_[chances.argmax(1)], probability=chances.max(1).round(6))
     table.to_csv(stored + ".csv", index=False)
 """
-"""What a user of pandas and scikit-learn would run."""
+"""The baseline script, which predicts with pandas and scikit-learn."""
 
 METER: Final = """
 import resource, subprocess, sys
