@@ -32,7 +32,7 @@ from ..io.date_parsing import (
     parse_date_cells,
     parse_period,
 )
-from ..io.fast_numbers import count_cells
+from ..io.fast_numbers import count_cells, factorize
 from ..io.number_formats import NUMERIC_MISSING
 from ..profiling.column_format_detector import MAX_INVALID_FRACTION, MIN_MEASUREMENTS, CellExamples
 from .date_coverage import DayCounts
@@ -269,7 +269,7 @@ class DateFormatDetector:
         self._has_time = self._has_time or bool(
             (has_date & (parsed[:TIME_ONLY] % DAY_S != 0)).any()
         )
-        self._has_clock = self._has_clock or self._has_time or any(":" in cell for cell in cells)
+        self._has_clock = self._has_clock or self._has_time or ":" in "".join(count_cells(cells))
         for order, chronology in enumerate(self._chronologies):
             timestamps = parsed[order][is_valid[order]]
             chronology.add(timestamps)
@@ -306,9 +306,9 @@ class DateFormatDetector:
                 self.invalid.add(cell[:MAX_CHARACTERS], count)
 
     def _count_periods(self, cells: Sequence[str]) -> None:
-        if min(map(len, cells)) > MAX_PERIOD_CHARACTERS:
+        if min(map(len, factorize(cells).distinct)) > MAX_PERIOD_CHARACTERS:
             return
-        for cell, count in Counter(cells).items():
+        for cell, count in count_cells(cells).items():
             if len(cell) <= MAX_PERIOD_CHARACTERS and parse_period(unwrap_cell(cell)) != NAT:
                 self.periods.add(cell, count)
 

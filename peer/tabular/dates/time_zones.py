@@ -18,6 +18,7 @@ import numpy as np
 
 from ...learning.errors import DataError
 from ...learning.stats.sufficient_statistics import Floats
+from ..io.fast_numbers import factorize
 
 ZONE_KEY_SUFFIX: Final = ": zone"
 """Suffix of the mapping key that declares a column's time zone, as in {"time: zone":
@@ -46,9 +47,10 @@ MAX_SUMMER_SHIFT_S: Final = 3600
 
 def parse_offsets(cells: Sequence[str]) -> Floats:
     """Return the UTC offset that each timestamp states, in seconds, or NaN if it states none."""
-    endings = [cell[cell.find(":") :] if ":" in cell else cell for cell in cells]
+    distinct, indices = factorize(cells)
+    endings = [cell[cell.find(":") :] if ":" in cell else cell for cell in distinct]
     offsets = {ending: _parse_offset(ending) for ending in set(endings)}
-    return np.array([offsets[ending] for ending in endings], dtype=np.float64)
+    return np.array([offsets[ending] for ending in endings], dtype=np.float64)[indices]
 
 
 def _parse_offset(text: str) -> float:

@@ -40,6 +40,7 @@ from ..dates.time_zones import (
     parse_offsets,
 )
 from ..io.date_parsing import SERIAL
+from ..io.fast_numbers import count_cells, factorize
 from ..io.label_text import shorten_label
 from ..io.number_formats import NUMERIC_MISSING
 from ..mapping.class_label_mapping import card_key, find_equal_number
@@ -183,8 +184,7 @@ class CategoryEncoder:
         """The listed category of each cell value encoded so far that has one."""
 
     def encode(self, cells: Sequence[str]) -> NDArray[np.int8]:
-        distinct = Counter(cells)
-        place = {cell: k for k, cell in enumerate(distinct)}
+        distinct = count_cells(cells)
         keys = [self._resolve_category(cell, rows) for cell, rows in distinct.items()]
         self.spellings.update(
             (cell, self._texts[key])
@@ -198,9 +198,8 @@ class CategoryEncoder:
             ]
             for key in keys
         ]
-        return np.array(values, dtype=np.int8).reshape(-1, len(self.columns))[
-            [place[cell] for cell in cells]
-        ]
+        encoded = np.array(values, dtype=np.int8).reshape(-1, len(self.columns))
+        return encoded[factorize(cells).indices]
 
     def _resolve_category(self, cell: str, rows: int) -> str:
         """Return the normalized category for a cell value.
@@ -316,9 +315,10 @@ class DateEncoder:
             self.day_counts.add(days[~np.isnat(timestamps)])
         if form.has_date and form.has_clock:
             timestamps = self._convert_to_zone(cells, timestamps)
-        return np.stack(
-            [compute_date_feature(column, timestamps, form) for column in self.columns], axis=1
-        )
+        seconds, indices = np.unique(timestamps.view(np.int64), return_inverse=True)
+        distinct = seconds.view(timestamps.dtype)
+        features = [compute_date_feature(column, distinct, form) for column in self.columns]
+        return np.stack(features, axis=1)[indices]
 
     def _convert_to_zone(
         self, cells: Sequence[str], timestamps: NDArray[np.datetime64]

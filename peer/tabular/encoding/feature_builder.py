@@ -57,7 +57,8 @@ class FeatureBuilder:
         self._table = mapped.table
         self._allow_missing = allow_missing
         self._is_strict = not (allow_missing or mapped.is_noisy)
-        self._values: list[list[NDArray[Any]]] = [[np.empty(0)] for _ in task.columns]
+        self._buffer = bytearray()
+        """The encoded rows. It grows in place, whereas joining blocks would hold them twice."""
         self._texts = [{text: k for k, text in enumerate(known)} for known in words] or [
             {} for _ in task.columns
         ]
@@ -89,10 +90,8 @@ class FeatureBuilder:
 
     def matrix(self) -> Floats:
         """Return the rows added since the last call as a feature matrix of shape (n, d)."""
-        X = np.empty((sum(map(len, self._values[0])), len(self._values)))
-        for k, parts in enumerate(self._values):
-            np.concatenate(parts, out=X[:, k])
-            del parts[1:]
+        X = np.frombuffer(self._buffer).reshape(-1, len(self._task.columns))
+        self._buffer = bytearray()
         if self._task.has_private_sums:
             for k, column in enumerate(self._task.columns):
                 if self._allow_missing:
@@ -126,11 +125,15 @@ class FeatureBuilder:
         return notes
 
     def add(self, block: Block) -> None:
+        shape = len(block.lines), len(self._task.columns)
+        start = len(self._buffer)
+        self._buffer += np.zeros(shape).data
+        X = np.frombuffer(self._buffer, offset=start).reshape(shape)
         for k, column in enumerate(self._task.columns):
             if column.is_category:
-                self._values[k].append(self._encode_categories(block, column, self._texts[k]))
+                X[:, k] = self._encode_categories(block, column, self._texts[k])
             elif column.source is None:
-                self._values[k].append(self._parse_numbers(block, column))
+                X[:, k] = self._parse_numbers(block, column)
         for column in self._undated:
             for row, cell in enumerate(self._mapped.get_cells(block, column.origin)):
                 if cell.lower() not in NUMERIC_MISSING:
@@ -142,7 +145,7 @@ class FeatureBuilder:
             cells = self._mapped.get_cells(block, self._task.columns[outputs[0]].origin)
             for k, values in zip(outputs, encoder.encode(cells).T, strict=True):
                 self._check_missing(block, self._task.columns[k], values)
-                self._values[k].append(values)
+                X[:, k] = values
 
     def _parse_numbers(self, block: Block, column: Column) -> Floats:
         values, invalid = self._mapped.parse_numbers(block, column.name)

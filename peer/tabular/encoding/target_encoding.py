@@ -16,6 +16,7 @@ from ...learning.encoded_dataset import MAX_VALUE
 from ...learning.errors import DataError
 from ...learning.measurement_units import convert_values
 from ...learning.unknown_labels import UnknownLabel
+from ..io.fast_numbers import count_cells, factorize
 from ..io.number_formats import NUMERIC_MISSING
 from ..io.table import capitalize_first, quote_cell
 from ..io.tokenizer import Block
@@ -93,12 +94,14 @@ class TargetBuilder:
     def add(self, block: Block) -> None:
         cells = get_column_cells(block, self._place)
         if self._task.is_classification:
-            self._label_counts.update(cells)
-            indices = {
-                cell: self.labels.index(cell, block.lines[cells.index(cell)])
-                for cell in dict.fromkeys(cells)
-            }
-            self._values.append(np.array([indices[cell] for cell in cells], dtype=np.int64))
+            self._label_counts.update(count_cells(cells))
+            distinct, indices = factorize(cells)
+            first_rows = np.unique(indices, return_index=True)[1].tolist()
+            labels = [
+                self.labels.index(cell, block.lines[row])
+                for cell, row in zip(distinct, first_rows, strict=True)
+            ]
+            self._values.append(np.array(labels, dtype=np.int64)[indices])
             return
         values, invalid = self._table.parse_numbers(self._place, cells, is_target=True)
         if self._conversion is not None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import date
 from functools import lru_cache
 from itertools import islice
@@ -13,6 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ...text.cell_text import unwrap_cell
+from .fast_numbers import factorize
 
 MONTH_PREFIXES: Final = (
     "jan ene gen", "feb fév fev", "mar mär mrz maa", "apr avr abr", "may mai mei mag",
@@ -159,26 +160,29 @@ def parse_date_cells(cells: Sequence[str], *, allow_unix: bool = True) -> NDArra
     """Parse n cells under the four `Interpretations`, and return a (4, n) array of timestamps in
     seconds.
     """
-    prefixes = [cell[:19] for cell in cells]
+    distinct, indices = factorize(cells)
+    prefixes = [cell[:19] for cell in distinct]
     if {(len(text), text[4:8:3]) for text in prefixes} <= ISO and all(
-        map(ISO_SUFFIX.fullmatch, {cell[19:] for cell in cells})
+        map(ISO_SUFFIX.fullmatch, {cell[19:] for cell in distinct})
     ):
         try:  # NumPy parses ISO 8601 ten times faster.
-            days = np.array(prefixes, dtype="datetime64[s]").view(np.int64)
+            days = np.array(prefixes, dtype="datetime64[s]").view(np.int64)[indices]
             return np.stack([days, days, days, np.full(len(cells), NAT)])
         except ValueError:
             pass
-    cells = list(map(unwrap_cell, cells))
-    if allow_unix and _are_unix_times(cells):
+    distinct = list(map(unwrap_cell, distinct))
+    if allow_unix and _are_unix_times(map(distinct.__getitem__, indices.tolist())):
         times = [
-            int(cell[:10]) if UNIX_TIME.fullmatch(cell) else _parse_cell(cell)[0] for cell in cells
+            int(cell[:10]) if UNIX_TIME.fullmatch(cell) else _parse_cell(cell)[0]
+            for cell in distinct
         ]
-        seconds = np.array(times, dtype=np.int64)
+        seconds = np.array(times, dtype=np.int64)[indices]
         return np.stack([seconds, seconds, seconds, np.full(len(cells), NAT)])
-    return np.array([_parse_cell(cell) for cell in cells], dtype=np.int64).reshape(-1, 4).T
+    parsed = np.array([_parse_cell(cell) for cell in distinct], dtype=np.int64)
+    return parsed.reshape(-1, 4)[indices].T
 
 
-def _are_unix_times(cells: Sequence[str]) -> bool:
+def _are_unix_times(cells: Iterable[str]) -> bool:
     """Return True if a column's long numbers look like Unix timestamps rather than compact dates
     such as 2026123118.
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import cached_property
-from typing import Any, Final, overload
+from typing import Any, Final, NamedTuple, overload
 
 import msgspec
 import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
 from numpy.typing import NDArray
 
 from ...learning.stats.sufficient_statistics import Floats
@@ -36,6 +37,16 @@ MIN_VECTOR_CELLS: Final = 500
 """Number of cells from which array operations outweigh their overhead."""
 
 POWERS_OF_TEN: Final = np.array([10**k for k in range(MAX_EXACT_DIGITS)], np.float64)
+
+MAX_KEY_CHARACTERS: Final = 40
+"""Length up to which cells are compared as padded arrays. It covers timestamps with an offset."""
+
+
+class Factors(NamedTuple):
+    """The distinct cells of a column in order of appearance, and each row's index among them."""
+
+    distinct: list[str]
+    indices: NDArray[np.intp]
 
 
 class LazyCells(Sequence[str]):
@@ -100,19 +111,23 @@ class LazyCells(Sequence[str]):
         return aligned
 
     @cached_property
-    def counts(self) -> Counter[str]:
-        """The number of occurrences of each cell. Short ASCII cells are counted as integers,
-        without creating a string for each.
-        """
-        if self._aligned is None or self._aligned.itemsize > 1 or len(self._aligned) > 8:
-            return Counter(self._texts)
-        packed = np.zeros((len(self), 8), np.uint8)
-        packed[:, : len(self._aligned)] = self._aligned.T
-        keys, sizes = np.unique(packed.view(np.uint64), return_counts=True)
-        counts: Counter[str] = Counter()
-        for key, size in zip(keys.view("S8").tolist(), sizes.tolist(), strict=True):
-            counts[key.decode().strip("\0").strip()] += size
-        return counts
+    def factors(self) -> Factors:
+        """The result of `factorize`, for which only the distinct cells become strings."""
+        widths = self._ends - self._starts
+        if len(self) < MIN_VECTOR_CELLS or widths.max() > MAX_KEY_CHARACTERS:
+            return factorize(self._texts)
+        # No cell holds a zero, so padded cells are equal only if the cells are.
+        width = max(int(widths.max()), 8)
+        codes = np.concatenate([self._codes, np.zeros(width, self._codes.dtype)])
+        padded = sliding_window_view(codes, width)[self._starts]
+        padded *= np.arange(width, dtype=np.uint8) < widths.astype(np.uint8)[:, None]
+        size_bytes = width * padded.itemsize
+        keys = padded.view(np.uint64 if size_bytes == 8 else f"S{size_bytes}")[:, 0]
+        _, first_rows, inverse = np.unique(keys, return_index=True, return_inverse=True)
+        rows = np.sort(first_rows)
+        # Cells that differ only in the spaces around them are merged here.
+        merged = factorize(LazyCells(self._codes, self._starts[rows], self._ends[rows])._texts)
+        return Factors(merged.distinct, merged.indices[rows.searchsorted(first_rows)][inverse])
 
     def mark_empty(self) -> NDArray[np.bool_]:
         """Return a mask of the empty cells. Strings are created only if some cells may consist of
@@ -131,12 +146,16 @@ class LazyCells(Sequence[str]):
         """
         if mark not in self._parsed:
             values = None if self._aligned is None else _parse_aligned(self._aligned, mark)
-            is_text = len(self) > 0 and chr(self._codes[self._starts[0]]).isalpha()
-            if values is not None or is_text:
-                self._parsed[mark] = values
-            else:
-                self._parsed[mark] = _parse_lines(self.text, len(self), mark)
+            if values is None and self._starts_with_number(mark):
+                values = _parse_lines(self.text, len(self), mark)
+            self._parsed[mark] = values
         return None if (values := self._parsed[mark]) is None else values.copy()
+
+    def _starts_with_number(self, mark: str) -> bool:
+        """Return False if the first cell rules out plain numbers, as a word or a date does."""
+        first = self[:1]
+        is_word = first.text[:1].isalpha()
+        return not is_word and _parse_lines(first.text, len(first), mark) is not None
 
 
 class NumberCells(Sequence[str]):
@@ -170,9 +189,20 @@ def mark_empty_cells(cells: Sequence[str]) -> NDArray[np.bool_]:
     return np.array([not cell for cell in cells], dtype=np.bool_)
 
 
+def factorize(cells: Sequence[str]) -> Factors:
+    """Return the distinct cells of a column, so that each needs to be interpreted only once."""
+    if isinstance(cells, LazyCells):
+        return cells.factors
+    places = {cell: place for place, cell in enumerate(dict.fromkeys(cells))}
+    return Factors(list(places), np.fromiter(map(places.__getitem__, cells), np.intp, len(cells)))
+
+
 def count_cells(cells: Sequence[str]) -> Counter[str]:
-    """Return the number of occurrences of each cell, in no particular order."""
-    return cells.counts if isinstance(cells, LazyCells) else Counter(cells)
+    """Return the number of occurrences of each cell, in order of appearance."""
+    if not isinstance(cells, LazyCells):
+        return Counter(cells)
+    distinct, indices = cells.factors
+    return Counter(dict(zip(distinct, np.bincount(indices).tolist(), strict=True)))
 
 
 def parse_plain_numbers(cells: Sequence[str], mark: str) -> Floats | None:

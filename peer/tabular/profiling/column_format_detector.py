@@ -14,7 +14,7 @@ from ...text.cell_text import MISSING, unwrap_cell
 from ...text.formatting import plural
 from ...text.user_messages import UserMessage
 from ..io.durations import is_ambiguous_duration, parse_duration
-from ..io.fast_numbers import parse_plain_numbers
+from ..io.fast_numbers import count_cells, parse_plain_numbers
 from ..io.number_formats import (
     AMBIGUOUS,
     CODE,
@@ -221,7 +221,7 @@ class FormatDetector:
             cells = cells[FIRST_CELLS:]
         if self.is_text or (self.units and self._add_plain(cells)):
             return
-        for cell, count in Counter(cells).items():
+        for cell, count in count_cells(cells).items():
             self._add(cell, count)
         if not self.is_declared_number:
             self.is_text = (

@@ -210,8 +210,7 @@ class ColumnProfiler:
         if not self.form.is_number or self.declared_type == DATE or may_be_date:
             self.dates.add(cells)
         if len(self.distinct) <= MAX_CLASSES:
-            # Messages quote the first cells.
-            for cell, count in (count_cells(cells) if self.distinct else Counter(cells)).items():
+            for cell, count in count_cells(cells).items():
                 if cell.lower() in MISSING:
                     continue
                 if cell in self.form.missing_words:

@@ -6,8 +6,6 @@ from __future__ import annotations
 
 import shlex
 
-import numpy as np
-
 from protocol.cards.tasks import Task
 
 from ...learning.encoded_dataset import Rows
@@ -23,12 +21,13 @@ def describe_rare_categories(task: Task, rows: Rows) -> list[str]:
     if task.epsilon is not None or task.hides_device_totals:
         return []
     notes: list[str] = []
+    sums = rows.X.sum(axis=0)
     for feature in list_features(task):
         if not feature.categories:
             continue
-        counts = np.bincount(
-            feature.extract(rows.X)[:, 0].astype(np.intp), minlength=feature.n_codes
-        )
+        # The first category has no indicator.
+        counts = sums[list(feature.columns)].tolist()
+        counts.insert(0, len(rows) - sum(counts))
         rare = [
             text
             for text, count in zip(feature.categories, counts, strict=False)
