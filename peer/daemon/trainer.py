@@ -49,7 +49,7 @@ from ..core.model_jobs import DescribeForm, UseModel
 from ..core.vertical.jobs import VerticalJob
 from ..local_api.api_client import Exit
 from ..worker.free_memory import release_free_memory
-from ..worker.requests import OpenRows, RenewModel
+from ..worker.requests import EarlierRead, OpenRows, RenewModel
 from .startup import permanent_imports
 from .trainer_pipe import LENGTHS, JobHeader, PipeError, ReadProgress, pack, parse_lengths, unpack
 
@@ -79,6 +79,11 @@ short.
 """
 
 STDERR_TAIL_BYTES: Final = 4096
+
+LARGE_TABLE_ROWS: Final = 50_000
+"""A table of this length is freed before its file is read again. A shorter one costs little memory,
+and stays in use if the file has become unreadable.
+"""
 
 
 OUT_OF_MEMORY: Final = JobFailed(
@@ -181,7 +186,9 @@ class Trainer:
         """The last successful read of each task, which is replayed to a restarted worker
         before other jobs of that task.
         """
-        self._views: dict[TaskId, str | None] = {}
+        self._results: dict[TaskId, RowsOpened] = {}
+        self._opened_arrays: dict[TaskId, Arrays] = {}
+        """The arrays of those reads that have a view. They spare fitting the local model again."""
         self._loaded_tasks: set[TaskId] = set()
         self._is_closed = False
 
@@ -308,24 +315,52 @@ class Trainer:
             if isinstance(reopened, JobFailed):
                 return request.answer(msgspec.structs.replace(reopened, is_file_unusable=True))
             self._loaded_tasks.add(task)
-        response = await self._request(request)
-        if isinstance(job, OpenRows) and isinstance(response.result, RowsOpened):
+        if isinstance(job, OpenRows):
+            response = await self._open(task, job)
+            return request.answer(response.result, response.arrays)
+        return await self._request(request)
+
+    async def _open(self, task: TaskId, job: OpenRows) -> Trained:
+        """Read a task's rows. If that fails, a later job loads again those that were freed."""
+        freed = list(job.former_ids)
+        if task in self._results and self._results[task].rows >= LARGE_TABLE_ROWS:
+            freed.append(task)
+        self._loaded_tasks.difference_update(freed)
+        freeing = msgspec.structs.replace(job, freed_ids=freed)
+        response = await self._request(self._attach_earlier_read(task, freeing))
+        if isinstance(response.result, RowsOpened):
             # A replay is not the owner's choice, so earlier rows may stand in for a file that has
             # become unusable since.
-            self._opens[task] = msgspec.structs.replace(job, is_trial=False)
-            self._views[task] = response.result.view
+            self._opens[task] = msgspec.structs.replace(job, is_trial=False, former_ids=())
+            self._results[task] = response.result
             self._loaded_tasks.add(task)
+            for revision in (task, *job.former_ids):
+                self._opened_arrays.pop(TaskId(revision), None)
+            if response.result.view is not None:
+                self._opened_arrays[task] = response.arrays
         return response
+
+    def _attach_earlier_read(self, task: TaskId, job: OpenRows) -> Train:
+        """Return the request for a read, with the last one through the same mapping, if any."""
+        for revision in map(TaskId, (task, *job.former_ids)):
+            if revision not in self._opened_arrays:
+                continue
+            last = self._opens[revision]
+            view = self._results[revision].view
+            if view is not None and last.settings.get("map") == job.settings.get("map"):
+                job = msgspec.structs.replace(job, earlier=EarlierRead(last.card, view))
+                return Train(task, job, self._opened_arrays[revision])
+        return Train(task, job)
 
     async def _reopen(self, task: TaskId) -> JobResult:
         """Load the rows that a task read last from their snapshot, because its file may have grown.
         Without one, read the file.
         """
         job = self._opens[task]
-        view = self._views[task]
+        view = self._results[task].view
         if view is not None:
             stored = msgspec.structs.replace(job, settings={**job.settings, "view": view})
-            response = await self._request(Train(task, stored))
+            response = await self._request(self._attach_earlier_read(task, stored))
             if response.error is None:
                 return response.result
         response = await self._request(Train(task, job))

@@ -325,6 +325,7 @@ class TrainerJobs:
             tree_limits=self._sources.load_tree_limits(),
             is_trial=is_trial,
             is_new_source=is_trial and not self._runs_on(task, table),
+            former_ids=self._node.lineage.list_former(task),
         )
         self._reading.add(task)
         try:

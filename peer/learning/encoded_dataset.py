@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 
 from protocol.light_dataclasses import dataclass
 
+from .stats.sufficient_statistics import split_into_blocks
 from .suspect_cells import SuspectCell
 from .unknown_labels import UnknownLabel
 
@@ -93,6 +94,17 @@ class Rows:
         if self.targets is not None and originals.targets is not None:
             self.targets[ours] = originals.targets[theirs]
 
+    def move_to_end(self, is_moved: NDArray[np.bool_]) -> Rows:
+        """Return the rows with the marked ones last. They take over the memory of `X`, so these
+        rows must not be used afterwards.
+        """
+        moved = self.X[is_moved]
+        n_others = len(keep_in_place(self.X, ~is_moved))
+        self.X[n_others:] = moved
+        del moved
+        without_features = replace(self, X=self.X[:, :0])
+        return replace(without_features.take(np.argsort(is_moved, kind="stable")), X=self.X)
+
     def take(self, indices: NDArray[np.intp] | slice) -> Rows:
         """Return the rows at the given indices. A slice shares their memory."""
         weight = None if self.weight is None else self.weight[indices]
@@ -108,3 +120,12 @@ class Rows:
             positions=positions,
             sequence=sequence,
         )
+
+
+def keep_in_place(X: NDArray[np.float64], is_kept: NDArray[np.bool_]) -> NDArray[np.float64]:
+    """Move the marked rows to the top of `X` and return them, copying one block at a time."""
+    kept = X[: np.count_nonzero(is_kept)]
+    blocks = zip(split_into_blocks(kept), split_into_blocks(np.flatnonzero(is_kept)), strict=True)
+    for block, rows in blocks:
+        block[:] = X[rows]
+    return kept

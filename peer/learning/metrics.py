@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from .encoded_dataset import Rows
 from .fitted_models import Classifier, Model
-from .stats.sufficient_statistics import Floats
+from .stats.sufficient_statistics import Floats, split_into_blocks
 
 CALIBRATION_BINS: Final = 10
 
@@ -35,8 +35,9 @@ class Predictions:
     @classmethod
     def from_model(cls, model: Model, rows: Rows) -> Predictions:
         if isinstance(model, Classifier):
-            return cls(rows.y, *model.predict_with_proba(rows.X))
-        return cls(rows.y, model.predict(rows.X))
+            results = map(model.predict_with_proba, split_into_blocks(rows.X))
+            return cls(rows.y, *map(np.concatenate, zip(*results, strict=True)))
+        return cls(rows.y, predict_in_blocks(model, rows.X))
 
     @classmethod
     def from_prior(cls, train: Rows, rows: Rows, n_classes: int) -> Predictions:
@@ -58,6 +59,11 @@ class Predictions:
             self.predicted[indices],
             None if self.probabilities is None else self.probabilities[indices],
         )
+
+
+def predict_in_blocks(model: Model, X: Floats) -> NDArray[Any]:
+    """Return `model.predict(X)`, without its temporary copies of all of `X`."""
+    return np.concatenate([model.predict(block) for block in split_into_blocks(X)])
 
 
 def find_positive_class(labels: NDArray[Any]) -> int:

@@ -48,8 +48,8 @@ class Comparison:
     """Compares several models and a constant baseline on one test set, with bootstrap confidence
     intervals and paired tests.
 
-    `train` determines the baseline's prediction and the positive class. `predictions` are those of
-    the models for `test`, if they are already made.
+    `train` determines the baseline's prediction and the positive class. `predictions` holds those
+    for `test` that are already made.
     """
 
     def __init__(
@@ -63,9 +63,9 @@ class Comparison:
         self.classes = next(iter(models.values())).task.target.classes
         self.positive = find_positive_class(train.y) if len(self.classes) == 2 else 0
         self.predictions = {"baseline": Predictions.from_prior(train, test, len(self.classes))}
-        self.predictions |= predictions or {
-            name: Predictions.from_model(model, test) for name, model in models.items()
-        }
+        for name, model in models.items():
+            known = (predictions or {}).get(name)
+            self.predictions[name] = known or Predictions.from_model(model, test)
         self.values = {
             name: compute_metrics(predictions, self.positive)
             for name, predictions in self.predictions.items()

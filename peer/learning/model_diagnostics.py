@@ -6,14 +6,15 @@ They are computed on the local held-out rows and never leave the device.
 from __future__ import annotations
 
 import time
-from typing import Final, TypedDict
+from typing import Any, Final, TypedDict
 
 import numpy as np
+from numpy.typing import NDArray
 
 from .adapted_models import AdaptedModel
 from .encoded_dataset import Rows
 from .fitted_models import Classifier, Linear, Model, Regression
-from .metrics import find_positive_class
+from .metrics import find_positive_class, predict_in_blocks
 from .models.linear import LogLinear
 from .score_fields import ErrorMetrics
 from .stats.sufficient_statistics import Floats
@@ -34,14 +35,18 @@ LIMIT_S: Final = 1.0
 """CPU time budget for permutation importance, in seconds."""
 
 
-def compute_error_metrics(model: Model, rows: Rows) -> ErrorMetrics:
+def compute_error_metrics(
+    model: Model, rows: Rows, predicted: NDArray[Any] | None = None
+) -> ErrorMetrics:
     """Return the median absolute `error` of a regressor or the per-class `recall` of a classifier.
 
     A metric that does not apply is None, as is the recall of a class without rows.
+    `predicted` holds the model's predictions, if they are already made.
     """
     if not model.task.has_target or not len(rows):
         return {"error": None, "recall": None}
-    predicted = model.predict(rows.X)
+    if predicted is None:
+        predicted = predict_in_blocks(model, rows.X)
     if not model.task.is_classification:
         return {"error": float(np.median(np.abs(rows.y - predicted))), "recall": None}
     hits_by_class = [predicted[rows.y == k] == k for k in range(len(model.task.target.classes))]

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Literal
+from typing import Literal, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
@@ -19,7 +19,7 @@ from protocol.cards.tasks import DEFAULT_MAX_ROWS, Column, Task
 
 from ..learning.contradicting_rows import note_contradiction
 from ..learning.differential_privacy.adaptive_clipping import describe_clipped_tail
-from ..learning.encoded_dataset import WEIGHT_KEY, Rows
+from ..learning.encoded_dataset import WEIGHT_KEY, Rows, keep_in_place
 from ..learning.errors import DataError
 from ..text.user_messages import add_hint
 from .dates.date_formats import detect_date_format
@@ -55,6 +55,15 @@ a target nor the population.
 
 Reducer = Callable[[NDArray[np.float64]], NDArray[np.float64]]
 """A function from features (n, d) to the few columns (n, m) that are kept of them."""
+
+
+class TableObserver(Protocol):
+    """Reads a source table's blocks along with the loader, and so needs no pass of its own."""
+
+    def start(self, table: Table) -> None:
+        """Begin a table whose formats are known, and forget any earlier attempt to read it."""
+
+    def add(self, block: Block) -> None: ...
 
 
 def read_rows(
@@ -109,6 +118,7 @@ def read_rows_and_table(
     keep_outliers: bool = False,
     skip_unknown_labels: bool = False,
     on_progress: Callable[[float], None] | None = None,
+    observers: Sequence[TableObserver] = (),
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
     """Load a task's features and targets from a data file, with the same arguments as `read_rows`.
 
@@ -126,6 +136,7 @@ def read_rows_and_table(
             allow_missing=allow_missing,
             keep_outliers=keep_outliers,
             skip_unknown_labels=skip_unknown_labels,
+            observers=observers,
         )
         if column := mapping.get(WEIGHT_KEY):
             rows, is_kept = add_sample_weights(task, table, column, rows, is_kept)
@@ -176,6 +187,23 @@ class PreparedTable:
     source: Table
     mapped: MappedTable
     is_member: NDArray[np.bool_] | None = None
+
+    def read_blocks(
+        self, on_progress: ProgressCallback | None, observers: Sequence[TableObserver]
+    ) -> Iterator[Block]:
+        """Yield the blocks of the mapped table, and show the source's blocks to the observers."""
+        is_derived = self.mapped.table is not self.source
+        for observer in observers:
+            observer.start(self.source)
+        if is_derived:
+            yield from self.mapped.table.blocks(on_progress)
+            if not observers:
+                return
+        for block in self.source.blocks(None if is_derived else on_progress):
+            if not is_derived:
+                yield block
+            for observer in observers:
+                observer.add(block)
 
     def expand(self, is_kept: NDArray[np.bool_]) -> NDArray[np.bool_]:
         """Convert a mask of the population's rows to a mask of the source's rows."""
@@ -248,8 +276,8 @@ def _load_rows(
     keep_outliers: bool,
     reduce: Reducer | None = None,
     skip_unknown_labels: bool = False,
+    observers: Sequence[TableObserver] = (),
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
-
     inferring, reading = split_progress(on_progress)
     prepared = prepare_table(
         task, table, mapping, inferring, purpose="scoring" if allow_missing else "training"
@@ -260,7 +288,7 @@ def _load_rows(
     target = TargetBuilder(task, mapped) if task.has_target else None
     lines = []
     reduced = []
-    for block in mapped.table.blocks(reading):
+    for block in prepared.read_blocks(reading, observers):
         lines.append(block.lines)
         features.add(block)
         if reduce is not None:
@@ -288,7 +316,7 @@ def _load_rows(
             )
         is_known &= is_complete
     if not is_known.all():
-        X = X[is_known]
+        X = keep_in_place(X, is_known)
         y = y[is_known]
     is_kept = prepared.expand(is_known)
     rows = Rows(
@@ -329,6 +357,7 @@ def _load_several_targets(
     allow_missing: bool,
     keep_outliers: bool,
     skip_unknown_labels: bool,
+    observers: Sequence[TableObserver],
 ) -> tuple[Rows, Table, NDArray[np.bool_]]:
     """Load the rows that have a label for any target. The table may lack some of the target
     columns.
@@ -350,7 +379,7 @@ def _load_several_targets(
     features = FeatureBuilder(prepared.task, mapped, allow_missing=allow_missing)
     targets = {k: TargetBuilder(each, mapped) for k, each in tasks.items()}
     lines = []
-    for block in table.blocks(reading):
+    for block in prepared.read_blocks(reading, observers):
         lines.append(block.lines)
         features.add(block)
         for target in targets.values():

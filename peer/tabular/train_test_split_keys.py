@@ -25,7 +25,9 @@ from ..learning.stats.sufficient_statistics import Floats
 from ..text.cell_text import MISSING, find_similar_name
 from ..text.user_messages import add_hint
 from .dates.date_formats import detect_date_format
+from .io.fast_numbers import factorize
 from .io.table import Table
+from .io.tokenizer import Block
 from .mapping.column_mapping import resolve_task_mapping
 
 MAX_HASHED_COLUMNS: Final = 12
@@ -126,6 +128,79 @@ def choose_hashed_columns(
     return [name for name in names if name in table.names] or list(table.names[:MAX_HASHED_COLUMNS])
 
 
+class SplitColumnReader:
+    """Collects the content hash, group (column `by`) and time (column `time`) of each row of a
+    table, one block at a time. Raises DataError if either column is absent.
+    """
+
+    def __init__(
+        self, table: Table, hashed: Sequence[str], by: str | None, time: str | None
+    ) -> None:
+        self._table = table
+        self._hashed = hashed
+        self._by = by
+        self._time = time
+        self._cells: dict[str, list[str]] = {name: [] for name in (by, time) if name}
+        self._places = {name: _locate(table, name) for name in (*self._cells, *hashed)}
+        self._samples: dict[int, list[str]] = {}
+        self._hashes: list[Hashes] = []
+        self._n_rows = 0
+
+    def add(self, block: Block) -> None:
+        table = self._table
+        if self._hashed and not self._n_rows and not self._cells:
+            self._samples = {
+                k: [] for k, name in enumerate(table.names) if _is_candidate(name, block.columns[k])
+            }
+        hashes = np.zeros(len(block.lines), dtype=np.uint64)
+        for name in self._hashed:
+            place = self._places[name]
+            hashes = mix_bits(hashes ^ _hash_values(table, place, block.columns[place]))
+        self._hashes.append(hashes)
+        for name, column in self._cells.items():
+            column += block.columns[self._places[name]]
+        for place, sample in self._samples.items() if self._n_rows < SAMPLE_ROWS else ():
+            sample += block.columns[place]
+        self._n_rows += len(hashes)
+
+    def finish(self, is_kept: NDArray[np.bool_]) -> SplitColumns:
+        """Return the columns of the rows in the mask `is_kept`. Raises DataError if the groups or
+        times are unusable.
+        """
+        table = self._table
+        by = self._by
+        time = self._time
+        samples = self._samples
+        if self._n_rows != len(is_kept):
+            raise DataError(f"{table.source.label} changed while it was read.", "try again")
+        groups = _hash_groups(self._cells[by])[is_kept] if by else None
+        times = (
+            _parse_times(table, self._places[time], self._cells[time])[is_kept] if time else None
+        )
+        if groups is not None and len(np.unique(groups)) < 2:
+            raise DataError(
+                f"{by} has the same value in every row, so it cannot split them.",
+                "choose another column for --split-by",
+            )
+        if times is not None and len(np.unique(times[np.isfinite(times)])) < 2:
+            raise DataError(
+                f"{time} does not hold two different dates or numbers.",
+                "choose another column for --split-time",
+            )
+        is_identifier = {k: _is_identifier(table.names[k], samples[k]) for k in samples}
+        identifiers = [
+            table.names[k]
+            for k, sample in samples.items()
+            if is_identifier[k] and _has_repeats(sample)
+        ]
+        axes = [
+            table.names[k]
+            for k, sample in samples.items()
+            if not is_identifier[k] and _is_ordered(_parse_times(table, k, sample))
+        ]
+        return SplitColumns(np.concatenate(self._hashes)[is_kept], groups, times, identifiers, axes)
+
+
 def read_split_columns(
     table: Table,
     is_kept: NDArray[np.bool_],
@@ -133,55 +208,11 @@ def read_split_columns(
     by: str | None,
     time: str | None,
 ) -> SplitColumns:
-    """Read the content hash, group (column `by`) and time (column `time`) of each row for the
-    train/test split.
-
-    `is_kept` is a boolean mask of the rows to include. Raises DataError if either column is absent
-    or unusable.
-    """
-    cells: dict[str, list[str]] = {name: [] for name in (by, time) if name}
-    places = {name: _locate(table, name) for name in (*cells, *hashed)}
-    samples: dict[int, list[str]] = {}
-    hashes, start = np.zeros(len(is_kept), dtype=np.uint64), 0
-    for block in table.blocks() if places else ():
-        if not start and not cells:
-            samples = {
-                k: [] for k, name in enumerate(table.names) if _is_candidate(name, block.columns[k])
-            }
-        span = slice(start, start + len(block.lines))
-        if span.stop > len(hashes):
-            raise DataError(f"{table.source.label} changed while it was read.", "try again")
-        for name in hashed:
-            hashes[span] = mix_bits(
-                hashes[span] ^ _hash_values(table, places[name], block.columns[places[name]])
-            )
-        for name, column in cells.items():
-            column += block.columns[places[name]]
-        for place, sample in samples.items() if start < SAMPLE_ROWS else ():
-            sample += block.columns[place]
-        start = span.stop
-    groups = _hash_groups(cells[by])[is_kept] if by else None
-    times = _parse_times(table, places[time], cells[time])[is_kept] if time else None
-    if groups is not None and len(np.unique(groups)) < 2:
-        raise DataError(
-            f"{by} has the same value in every row, so it cannot split them.",
-            "choose another column for --split-by",
-        )
-    if times is not None and len(np.unique(times[np.isfinite(times)])) < 2:
-        raise DataError(
-            f"{time} does not hold two different dates or numbers.",
-            "choose another column for --split-time",
-        )
-    is_identifier = {k: _is_identifier(table.names[k], samples[k]) for k in samples}
-    identifiers = [
-        table.names[k] for k, sample in samples.items() if is_identifier[k] and _has_repeats(sample)
-    ]
-    axes = [
-        table.names[k]
-        for k, sample in samples.items()
-        if not is_identifier[k] and _is_ordered(_parse_times(table, k, sample))
-    ]
-    return SplitColumns(hashes[is_kept], groups, times, identifiers, axes)
+    """Return the result of a `SplitColumnReader` from a pass of its own. Raises DataError."""
+    reader = SplitColumnReader(table, hashed, by, time)
+    for block in table.blocks():
+        reader.add(block)
+    return reader.finish(is_kept)
 
 
 def read_groups(table: Table, is_kept: NDArray[np.bool_], by: str, row_hashes: Hashes) -> Hashes:
@@ -235,11 +266,12 @@ def _locate(table: Table, name: str) -> int:
 
 
 def _hash_texts(cells: Sequence[str]) -> Hashes:
-    digests = {
-        cell: hashlib.blake2b(cell.casefold().encode(errors="replace"), digest_size=8).digest()
-        for cell in set(cells)
-    }
-    return np.frombuffer(b"".join(map(digests.__getitem__, cells)), "<u8").astype(np.uint64)
+    distinct, indices = factorize(cells)
+    digests = [
+        hashlib.blake2b(cell.casefold().encode(errors="replace"), digest_size=8).digest()
+        for cell in distinct
+    ]
+    return np.frombuffer(b"".join(digests), "<u8").astype(np.uint64)[indices]
 
 
 def _hash_values(table: Table, place: int, cells: Sequence[str]) -> Hashes:
@@ -256,7 +288,9 @@ def _hash_values(table: Table, place: int, cells: Sequence[str]) -> Hashes:
             .view(np.uint32)
             .astype(np.uint64)
         )
-    hashes[invalid] = _hash_texts([cells[k] for k in invalid])
+    if invalid:
+        rows = np.array(invalid)
+        hashes[rows] = _hash_texts(cells)[rows]
     return hashes
 
 

@@ -2,7 +2,7 @@
 
 The release rule remembers several views of a table, and each is about twice as large as the table's
 file. While the table only grows, an older view's arrays are the beginnings of the newest one's. The
-pool keeps only the longest, in memory and compressed on disk. An array is replaced only by one that
+pool keeps only the longest, compressed in memory and on disk. An array is replaced only by one that
 begins with it, and atomically, so every stored reference stays valid after a crash.
 """
 
@@ -11,15 +11,15 @@ from __future__ import annotations
 import secrets
 import struct
 import zlib
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 import numpy as np
-from numpy.typing import NDArray
 
 from ..home.atomic_files import write_atomic
+from ..learning.secagg.compressed_columns import CompressedColumn, WordColumn, compress_column
 
 SUFFIX: Final = ".array"
 
@@ -30,13 +30,6 @@ follows for each column.
 
 MIN_POOLED_BYTES: Final = 256 * 1024
 """A smaller array stays inside its view, where it needs no file and no sync of its own."""
-
-COMPRESSION_LEVEL: Final = 3
-"""Readings repeat their values, so even their hashes shrink to a third. Higher levels gain little
-for several times the work.
-"""
-
-Words = NDArray[np.uint32]
 
 
 class PooledArray(msgspec.Struct):
@@ -53,22 +46,25 @@ PackedArray = bytes | PooledArray
 """A table of 32-bit words, either as little-endian bytes, column by column, or as a reference."""
 
 
-def unpack_array(packed: PackedArray, n_columns: int = 1) -> Words:
-    """Return a read-only array of shape (n_columns, n_rows), without copying."""
+def unpack_array(packed: PackedArray, n_columns: int = 1) -> Sequence[WordColumn]:
+    """Return the read-only columns of an array, without copying."""
     if isinstance(packed, bytes):
-        return np.frombuffer(packed, "<u4").reshape(n_columns, -1)
+        return list(np.frombuffer(packed, "<u4").reshape(n_columns, -1))
     pool: ArrayPool = packed.pool
-    return pool.arrays[packed.name][:, : packed.n_rows]
+    return [column.take_prefix(packed.n_rows) for column in pool.arrays[packed.name]]
+
+
+def join_columns(columns: Sequence[WordColumn]) -> bytes:
+    """Return an array as little-endian bytes, column by column."""
+    return np.ascontiguousarray(columns, "<u4").tobytes()
 
 
 class ArrayPool:
-    """The pooled arrays of a snapshot folder, each of shape (n_columns, n_rows). Damaged files are
-    left out.
-    """
+    """The pooled arrays of a snapshot folder. Damaged files are left out."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self.arrays: dict[str, Words] = {}
+        self.arrays: dict[str, list[CompressedColumn]] = {}
         for path in folder.glob(f"*{SUFFIX}"):
             try:
                 self.arrays[path.stem] = _decode(path.read_bytes())
@@ -82,21 +78,23 @@ class ArrayPool:
         reference.pool = self
         return (
             reference.name in self.arrays
-            and self.arrays[reference.name].shape[1] >= reference.n_rows
+            and len(self.arrays[reference.name][0]) >= reference.n_rows
         )
 
-    def pack(self, array: Words) -> PackedArray:
+    def pack(self, columns: Sequence[WordColumn]) -> PackedArray:
         """Return an array as bytes if it is small, and otherwise store it and return a reference.
         Raises OSError.
         """
-        if array.nbytes < MIN_POOLED_BYTES:
-            return array.tobytes()
-        n_rows = array.shape[1]
-        name = self._find_relative(array) or secrets.token_hex(16)
-        if name not in self.arrays or self.arrays[name].shape[1] < n_rows:
-            write_atomic(self._folder / f"{name}{SUFFIX}", _encode(array))
-            array.flags.writeable = False
-            self.arrays[name] = array
+        n_rows = len(columns[0])
+        if 4 * n_rows * len(columns) < MIN_POOLED_BYTES:
+            return join_columns(columns)
+        name = self._find_relative(columns) or secrets.token_hex(16)
+        if name not in self.arrays or len(self.arrays[name][0]) < n_rows:
+            compressed = list(map(compress_column, columns))
+            header = SHAPE.pack(len(columns), n_rows)
+            streams = [column.stream for column in compressed]
+            write_atomic(self._folder / f"{name}{SUFFIX}", [header, *streams])
+            self.arrays[name] = compressed
         return PooledArray(name, n_rows, self)
 
     def retain(self, names: Collection[str]) -> None:
@@ -105,32 +103,31 @@ class ArrayPool:
             (self._folder / f"{name}{SUFFIX}").unlink(missing_ok=True)
             del self.arrays[name]
 
-    def _find_relative(self, array: Words) -> str | None:
-        """Return the name of a pooled array that begins with `array`, or with which `array`
-        begins.
+    def _find_relative(self, columns: Sequence[WordColumn]) -> str | None:
+        """Return the name of a pooled array that begins with `columns`, or with which they
+        begin.
         """
         for name, pooled in self.arrays.items():
-            n_shared = min(pooled.shape[1], array.shape[1])
-            if np.array_equal(pooled[:, :n_shared], array[:, :n_shared]):
+            if len(pooled) == len(columns) and all(map(_begin_alike, pooled, columns)):
                 return name
         return None
 
 
-def _encode(array: Words) -> list[bytes | memoryview]:
-    columns = [zlib.compress(column.tobytes(), COMPRESSION_LEVEL) for column in array]
-    return [SHAPE.pack(*array.shape), *columns]
+def _begin_alike(first: WordColumn, second: WordColumn) -> bool:
+    n_shared = min(len(first), len(second))
+    return np.array_equal(first[:n_shared], second[:n_shared])
 
 
-def _decode(content: bytes) -> Words:
+def _decode(content: bytes) -> list[CompressedColumn]:
+    """Split a file into its columns, and verify each of them."""
     n_columns, n_rows = SHAPE.unpack_from(content)
     remaining = content[SHAPE.size :]
     columns = []
-    for _ in range(n_columns):
+    for _ in range(max(n_columns, 1)):
         decompressor = zlib.decompressobj()
-        columns.append(np.frombuffer(decompressor.decompress(remaining), "<u4").reshape(n_rows))
-        if not decompressor.eof:
+        if len(decompressor.decompress(remaining)) != 4 * n_rows or not decompressor.eof:
             raise ValueError("the file is truncated")
+        stream = remaining[: len(remaining) - len(decompressor.unused_data)]
+        columns.append(CompressedColumn(stream, n_rows))
         remaining = decompressor.unused_data
-    array = np.stack(columns)
-    array.flags.writeable = False
-    return array
+    return columns

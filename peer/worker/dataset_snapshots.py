@@ -13,7 +13,7 @@ import hashlib
 import os
 import shutil
 import zlib
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -25,18 +25,18 @@ from numpy.typing import NDArray
 
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..learning.errors import DataError
+from ..learning.secagg.compressed_columns import COMPRESSION_LEVEL, WordColumn
 from ..learning.secagg.table_cell_hashes import Cells, Indices, SourceRows
 from ..tabular.io.file_listing import list_files
 from ..tabular.io.file_validation import source_id
 from ..tabular.io.source_spec import Source, stat_source
 from ..tabular.mapping.column_names import LEGACY_KEY
 from .array_pool import (
-    COMPRESSION_LEVEL,
     MIN_POOLED_BYTES,
     ArrayPool,
     PackedArray,
     PooledArray,
-    Words,
+    join_columns,
     unpack_array,
 )
 from .requests import ReadSettings, SnapshotSettings
@@ -342,10 +342,11 @@ class SnapshotStore:
     def _add_view(
         self, scope: bytes, origin: str, snapshot: str, own: SnapshotSettings, cells: Cells
     ) -> View:
-        hashes = cells.hashes
         mapping = dict(self._readers[scope][0].get("map") or {})
-        key = compute_view_id(scope, snapshot, hashes)
-        view = View(key, scope, origin, snapshot, own, mapping, cells.names, self._pack(hashes))
+        key = compute_view_id(scope, snapshot, cells)
+        view = View(
+            key, scope, origin, snapshot, own, mapping, cells.names, self._pack(cells.arrays)
+        )
         view.class_columns = cells.class_columns
         if cells.source is not None:
             view = self._add_source(view, cells.source)
@@ -360,14 +361,14 @@ class SnapshotStore:
         return msgspec.structs.replace(
             view,
             source_names=source.cells.names,
-            source_hashes=self._pack(source.cells.hashes),
+            source_hashes=self._pack(source.cells.arrays),
             read=source.read,
-            packed_positions=self._pack(source.positions.astype("<u4")[None]),
-            packed_held_out=self._pack(source.held_out.astype("<u4")[None]),
+            packed_positions=self._pack([source.positions.astype("<u4")]),
+            packed_held_out=self._pack([source.held_out.astype("<u4")]),
         )
 
-    def _pack(self, array: Words) -> PackedArray:
-        return array.tobytes()
+    def _pack(self, columns: Sequence[WordColumn]) -> PackedArray:
+        return join_columns(columns)
 
     def _capture(
         self, own: SnapshotSettings, settings: ReadSettings, read: Reader[T]
@@ -458,40 +459,63 @@ class SnapshotFolder(SnapshotStore):
             shutil.rmtree(self._folder / snapshot, ignore_errors=True)
         super().delete_copies(snapshots)
 
-    def _pack(self, array: Words) -> PackedArray:
+    def _pack(self, columns: Sequence[WordColumn]) -> PackedArray:
         with self._report_write_errors():
-            return self._pool.pack(array)
+            return self._pool.pack(columns)
 
     def _capture(
         self, own: SnapshotSettings, settings: ReadSettings, read: Reader[T]
     ) -> tuple[str, str, tuple[T, Cells]]:
         sources = _select_files(own)
         stamps = [stat_source(source) for source in sources.values()]
+
+        def has_changed() -> bool:
+            return stamps != [stat_source(source) for source in sources.values()]
+
         # Reading the original first makes errors and notes name the owner's file.
         loaded = read(settings)
         with self._report_write_errors():
-            staging = self._folder / STAGING
-            shutil.rmtree(staging, ignore_errors=True)
-            make_private_folder(staging)
+            originals: dict[str, Path] = {}
             for key, source in sources.items():
-                own[key] = _copy_source(source, staging, key)
-            snapshot = _hash_snapshot(staging, own)
-            has_changed = stamps != [stat_source(source) for source in sources.values()]
-            if (
-                not has_changed
-                and snapshot not in self.copies
-                and any(view.snapshot == snapshot for view in self.views.values())
-            ):
-                shutil.rmtree(staging)  # A deleted copy stays deleted.
-            else:
-                shutil.rmtree(self._folder / snapshot, ignore_errors=True)
-                staging.rename(self._folder / snapshot)
-                self.copies.add(snapshot)
-        return (
-            source_id(settings["source"]),
-            snapshot,
-            read({**settings, **self._locate(snapshot, own)}) if has_changed else loaded,
-        )
+                own[key], files = _name_copies(source, key)
+                originals |= files
+            snapshot = self._find_stored(originals, own)
+            is_stale = has_changed()
+            if snapshot is None or is_stale:
+                snapshot = self._copy(originals, own)
+                is_stale = has_changed()
+        if is_stale:
+            del loaded  # A large table must not be in memory twice.
+            loaded = read({**settings, **self._locate(snapshot, own)})
+        return source_id(settings["source"]), snapshot, loaded
+
+    def _find_stored(self, originals: Mapping[str, Path], own: SnapshotSettings) -> str | None:
+        """Return the id of a known snapshot of these files that needs no new copy, or None."""
+        known = {view.snapshot for view in self.views.values()}
+        if not known or (snapshot := _hash_files(originals, own)) not in known:
+            return None
+        if snapshot not in self.copies:
+            return snapshot  # A deleted copy stays deleted.
+        with contextlib.suppress(OSError):
+            if _hash_snapshot(self._folder / snapshot, own) == snapshot:
+                _copy_times(originals, self._folder / snapshot)
+                return snapshot
+        return None
+
+    def _copy(self, originals: Mapping[str, Path], own: SnapshotSettings) -> str:
+        """Store a copy of the files under their new names, and return its id."""
+        staging = self._folder / STAGING
+        shutil.rmtree(staging, ignore_errors=True)
+        make_private_folder(staging)
+        for name, file in originals.items():
+            (staging / name).touch(0o600)
+            shutil.copyfile(file, staging / name)
+        _copy_times(originals, staging)
+        snapshot = _hash_snapshot(staging, own)
+        shutil.rmtree(self._folder / snapshot, ignore_errors=True)
+        staging.rename(self._folder / snapshot)
+        self.copies.add(snapshot)
+        return snapshot
 
     def _locate(self, snapshot: str, own: SnapshotSettings) -> SnapshotSettings:
         """Return data loading settings that point to a dataset snapshot on disk, after verifying
@@ -531,10 +555,11 @@ def get_store(folder: str | None) -> SnapshotStore:
     return SnapshotFolder(Path(folder)) if folder else SnapshotStore()
 
 
-def compute_view_id(scope: bytes, snapshot: str, hashes: Words) -> str:
+def compute_view_id(scope: bytes, snapshot: str, cells: Cells) -> str:
     """Return the id of the encoded rows that a task or study reads from a snapshot."""
     digest = hashlib.sha256(scope + snapshot.encode())
-    digest.update(hashes.data)
+    for column in cells.arrays:
+        digest.update(np.ascontiguousarray(column, "<u4").data)
     return digest.hexdigest()[:32]
 
 
@@ -549,7 +574,7 @@ def _compress_in_pieces(content: bytes) -> list[bytes | memoryview]:
 
 
 def _unpack_indices(packed: PackedArray) -> Indices:
-    indices: Indices = unpack_array(packed)[0].view("<i4")
+    indices: Indices = np.asarray(unpack_array(packed)[0]).view("<i4")
     return indices
 
 
@@ -586,9 +611,9 @@ def _select_files(own: SnapshotSettings) -> dict[Literal["source", "test"], str]
     return files
 
 
-def _copy_source(source: str, folder: Path, stem: str) -> str:
-    """Copy a file, or the files of a folder or pattern, and return the equivalent source relative
-    to `folder`.
+def _name_copies(source: str, stem: str) -> tuple[str, dict[str, Path]]:
+    """Return the equivalent of a source inside a snapshot, and the original of each of its files by
+    the name of the copy.
     """
     original = Source.parse(source)
     path = original.path
@@ -601,14 +626,16 @@ def _copy_source(source: str, folder: Path, stem: str) -> str:
         # SQLite keeps its newest rows in this log.
         name, log = stem + _get_extension(path), Path(f"{path}-wal")
         copies = {name: path} | ({f"{name}-wal": log} if log.is_file() else {})
-    for target, file in copies.items():
-        (folder / target).touch(0o600)
-        shutil.copyfile(file, folder / target)
-        # The reader treats the most recently modified file of a folder as the one that is still
-        # growing.
+    return str(replace(original, location=name)), copies
+
+
+def _copy_times(originals: Mapping[str, Path], folder: Path) -> None:
+    """Date the copies like their originals. The reader treats the most recently modified file of a
+    folder as the one that is still growing.
+    """
+    for name, file in originals.items():
         status = file.stat()
-        os.utime(folder / target, ns=(status.st_atime_ns, status.st_mtime_ns))
-    return str(replace(original, location=name))
+        os.utime(folder / name, ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
 def _get_extension(path: Path) -> str:
@@ -616,14 +643,16 @@ def _get_extension(path: Path) -> str:
 
 
 def _hash_snapshot(folder: Path, own: SnapshotSettings) -> str:
-    """Hash the copied files and their layout options, ignoring the files that SQLite creates when
-    it reads a database.
+    return _hash_files({path.name: path for path in folder.iterdir()}, own)
+
+
+def _hash_files(files: Mapping[str, Path], own: SnapshotSettings) -> str:
+    """Hash the files of a snapshot and their layout options, ignoring the files that SQLite creates
+    when it reads a database.
     """
     digest = hashlib.sha256(repr([own.get(key) for key in FILE_SETTINGS]).encode())
-    for path in sorted(
-        path for path in folder.iterdir() if path.stat().st_size and not path.name.endswith("-shm")
-    ):
-        with path.open("rb") as file:
+    for name in sorted(name for name in files if not name.endswith("-shm")):
+        with files[name].open("rb") as file:
             while chunk := file.read(2**20):
                 digest.update(chunk)
     return digest.hexdigest()[:32]

@@ -9,7 +9,7 @@ changed export date keeps the split.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -31,12 +31,14 @@ from ..learning.multi_model_tasks.multi_target import select_target
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.source_spec import SourceLike
 from ..tabular.io.table import Table, read_table
-from ..tabular.loader import read_rows, read_rows_and_table
+from ..tabular.io.tokenizer import Block
+from ..tabular.loader import TableObserver, read_rows, read_rows_and_table
 from ..tabular.profiling.rare_categories import describe_rare_categories
 from ..tabular.series.readings import Readings, read_readings
 from ..tabular.series.series_logs import read_all_series
 from ..tabular.series.series_selection import find_selection
 from ..tabular.train_test_split_keys import (
+    SplitColumnReader,
     SplitColumns,
     choose_hashed_columns,
     find_subject_column,
@@ -104,17 +106,50 @@ class DatasetSplit:
         return replace(self, rows=rows, train=train, test=test, folds=folds, test_groups=groups)
 
 
+class _SplitObserver:
+    """Reads the columns of a stored split along with the values.
+
+    `reader` stays None for a new split, whose columns are chosen from those values.
+    """
+
+    def __init__(self, task: Task, settings: ReadSettings) -> None:
+        self._task = task
+        self._settings = settings
+        self.reader: SplitColumnReader | None = None
+
+    def start(self, table: Table) -> None:
+        settings = self._settings
+        plans = settings.get("plans")
+        if not plans or self._task.epsilon is not None:
+            return
+        by = settings.get("split_by")
+        time = settings.get("split_time")
+        holds_out = not settings.get("test") and settings.get("holdout", 0.2)
+        if by or time or not holds_out or find_burst_column(self._task, table.names):
+            self.reader = SplitColumnReader(table, [], by, time)
+        elif plan := _find_plan(_load_plans(Path(plans)), table.names, None):
+            self.reader = SplitColumnReader(table, plan.columns, None, None)
+
+    def add(self, block: Block) -> None:
+        if self.reader is not None:
+            self.reader.add(block)
+
+
 def load_split(
-    task: Task, settings: ReadSettings, on_progress: ProgressCallback | None = None
+    task: Task,
+    settings: ReadSettings,
+    on_progress: ProgressCallback | None = None,
+    observers: Sequence[TableObserver] = (),
 ) -> DatasetSplit:
     """Read a task's data file and split it into training and test rows. Raises DataError if the
-    data or split options are unusable.
+    data or split options are unusable. The `observers` see the file, unless it is a forecast's.
     """
     if task.forecast is not None:
         return _split_readings(task, settings, on_progress)
     mapping, fraction = settings.get("map") or {}, float(settings.get("holdout", 0.2))
     is_growing = bool(settings.get("is_growing"))
     keep_outliers = bool(settings.get("keep_outliers"))
+    split_observer = _SplitObserver(task, settings)
     rows, table, is_kept = read_rows_and_table(
         task,
         settings["source"],
@@ -123,6 +158,7 @@ def load_split(
         keep_outliers=keep_outliers,
         skip_unknown_labels=True,
         on_progress=on_progress,
+        observers=[split_observer, *observers],
     )
     release_free_memory()
     suggested: dict[str, str]
@@ -140,7 +176,6 @@ def load_split(
     else:
         path = Path(plans)
         by = settings.get("split_by")
-        time = settings.get("split_time")
         fraction = 0.0 if settings.get("test") else fraction
         plan = _find_plan(_load_plans(path), table.names, by)
         if plan is None and not by:
@@ -152,9 +187,10 @@ def load_split(
         else:
             hashed = choose_hashed_columns(task, rows, table, mapping)
         bursts = find_burst_column(task, table.names)
-        columns = read_split_columns(
-            table, is_kept, hashed if fraction and not (by or time or bursts) else [], by, time
-        )
+        if split_observer.reader is None:
+            columns = read_split_columns(table, is_kept, hashed, None, None)
+        else:
+            columns = split_observer.reader.finish(is_kept)
         if bursts is not None and not by:
             columns = replace(columns, groups=read_groups(table, is_kept, bursts, columns.hashes))
         if not fraction or len(rows) < 2:
@@ -175,7 +211,7 @@ def load_split(
             sequence = ranks if rows.sequence is None else holdout.tie_groups(ranks, rows.sequence)
             rows = replace(rows, sequence=sequence)
         # With the training rows first, both parts are slices, and the table is in memory only once.
-        rows = rows.take(np.argsort(is_test, kind="stable"))
+        rows = rows.move_to_end(is_test)
         n_train = np.count_nonzero(~is_test)
         train = rows.take(slice(n_train))
         test = rows.take(slice(n_train, None))

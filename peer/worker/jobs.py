@@ -42,6 +42,7 @@ from ..learning.errors import DataError
 from ..learning.evaluation import compute_evaluation
 from ..learning.fitted_models import Model
 from ..learning.local_statistics import compute_statistics, converge_locally
+from ..learning.metrics import predict_in_blocks
 from ..learning.model_diagnostics import compute_error_metrics, compute_importance
 from ..learning.models import fit
 from ..learning.multi_model_tasks.consent_text import warn_of_lacking_targets
@@ -51,6 +52,7 @@ from ..learning.multi_model_tasks.multi_target import (
     select_target,
 )
 from ..learning.multi_model_tasks.submodel_selection import compute_mean_score, select_models
+from ..learning.score_fields import ErrorMetrics
 from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from ..learning.secagg.row_fingerprints import (
     digest_fingerprints,
@@ -68,6 +70,7 @@ from ..tabular.io.file_validation import source_label, source_version
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.loader import read_rows
 from .algorithm_steps import advance_algorithm, return_arrays
+from .carried_trees import carry_trees
 from .dataset_registration import (
     identify_budget,
     predict_budget,
@@ -75,12 +78,14 @@ from .dataset_registration import (
 from .dataset_split import DatasetSplit, load_split
 from .extension_jobs import run_extension_job
 from .file_inspection import preview_rows, profile_file
+from .free_memory import release_free_memory
 from .last_reads import OpenedRows, get_last_reads
 from .linear_shortfall import suggest_model
 from .multi_model_status import evaluate_submodels, score_submodels
 from .prediction import RowPredictor
 from .remembered_headers import restore_header
 from .requests import (
+    EarlierRead,
     JobOutput,
     ModelRenewed,
     OpenRows,
@@ -112,14 +117,14 @@ class TaskDataset:
         """True if the test rows are separate from the training rows."""
         return self.test is not self.train
 
-    def initial_arrays(self) -> dict[str, NDArray[Any]]:
+    def initial_arrays(self, statistics: Arrays | None = None) -> dict[str, NDArray[Any]]:
         """Return the sufficient statistics of a newly loaded training set, as named arrays.
 
         Iterative models such as k-means add the result of training on these rows alone. Secure
         aggregation tasks, and open ones that are trained in steps, add row hashes for detecting
-        later edits.
+        later edits. The `statistics` are computed unless they are given.
         """
-        arrays = dict(compute_statistics(self.task, self.train))
+        arrays = dict(statistics or compute_statistics(self.task, self.train))
         if self.task.is_stepwise:
             arrays |= {
                 f"alone/{name}": array
@@ -207,9 +212,7 @@ class TaskDataset:
                 return {}, scores
             return evaluate_submodels(self.task, statistics, self.train, self.test), scores
         model = fit(self.task, statistics, weights)
-        scored = self.test.take(select_scored_rows(model, self.test))
-        now = model.score(scored) if len(scored) else None
-        detail = compute_error_metrics(model, self.test)
+        now, detail = _score_rows(model, self.test, select_scored_rows(model, self.test))
         importance = None
         # The columns of an embedding have no meaning of their own.
         if job.is_explained and find_embedding(self.task) is None:
@@ -231,6 +234,19 @@ class TaskDataset:
             job.rate_factor,
         )
         return {f"weights/{name}": value for name, value in after.items()}
+
+
+def _score_rows(
+    model: Model, test: Rows, scored: NDArray[np.intp] | slice = slice(None)
+) -> tuple[float | None, ErrorMetrics]:
+    """Return a model's score on the rows `scored`, if there are any, and its errors on all rows."""
+    truth = test.y[scored]
+    if not len(truth) or type(model).score is not Model.score:
+        score = model.score(test.take(scored)) if len(truth) else None
+        return score, compute_error_metrics(model, test)
+    predicted = predict_in_blocks(model, test.X)
+    score = model.score_predictions(truth, predicted[scored])
+    return score, compute_error_metrics(model, test, predicted)
 
 
 def fit_local_model(task: Task, rows: Rows) -> Model:
@@ -266,7 +282,7 @@ class JobRunner:
         """
         match job:
             case OpenRows():
-                return self._open(task, job)
+                return self._open(task, job, arrays)
             case ComputeStatistics():
                 dataset = self._get_dataset(task)
                 return compute_statistics(dataset.task, dataset.train, arrays), JobDone()
@@ -313,7 +329,9 @@ class JobRunner:
         dataset = self._get_dataset(task)
 
         def start() -> Algorithm[JobOutput]:
-            rows = self._snapshots.select_training_rows(task, job.view, dataset.train, dataset.test)
+            rows = self._snapshots.select_training_rows(
+                task, dataset.task, job.view, dataset.train, dataset.test
+            )
             rows = replace(rows, max_bins=self._tree_limits[task].max_bins)
             return return_arrays(run_training_job(dataset.task, rows, job.plan, arrays))
 
@@ -344,7 +362,9 @@ class JobRunner:
         renew_model(self._home, task_id, job, arrays, opened)
         return ModelRenewed(time.process_time() - started)
 
-    def _open(self, task_id: bytes, job: OpenRows) -> JobOutput:
+    def _open(self, task_id: bytes, job: OpenRows, earlier_arrays: Arrays) -> JobOutput:
+        for freed in job.freed_ids:
+            self._free_rows(freed)
         source = job.settings["source"]
         if source:
             source = restore_header(self._home, source)
@@ -376,11 +396,11 @@ class JobRunner:
                 )
             )
         dataset = TaskDataset(task, split.train, split.test if len(split.test) else split.train)
-        arrays = dataset.initial_arrays()
-        arrays |= dataset.fit_local_weights(arrays)
+        arrays = self._fit_locally(dataset, opened.view, job.earlier, earlier_arrays)
         baselines = dataset.fit_baselines(arrays)
         scored = select_target(task, dataset.test)
         baseline = baselines.get(0) if scored else None
+        alone, detail = (None, None) if baseline is None else _score_rows(baseline, scored)
         result = RowsOpened(
             rows=len(split.rows),
             train_rows=len(split.train),
@@ -389,8 +409,8 @@ class JobRunner:
             classes=_count_classes(task, split.rows),
             train_classes=_count_classes(task, split.train),
             metric=task.metric,
-            alone=None if baseline is None else baseline.score(scored),
-            detail=None if baseline is None else compute_error_metrics(baseline, scored),
+            alone=alone,
+            detail=detail,
             notes=notes,
             origin=budget,
             origin_label=source_label(source),
@@ -411,6 +431,28 @@ class JobRunner:
         self._datasets[task_id] = dataset
         self._predictors[task_id] = _create_predictor(task, split, baselines)
         return arrays, result
+
+    def _fit_locally(
+        self, dataset: TaskDataset, view: str | None, earlier: EarlierRead | None, known: Arrays
+    ) -> dict[str, Array]:
+        """Return the arrays of a read. Those of the `earlier` one are `known`, and are reused as
+        far as its rows are the same.
+        """
+        if earlier is not None and earlier.view == view:
+            return dict(known)
+        trees = None
+        if earlier is not None and self._snapshots.have_same_rows(earlier.view, view):
+            trees = carry_trees(
+                open_built_in_task(earlier.card), known, dataset.task, dataset.train
+            )
+        arrays = dataset.initial_arrays(trees)
+        return arrays | dataset.fit_local_weights(arrays)
+
+    def _free_rows(self, task: bytes) -> None:
+        self._datasets.pop(task, None)
+        self._predictors.pop(task, None)
+        self._snapshots.detach_released_test(task)
+        release_free_memory()
 
     def _read_split(
         self, task_id: bytes, task: Task, settings: ReadSettings, job: OpenRows

@@ -45,6 +45,9 @@ from .serving import ModelServer, get_target_serving, require_test_rows
 HISTOGRAM_BINS: Final = 18
 """Number of histogram bins, limited to what is legible on a phone."""
 
+MAX_COUNTED_ROWS: Final = 10_000
+"""Number of evenly spread rows among which a form finds the most frequent category."""
+
 MARGIN_QUANTILE: Final = 0.8
 """Quantile of the held-out absolute errors that is reported as the margin. "8 out of 10" is easy to
 explain.
@@ -192,13 +195,14 @@ class RowPredictor:
     ) -> FormField:
         columns = [self.task.columns[k] for k in features]
         column = columns[0]
-        local_rows = self._local_rows[:, features] if self._local_rows is not None else None
+        X = self._local_rows
         if column.is_category:
             return FormField(name=name, kind="text", texts=list(categories[features[0]]))
         if column.texts is not None:
-            return _describe_categorical(name, columns, local_rows)
+            sample = None if X is None else X[:: 1 + len(X) // MAX_COUNTED_ROWS, features]
+            return _describe_categorical(name, columns, sample)
         if column.part is None:
-            return _describe_numeric(name, column, local_rows)
+            return _describe_numeric(name, column, None if X is None else X[:, features])
         is_hour = [each.part in HOURS for each in columns]
         if not any(is_hour):
             return FormField(name=name, kind="date")

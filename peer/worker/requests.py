@@ -64,6 +64,13 @@ class ReadSettings(SnapshotSettings, total=False):
     """The id of stored rows to load instead of the files."""
 
 
+class EarlierRead(Struct, frozen=True):
+    """The card and view of the last read of a task or of one of its earlier revisions."""
+
+    card: bytes
+    view: str
+
+
 class OpenRows(Job[RowsOpened], frozen=True, kw_only=True):
     """Read a task's rows, and keep them for its later jobs."""
 
@@ -74,6 +81,12 @@ class OpenRows(Job[RowsOpened], frozen=True, kw_only=True):
     """True if the read validates the owner's choice, for which earlier rows never stand in."""
     is_new_source: bool = False
     """True if the task does not run on this file yet, so that an unknown label is an error."""
+    former_ids: Sequence[bytes] = ()
+    """The task's earlier revisions, newest first."""
+    freed_ids: Sequence[bytes] = ()
+    """The tasks whose rows are freed before the read, so that no table is in memory twice."""
+    earlier: EarlierRead | None = None
+    """The read that returned the job's arrays. They are reused if the rows are still the same."""
 
 
 class ModelRenewed(JobResult, frozen=True):

@@ -19,7 +19,7 @@ from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier, Model
 from ..learning.local_trees import adapt_model, sample_rows
-from ..learning.metrics import compute_diagnostics
+from ..learning.metrics import Predictions, compute_diagnostics
 from ..learning.model_comparison import Comparison
 from ..learning.model_diagnostics import list_coefficients
 from ..learning.model_selection import ModelVariants
@@ -62,6 +62,7 @@ class ModelServer:
         self._has_clusters = has_clusters
         self.split, self._fit_local, self._local = split, fit_local, local
         self._variants: ModelVariants | None = None
+        self._local_predictions: dict[str, Predictions] = {}
         self._better: str | None = None
         self._default = "shared"
         self.total: Total | None = None
@@ -109,7 +110,10 @@ class ModelServer:
         if not len(self.split.test):
             return None
         models = {"shared": shared, "local": self._get_variants(shared).get("local")}
-        comparison = Comparison(models, train, self.split.test, self.split.test_groups)
+        comparison = Comparison(
+            models, train, self.split.test, self.split.test_groups, self._local_predictions
+        )
+        self._local_predictions = {"local": comparison.predictions["local"]}
         if is_settled:
             self._better = self._find_better(shared, comparison)
             self._default = self._choose_variant(shared, "shared")
@@ -142,6 +146,7 @@ class ModelServer:
                 train,
                 self.split.test,
                 self.split.test_groups,
+                comparison.predictions,
             )
             if trial.judge("personalized", "shared") == "better":
                 return "personalized"

@@ -5,6 +5,7 @@ secure aggregation.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -22,7 +23,7 @@ from .dataset_snapshots import SnapshotStore, get_store
 from .dataset_split import DatasetSplit, load_split
 from .release_rule.history_checkpoints import unload_large_histories
 from .release_rule.series_cells import hash_periods
-from .release_rule.source_cells import read_source_rows
+from .release_rule.source_cells import SourceHasher
 from .requests import ReadSettings
 
 UNSPLIT_NOTE: Final = (
@@ -68,7 +69,7 @@ class TaskSnapshots:
         return split, view
 
     def select_training_rows(
-        self, task_id: bytes, view: str | None, train: Rows, test: Rows
+        self, task_id: bytes, task: Task, view: str | None, train: Rows, test: Rows
     ) -> Rows:
         """Return the training rows for a secure aggregation, reloading them from a snapshot if
         necessary.
@@ -83,8 +84,19 @@ class TaskSnapshots:
         if view != opened:
             split = store.load(view)
             train, test = split.train, split.test
-        self.released_test[task_id] = test if test is not train else Rows(test.X[:0], test.y[:0])
+        if task.is_evaluated:
+            self.released_test[task_id] = test if test is not train else test.take(slice(0))
         return train
+
+    def have_same_rows(self, first: str, second: str | None) -> bool:
+        """Return True if two views read the same rows of one snapshot."""
+        views = get_store(self._folder).views
+        return first in views and second in views and views[first].has_same_rows(views[second])
+
+    def detach_released_test(self, task_id: bytes) -> None:
+        """Copy a task's released test rows, so that they do not keep their table in memory."""
+        if (test := self.released_test.get(task_id)) is not None:
+            self.released_test[task_id] = test.take(np.arange(len(test)))
 
 
 def open_split(
@@ -98,10 +110,7 @@ def open_split(
     its training rows.
     """
 
-    def read(located: ReadSettings) -> tuple[DatasetSplit, Cells]:
-        split = load_split(task, located, on_progress)
-        return split, hash_training_rows(task, split, located)
-
+    read = partial(read_hashed_split, task, on_progress=on_progress)
     settings = {**settings, "keep_outliers": False}
     keeps_reading = task.updates != IMMEDIATE.name
     split, view = store.open(task_id, settings, read, keeps_reading=keeps_reading)
@@ -121,24 +130,21 @@ def open_split(
     return split, view
 
 
-def hash_training_rows(task: Task, split: DatasetSplit, settings: ReadSettings) -> Cells:
-    """Hash a task's training rows, both as they are encoded and as they stand in the file that
-    `settings` names.
+def read_hashed_split(
+    task: Task, settings: ReadSettings, on_progress: ProgressCallback | None = None
+) -> tuple[DatasetSplit, Cells]:
+    """Load a task's split, and hash its training rows both as they are encoded and as they stand in
+    the file. Raises DataError.
     """
     mapping = settings.get("map") or {}
     if task.forecast is not None:
+        split = load_split(task, settings, on_progress)
         column = task.columns[1].origin
-        return hash_periods(split, task.forecast.step, mapping.get(column, column))
+        return split, hash_periods(split, task.forecast.step, mapping.get(column, column))
+    columns, targets = list_source_columns(task)
+    hasher = SourceHasher({mapping.get(name, name) for name in (*columns, *targets, WEIGHT_KEY)})
+    split = load_split(task, settings, on_progress, [hasher])
     assert split.train.positions is not None
     held_out = split.test.positions if split.test.positions is not None else np.empty(0, np.intp)
-    columns, targets = list_source_columns(task)
-    names = [*columns, *targets]
-    read = {mapping.get(name, name) for name in (*names, WEIGHT_KEY)}
-    source = read_source_rows(
-        settings["source"],
-        read,
-        split.train.positions,
-        held_out,
-        is_growing=bool(settings.get("is_growing")),
-    )
-    return replace(Cells.from_rows(task, split.train), source=source)
+    source = hasher.finish(split.train.positions, held_out)
+    return split, replace(Cells.from_rows(task, split.train), source=source)

@@ -65,7 +65,7 @@ def _parse_choice(choices: Sequence[str], answer: str) -> str:
         if answer.casefold() == choice.casefold():
             return choice
     raise click.BadParameter(
-        f"enter a number from 0 to {len(choices)}, or one of the study's values"
+        f"enter a number from 0 to {len(choices)}, or one of the listed values"
     )
 
 

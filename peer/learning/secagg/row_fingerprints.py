@@ -14,7 +14,7 @@ from protocol.secagg.masking import hash_arrays
 from protocol.tensors import Array, Arrays
 
 from ..encoded_dataset import Rows
-from ..stats.sufficient_statistics import Floats
+from ..stats.sufficient_statistics import Floats, split_into_blocks
 
 BITS: Final = 52
 """Width of a fingerprint in bits, small enough for a float64 to hold it exactly."""
@@ -34,9 +34,14 @@ def fingerprint_rows(rows: Rows) -> Floats:
 
 
 def _hash_rows(rows: Rows) -> Floats:
-    hashes = np.zeros(len(rows), dtype=np.uint64)
+    blocks = map(split_into_blocks, (rows.X, rows.y, rows.weights))
+    return np.concatenate(list(map(_hash_block, *blocks)))
+
+
+def _hash_block(X: Floats, y: Floats, weights: Floats) -> Floats:
+    hashes = np.zeros(len(X), dtype=np.uint64)
     # Mix in each column with the MurmurHash3 finalizer.
-    for column in (*rows.X.T, rows.y, rows.weights):
+    for column in (*X.T, y, weights):
         values = np.asarray(column, dtype=np.float64) + 0.0
         values[np.isnan(values)] = np.nan
         hashes = (hashes ^ values.view(np.uint64)) * np.uint64(0xFF51AFD7ED558CCD)

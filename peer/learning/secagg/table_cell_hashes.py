@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import Column, Task
 
 from ..encoded_dataset import Rows
+from .compressed_columns import WordColumn, compress_if_long
 
 IDENTIFYING_FRACTION: Final = 0.9
 """Columns identify rows if at least this fraction of the rows is distinct in them."""
@@ -46,8 +47,8 @@ Keys = NDArray[np.uint64]
 class Cells:
     """A table stored as one hash per cell, used to detect rows that were already aggregated.
 
-    `arrays` holds the hashes of each column. Derived tables share them, because a copy of a year's
-    readings takes tens of megabytes.
+    `arrays` holds the hashes of each column. Long ones are compressed, and derived tables share
+    them, because a copy of a year's readings takes tens of megabytes.
 
     Two tables are compared as multisets of rows, in the columns that both have. `source` tells
     where the rows stand in their file, if they were read from one. `is_minority` is the result of
@@ -56,7 +57,7 @@ class Cells:
     """
 
     names: tuple[str, ...]
-    arrays: Sequence[NDArray[np.uint32]] | NDArray[np.uint32]
+    arrays: Sequence[WordColumn]
     source: SourceRows | None = None
     is_minority: NDArray[np.bool_] | None = None
     class_columns: tuple[str, ...] = ()
@@ -67,16 +68,15 @@ class Cells:
         hashed = {}
         for name, values in columns.items():
             if isinstance(values, np.ndarray) and values.dtype.kind in "fiub":
-                hashed[name] = hash_numbers(values)
+                hashed[name] = compress_if_long(hash_numbers(values))
             else:
                 codes = {text: zlib.crc32(str(text).encode()) for text in set(values)}
-                hashed[f"{name}\0text"] = np.array(
-                    [codes[text] for text in values], dtype=np.uint32
-                )
+                hashes = np.fromiter(map(codes.__getitem__, values), np.uint32, len(values))
+                hashed[f"{name}\0text"] = compress_if_long(hashes)
         return cls.from_hashes(hashed)
 
     @classmethod
-    def from_hashes(cls, columns: Mapping[str, NDArray[np.uint32]]) -> Cells:
+    def from_hashes(cls, columns: Mapping[str, WordColumn]) -> Cells:
         """Build a table from columns that are already hashed."""
         names = tuple(sorted(columns))
         return cls(names, [columns[name] for name in names])
@@ -130,7 +130,7 @@ class Cells:
         return np.ascontiguousarray(self.arrays, "<u4")
 
     @property
-    def columns(self) -> dict[str, NDArray[np.uint32]]:
+    def columns(self) -> dict[str, WordColumn]:
         return dict(zip(self.names, self.arrays, strict=True))
 
     def take(self, indices: Indices) -> Cells:
@@ -259,9 +259,9 @@ def hash_numbers(values: NDArray[Any]) -> NDArray[np.uint32]:
     """Hash each number, ignoring its last digits. All missing values have the same hash."""
     numbers = np.asarray(values, dtype=np.float64) + 0.0
     numbers[np.isnan(numbers)] = np.nan
-    rounded = (numbers.view(np.uint64) + np.uint64(1 << IGNORED_BITS - 1)) >> np.uint64(
-        IGNORED_BITS
-    )
+    rounded = numbers.view(np.uint64)
+    rounded += np.uint64(1 << IGNORED_BITS - 1)
+    rounded >>= np.uint64(IGNORED_BITS)
     return _mix(_mix(rounded)).astype(np.uint32)
 
 

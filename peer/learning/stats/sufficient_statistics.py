@@ -90,6 +90,13 @@ def _get_layout(task: Task) -> _ColumnLayout:
     return layout
 
 
+def split_into_blocks(array: NDArray[Any]) -> list[NDArray[Any]]:
+    """Return views of `BLOCK_ROWS` rows each, or one empty view. Unlike a long table, a block stays
+    in the CPU cache from one operation to the next.
+    """
+    return [array[start : start + BLOCK_ROWS] for start in range(0, len(array) or 1, BLOCK_ROWS)]
+
+
 def nullable_columns(task: Task) -> NDArray[np.intp]:
     """Return the indices of the task's features that may have missing values."""
     return _get_layout(task).nullable.copy()

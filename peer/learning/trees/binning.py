@@ -17,7 +17,7 @@ from protocol.cards.tree_settings import TreeSettings
 from protocol.light_dataclasses import dataclass
 
 from ..secagg.multi_step_algorithm import Algorithm, StepFailed, sum_arrays
-from ..stats.sufficient_statistics import Floats
+from ..stats.sufficient_statistics import Floats, split_into_blocks
 from .features import Feature
 
 Ints = NDArray[np.int64]
@@ -133,7 +133,7 @@ def bin_rows(
     ]
     codes = np.empty((len(features), len(X)), np.uint16)
     for j, feature in enumerate(features):
-        values = feature.extract(X)[:, 0]
+        values = np.concatenate([feature.extract(block) for block in split_into_blocks(X)])[:, 0]
         codes[j] = (
             values if feature.categories else thresholds[j].searchsorted(values) + np.isnan(values)
         )

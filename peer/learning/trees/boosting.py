@@ -25,7 +25,7 @@ from protocol.secagg.masking import hash_arrays
 from ..encoded_dataset import Rows
 from ..holdout import hash_columns, mark_common_rows, mix_bits, number_copies
 from ..secagg.multi_step_algorithm import Algorithm, Interrupted, sum_arrays, tolerate_dropouts
-from ..stats.sufficient_statistics import Floats
+from ..stats.sufficient_statistics import Floats, split_into_blocks
 from .binning import BinnedRows, Ints, bin_rows
 from .features import list_features
 from .forest import ROOT, Split, build_table, pack_codes
@@ -276,7 +276,8 @@ def _draw_rows(rows: Rows, seed: int) -> _RowDraws:
 
     Each device chooses its validation rows alone, so releases may differ in this rule.
     """
-    values = hash_columns([*rows.X.T, rows.y], len(rows), seed)
+    blocks = zip(split_into_blocks(rows.X), split_into_blocks(rows.y), strict=True)
+    values = np.concatenate([hash_columns([*X.T, y], len(y), seed) for X, y in blocks])
     copies = number_copies(values)
     hashes = mix_bits(values + copies // np.uint64(COPIES_TOGETHER))
     position = (hashes >> 32) / 2.0**32

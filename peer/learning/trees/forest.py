@@ -199,17 +199,22 @@ class Forest:
         nodes = zeros + self._roots
         for _ in range(self._depth):
             columns = look_up(self._column, nodes)
-            is_right = (
-                np.take_along_axis(values, columns, axis=1) > look_up(self._threshold, nodes)
-            ).astype(np.int64)
+            is_right = (_pick(values, columns) > look_up(self._threshold, nodes)).astype(np.int64)
             if len(self._flags):
                 is_right = is_right + look_up(
                     self._flags,
-                    look_up(self._flag_start, nodes) + np.take_along_axis(codes, columns, axis=1),
+                    look_up(self._flag_start, nodes) + _pick(codes, columns),
                 )
             nodes = look_up(self._left, nodes) + is_right
         margins: Floats = look_up(self._values, nodes) @ self._to_outputs
         return margins
+
+
+def _pick(rows: NDArray[Any], columns: NDArray[np.int64]) -> Any:
+    """Return each row's entries in its `columns`. NumPy's own function is three times slower."""
+    if type(rows) is not np.ndarray:
+        return np.take_along_axis(rows, columns, axis=1)
+    return rows.take(columns + np.arange(0, rows.size, rows.shape[1])[:, None])
 
 
 def look_up(table: NDArray[Any], indices: Any) -> Any:

@@ -81,7 +81,7 @@ class ClassGroups:
     def _read_labels(self, cells: Cells, ids: Indices) -> Labels:
         """Return the labels of some rows, from their own cells or else from earlier releases."""
         if self._column in cells.names:
-            return cells.columns[self._column].astype(np.int64)
+            return np.asarray(cells.columns[self._column], np.int64)
         labels = np.full(len(ids), NO_LABEL, dtype=np.int64)
         is_known = ids != UNKNOWN
         labels[is_known] = self._labels[ids[is_known]]

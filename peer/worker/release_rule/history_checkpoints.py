@@ -16,6 +16,12 @@ from weakref import WeakKeyDictionary
 import msgspec
 import numpy as np
 
+from ...learning.secagg.compressed_columns import (
+    MIN_COMPRESSED_ROWS,
+    CompressedColumn,
+    WordColumn,
+    compress_column,
+)
 from ...learning.secagg.table_cell_hashes import Cells, Indices
 from ..dataset_snapshots import SnapshotStore, View
 from ..free_memory import release_free_memory
@@ -33,11 +39,14 @@ LARGE_HISTORY_ROWS: Final = 200_000
 """A history of this many rows takes tens of megabytes, which a small device needs for training."""
 
 
-class _StoredTable(msgspec.Struct):
+class _StoredTable(msgspec.Struct, omit_defaults=True):
+    """A long table has one zlib stream for each column in place of its `hashes`."""
+
     names: tuple[str, ...]
     hashes: memoryview
     read: tuple[str, ...]
     ids: bytes
+    streams: list[bytes] = []
 
 
 class _StoredRelease(msgspec.Struct):
@@ -206,10 +215,7 @@ def _encode(history: ReleaseHistory, included: set[Release]) -> _Checkpoint:
     blocks = history.blocks
     return _Checkpoint(
         included=sorted(included),
-        tables=[
-            _StoredTable(t.cells.names, t.cells.hashes.data, t.read, _pack(t.ids))
-            for t in history.tables
-        ],
+        tables=list(map(_encode_table, history.tables)),
         remembered=[
             _StoredRelease(each.release, _pack(each.ids), each.group) for each in history.remembered
         ],
@@ -222,11 +228,23 @@ def _encode(history: ReleaseHistory, included: set[Release]) -> _Checkpoint:
     )
 
 
+def _encode_table(table: RowTable) -> _StoredTable:
+    cells = table.cells
+    if len(cells) < MIN_COMPRESSED_ROWS:
+        return _StoredTable(cells.names, cells.hashes.data, table.read, _pack(table.ids))
+    streams = [compress_column(column).stream for column in cells.arrays]
+    return _StoredTable(cells.names, memoryview(b""), table.read, _pack(table.ids), streams)
+
+
+def _decode_table(table: _StoredTable) -> RowTable:
+    ids = _unpack(table.ids)
+    columns: Sequence[WordColumn] = [CompressedColumn(each, len(ids)) for each in table.streams]
+    columns = columns or list(np.frombuffer(table.hashes, "<u4").reshape(len(table.names), -1))
+    return RowTable(Cells(table.names, columns), table.read, ids)
+
+
 def _decode(store: SnapshotStore, checkpoint: _Checkpoint) -> ReleaseHistory:
-    tables = []
-    for table in checkpoint.tables:
-        hashes = np.frombuffer(table.hashes, "<u4").reshape(len(table.names), -1)
-        tables.append(RowTable(Cells(table.names, hashes), table.read, _unpack(table.ids)))
+    tables = list(map(_decode_table, checkpoint.tables))
     remembered = []
     for stored in checkpoint.remembered:
         view = store.views.get(stored.release.view)

@@ -83,8 +83,7 @@ def compare_rows(store: SnapshotStore, job: CompareRows) -> RowsCompared | Relat
         has_lost_rows = rows.lacks_rows_of(last)
     forgettable = tracker.included.difference(each.release for each in tracker.history.remembered)
     former_views = {
-        scope: compute_view_id(scope, current.snapshot, current.cells.hashes)
-        for scope in job.approvers
+        scope: compute_view_id(scope, current.snapshot, current.cells) for scope in job.approvers
     }
     return RowsCompared(
         comparison=comparison,

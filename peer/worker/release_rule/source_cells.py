@@ -13,6 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ...learning.errors import DataError
+from ...learning.secagg.compressed_columns import compress_if_long
 from ...learning.secagg.table_cell_hashes import (
     SOURCE_PREFIX,
     Cells,
@@ -20,9 +21,9 @@ from ...learning.secagg.table_cell_hashes import (
     SourceRows,
     hash_numbers,
 )
-from ...tabular.io.fast_numbers import parse_plain_numbers
-from ...tabular.io.file_validation import source_label
+from ...tabular.io.fast_numbers import factorize, parse_plain_numbers
 from ...tabular.io.table import Table, process_table
+from ...tabular.io.tokenizer import Block
 from ...tabular.mapping.column_names import match_ignoring_case
 from ...text.cell_text import parse_float
 
@@ -32,27 +33,58 @@ tasks that share few columns.
 """
 
 
-def read_source_rows(
-    source: str,
-    read: Collection[str],
-    positions: Indices,
-    held_out: Indices,
-    *,
-    is_growing: bool = False,
-) -> SourceRows:
-    """Hash the rows of a file, up to the last one in use. Raises DataError.
+class SourceHasher:
+    """Hashes a table's leading columns and those that a task or study reads, block by block."""
 
-    `read` names the file's columns that a task or study reads. `positions` and `held_out` number
-    its training and test rows.
-    """
-    count = 1 + int(max(positions.max(initial=-1), held_out.max(initial=-1)))
-    cells, read = process_table(
-        source, lambda table: _hash_table(table, read), is_growing=is_growing
-    )
-    if len(cells) < count:
-        raise DataError(f"{source_label(source)} changed while it was read.", "try again")
-    read_names = tuple(name for name in cells.names if name.removeprefix(SOURCE_PREFIX) in read)
-    return SourceRows(cells.take(np.arange(count)), read_names, positions, held_out)
+    def __init__(self, read: Collection[str]) -> None:
+        self._wanted = read
+
+    def start(self, table: Table) -> None:
+        self._table = table
+        # The table may spell a name in another case.
+        self._read = {*self._wanted, *match_ignoring_case(self._wanted, table.names, {}).values()}
+        self._columns = {
+            place: bytearray()
+            for place, name in enumerate(table.names)
+            if place < LEADING_COLUMNS or name in self._read
+        }
+
+    def add(self, block: Block) -> None:
+        for place, column in self._columns.items():
+            column += _hash_cells(block.columns[place], self._table.has_decimal_comma).data
+
+    def finish(self, positions: Indices, held_out: Indices) -> SourceRows:
+        """Return the hashes up to the last row in use. Raises DataError.
+
+        `positions` and `held_out` number the training and test rows.
+        """
+        count = 1 + int(max(positions.max(initial=-1), held_out.max(initial=-1)))
+        columns = {}
+        while self._columns:
+            place, content = self._columns.popitem()
+            hashes = np.frombuffer(content, np.uint32)
+            if len(hashes) < count:
+                label = self._table.source.label
+                raise DataError(f"{label} changed while it was read.", "try again")
+            columns[SOURCE_PREFIX + self._table.names[place]] = compress_if_long(hashes[:count])
+        cells = Cells.from_hashes(columns)
+        read = tuple(name for name in cells.names if name.removeprefix(SOURCE_PREFIX) in self._read)
+        return SourceRows(cells, read, positions, held_out)
+
+
+def read_source_rows(
+    source: str, read: Collection[str], positions: Indices, held_out: Indices
+) -> SourceRows:
+    """Return the result of a `SourceHasher` from a pass of its own. Raises DataError."""
+    hasher = SourceHasher(read)
+
+    def scan(table: Table) -> None:
+        hasher.start(table)
+        for block in table.blocks():
+            hasher.add(block)
+
+    process_table(source, scan)
+    return hasher.finish(positions, held_out)
 
 
 def attach_all_rows(
@@ -67,25 +99,6 @@ def attach_all_rows(
     )
 
 
-def _hash_table(table: Table, read: Collection[str]) -> tuple[Cells, set[str]]:
-    """Hash a table's leading columns and those in `read`. Also return `read` as the table spells
-    it, which may differ in case.
-    """
-    read = {*read, *match_ignoring_case(read, table.names, {}).values()}
-    places = [
-        place for place, name in enumerate(table.names) if place < LEADING_COLUMNS or name in read
-    ]
-    parts: dict[int, list[NDArray[np.uint32]]] = {
-        place: [np.empty(0, np.uint32)] for place in places
-    }
-    for block in table.blocks():
-        for place in places:
-            parts[place].append(_hash_cells(block.columns[place], table.has_decimal_comma))
-    return Cells.from_hashes(
-        {SOURCE_PREFIX + table.names[place]: np.concatenate(parts[place]) for place in places}
-    ), read
-
-
 def _hash_cells(cells: Sequence[str], has_decimal_comma: bool) -> NDArray[np.uint32]:
     """Hash numbers by their value and other cells by their text, so that saving a file again
     changes no hash.
@@ -93,12 +106,13 @@ def _hash_cells(cells: Sequence[str], has_decimal_comma: bool) -> NDArray[np.uin
     numbers = parse_plain_numbers(cells, "," if has_decimal_comma else ".")
     if numbers is not None:
         return hash_numbers(numbers)
-    values = {}
-    for cell in set(cells):
+    distinct, indices = factorize(cells)
+    values = []
+    for cell in distinct:
         value = parse_float(cell.replace(",", ".") if has_decimal_comma else cell)
         if value is None:
             # The fraction keeps the checksum of a text apart from the integers, which are common
             # values.
             value = zlib.crc32(cell.casefold().encode(errors="replace")) + 0.25
-        values[cell] = value
-    return hash_numbers(np.array([values[cell] for cell in cells]))
+        values.append(value)
+    return hash_numbers(np.array(values))[indices]

@@ -285,10 +285,24 @@ def test_empty_average_and_internal_error_return_messages(rows):
 
 
 @pytest.mark.slow
-def test_failed_open_keeps_previous_data(rows):
+@pytest.mark.parametrize("large_table_rows", [module.LARGE_TABLE_ROWS, 1])
+def test_failed_open_keeps_previous_data(rows, monkeypatch, large_table_rows):
+    monkeypatch.setattr(module, "LARGE_TABLE_ROWS", large_table_rows)
+
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
         assert (await trainer.run(make_open_job(rows + ".absent"))).error
+        assert (await trainer.run(make_score_job(opened))).error is None
+
+    with_trainer(use)
+
+
+@pytest.mark.slow
+def test_short_table_stays_in_use_while_its_file_is_missing(rows):
+    async def use(trainer: Trainer) -> None:
+        opened = await trainer.run(make_open_job(rows))
+        Path(rows).unlink()
+        assert (await trainer.run(make_open_job(rows))).error
         assert (await trainer.run(make_score_job(opened))).error is None
 
     with_trainer(use)

@@ -5,8 +5,7 @@ import pandas as pd
 import pytest
 
 from peer.tabular.series.forecast_proposal import build_columns
-from peer.worker.dataset_split import load_split
-from peer.worker.task_snapshots import hash_training_rows
+from peer.worker.task_snapshots import read_hashed_split
 from protocol.cards.forecasts import HOUR_S, Forecast
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 
@@ -29,7 +28,7 @@ def hash_readings(tmp_path):
             build_columns("time", column), NO_TARGET, "forecast", forecast=Forecast(HOUR_S, horizon)
         )
         settings = {"source": str(tmp_path / "log.csv"), "map": mapping}
-        return hash_training_rows(task, load_split(task, settings), settings)
+        return read_hashed_split(task, settings)[1]
 
     return hash_column
 
