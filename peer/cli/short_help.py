@@ -15,9 +15,11 @@ import click
 EVERYDAY_COMMANDS: Final = (
     "demo",
     "setup",
+    "start",
     "invite",
     "open",
     "status",
+    "peers",
     "inbox",
     "task",
     "forecast",
@@ -26,6 +28,8 @@ EVERYDAY_COMMANDS: Final = (
     "ask",
     "run",
     "doctor",
+    "scenario",
+    "conformance",
 )
 """The commands that `chinwag --help` describes. It only names the others."""
 

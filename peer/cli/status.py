@@ -94,7 +94,7 @@ def _suggest_standing_consent(out: CommandOutput, control: Control) -> None:
             )
 
 
-@click.command(cls=Command)
+@click.command(cls=Command, short_help="List the other peers and how each is reached.")
 def peers() -> None:
     """List the other peers, how each is reached and when it was last seen."""
     import msgspec

@@ -32,7 +32,7 @@ model is being written.
 """
 
 
-@click.command(cls=Command, short_help="Start the daemon.")
+@click.command(cls=Command, short_help="Start the daemon, which finds peers and trains.")
 @click.option("--background", is_flag=True, help="Run in the background.")
 @click.option(
     "--until-stdin-closes",

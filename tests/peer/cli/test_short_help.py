@@ -82,6 +82,13 @@ def test_short_help_names_every_command(commands, show):
     assert [words[0] for words in commands if len(words) == 1 and words[0] not in named] == []
 
 
+@pytest.mark.parametrize("name", ["start", "peers", "scenario", "conformance"])
+def test_short_help_describes_the_daemon_and_the_test_tools_in_full(show, name):
+    [line] = [line for line in show("--help").splitlines() if line.startswith(f"  {name} ")]
+    assert line.endswith(".")
+    assert not line.endswith("...")
+
+
 def test_short_help_also_explains_the_options_already_typed(show):
     assert "--solver" not in show("task", "new", "--help")
     assert "Optimizer of a neural network" in show("task", "new", "net", "--solver=adam", "--help")
