@@ -1,9 +1,27 @@
-"""Everything that a dataset has released, in a form whose cost per update does not depend on the
-number of earlier releases.
+"""The record of the rows that a dataset has contributed to secure aggregates (SPEC 10).
 
-The history is a fold over the releases that the core lists. It knows every released row and its
-block, but remembers only recent releases in full, so only those can be repeated.
-`history_checkpoints.py` stores the fold, after which older views can be deleted.
+Follow one edit on a device whose task has the update policy `batched` and `min_rows` = 20:
+
+1. The task reads 100 training rows. Their hashes form a *view*, A. All 100 rows are new, so A is
+   fresh, and it enters *version* 1 together with the fresh views of the other members. `record`
+   gives the rows the ids 0 to 99. They form one *block*, because every total holds either all of
+   them or none. They also form a *cover*: the rows that made A fresh, and that therefore hide the
+   rows of the other members in version 1.
+2. The owner edits one value in row 7, and the task reads view B. `resolve` recognizes 99 rows, and
+   finds one unknown row. B is not fresh, because 1 is less than 20. It does not repeat A either,
+   and the difference between the two totals would reveal the edit. The device holds B back.
+3. `find_change` reports one changed row. Without that row, the cover would keep 99 hidden rows,
+   which is at least 20 and more than half of it. The owner may therefore approve a *correction*.
+4. After the approval, B replaces A in version 1. `record` gives the edited row the id 100. The old
+   row 7 and the new row 100 each form an approved block, which can hide no other row. The first
+   block now has 99 rows, and its cover counts 99 hidden rows out of 100.
+5. The owner appends 25 rows, and the task reads view C, which is fresh. Once enough other members
+   have fresh views too, C enters version 2. The 25 rows form a fourth block and a second cover.
+
+The history is built by applying `record` to each release that the core lists. It knows every
+released row and its block, but keeps only the recent releases in full. Only those can be repeated,
+and the cost of an update does not depend on the number of earlier releases.
+`history_checkpoints.py` stores the history, after which older views can be deleted.
 """
 
 from __future__ import annotations
