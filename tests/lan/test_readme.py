@@ -1,24 +1,30 @@
-"""Type the commands of the README's quick starts on three real devices."""
+"""Type the commands of the README's quick starts on real daemons."""
 
 import csv
 import re
 import shlex
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 import numpy as np
 import pandas as pd
+import pytest
 
 from peer.client import subprocesses
 from peer.media.encoder_files import DEFAULT_ENCODERS
 from scenarios.testbed.devices import Device, until
-from tests.lan.tutorial_reader import CODE_BLOCK, INVITE_LINK, PATIENCE_S
+from tests.lan.tutorial_reader import CODE_BLOCK, INVITE_LINK, PATIENCE_S, contains_excerpt
 from tests.page.tiny_encoder import COLOURS, paint, write_tiny_encoder
 
-README = (Path(__file__).parents[2] / "README.md").read_text("utf-8")
+ROOT = Path(__file__).parents[2]
+README = (ROOT / "README.md").read_text("utf-8")
 QUICK_START = README.partition("## Quick start")[2].partition("\n## ")[0]
-PHOTOS, METERS, PYTHON = (code for _, code in CODE_BLOCK.findall(QUICK_START))
+GOSSIP, GOSSIP_OUTPUT, PHOTOS, METERS, PYTHON = (
+    code for _, code in CODE_BLOCK.findall(QUICK_START)
+)
+ACCURACY = re.compile(r"^accuracy (\d+) %", re.MULTILINE)
 
 
 class Owners:
@@ -71,6 +77,59 @@ class Owners:
 
     def _list_tasks(self, device):
         return {task["name"]: task for task in device.status()["tasks"]}
+
+
+class Shell:
+    """A terminal on one computer, in which the commands run in the activated environment."""
+
+    def __init__(self, host, folder):
+        self._host = host
+        self._folder = folder
+        self._link = "LINK"
+        self.output = ""
+
+    def type(self, line):
+        """Run one line, and keep its output. Return True if it succeeds."""
+        program, *arguments = shlex.split(line.replace("LINK", self._link), comments=True)
+        if program == "cd":
+            self._folder /= arguments[0]
+            return True
+        if program == "chinwag":
+            arguments = ["-m", "chinwag", *arguments]
+        if "task" in arguments:
+            arguments.append("--yes")
+        result = self._host.run(
+            [sys.executable, *arguments],
+            cwd=self._folder,
+            env=subprocesses.environment(),
+            timeout=PATIENCE_S,
+        )
+        self.output = result.stdout + result.stderr
+        self._link = next(iter(INVITE_LINK.findall(self.output)), self._link)
+        return result.returncode == 0
+
+    def shows(self, line, excerpt):
+        """Run one line. Return True if it prints the excerpt, with an accuracy within 2 points."""
+        if not self.type(line):
+            return False
+        if not contains_excerpt(self.output, excerpt, has_exact_numbers=False):
+            return False
+        printed = list(map(int, ACCURACY.findall(self.output)))
+        promised = list(map(int, ACCURACY.findall(excerpt)))
+        return printed == pytest.approx(promised, abs=2)
+
+
+def test_two_daemons_learn_all_digits_by_gossip(lan, tmp_path):
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    shell = Shell(lan(1).hosts[0], tmp_path)
+    activation, *commands, acceptance = GOSSIP.splitlines()
+    assert activation == ". .venv/bin/activate"
+    for command in commands:
+        assert shell.type(command), shell.output
+    until(partial(shell.type, acceptance), lambda: shell.output, PATIENCE_S)
+    for step in GOSSIP_OUTPUT.split("$ ")[1:]:
+        command, _, excerpt = step.partition("\n")
+        until(partial(shell.shows, command, excerpt), lambda: shell.output, PATIENCE_S, every_s=1)
 
 
 def cache_tiny_encoder(cache):
