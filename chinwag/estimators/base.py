@@ -24,7 +24,7 @@ from typing import Any
 import numpy as np
 from sklearn.base import BaseEstimator
 from sklearn.utils import estimator_html_repr
-from sklearn.utils.validation import _check_sample_weight, check_is_fitted
+from sklearn.utils.validation import check_is_fitted, check_non_negative
 
 from peer.learning.encoded_dataset import Rows
 from peer.learning.export.formats import EXPORT_FORMATS, list_encoded_inputs, serialize_model
@@ -53,7 +53,7 @@ from .backend_interface import (
     TrainingResult,
 )
 from .differential_privacy import add_epsilon, clip_to_ranges, fit_with_noise
-from .input_validation import InputValidationMixin
+from .input_validation import InputValidationMixin, validate_sample_weight
 from .multi_model_task_builder import add_clusters, find_target_task
 from .multi_target_fit import fit_targets
 from .notebook_display import is_notebook, render_summary, update_progress_line
@@ -313,9 +313,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         if sample_weight is None:
             weight = None
         else:
-            weight = _check_sample_weight(
-                sample_weight, X, dtype=np.float64, ensure_non_negative=True
-            )
+            weight = validate_sample_weight(sample_weight, len(X))
+            check_non_negative(weight, "`sample_weight`")
         try:
             if lookup.error is not None:
                 raise lookup.error

@@ -20,12 +20,7 @@ from numpy.typing import NDArray
 from sklearn.base import ClassifierMixin, ClusterMixin, RegressorMixin, TransformerMixin
 from sklearn.utils.metaestimators import available_if
 from sklearn.utils.multiclass import check_classification_targets
-from sklearn.utils.validation import (
-    _check_feature_names_in,
-    _check_sample_weight,
-    check_array,
-    check_is_fitted,
-)
+from sklearn.utils.validation import _check_feature_names_in, check_array, check_is_fitted
 
 from peer.learning.encoded_dataset import Rows
 from peer.learning.stats.sufficient_statistics import Floats
@@ -35,6 +30,7 @@ from protocol.model_registry import KINDS
 
 from .base import BaseGossipEstimator, TaskLookup, supports_partial_fit
 from .decision_thresholds import add_decision_rule, check_decision_rule
+from .input_validation import validate_sample_weight
 from .multi_model_task_builder import has_several_targets, match_labels, score_known_labels
 
 COUNT_MODELS = tuple(name for name, kind in KINDS.items() if not kind.has_negatives)
@@ -234,7 +230,7 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         """
         if not hasattr(self, "target_models_"):
             return float(super().score(X, y, sample_weight))
-        weights = None if sample_weight is None else _check_sample_weight(sample_weight, X)
+        weights = None if sample_weight is None else validate_sample_weight(sample_weight, len(y))
         is_labelled, is_correct = match_labels(y, self.predict(X))
         if weights is not None:
             weights = weights[is_labelled]
@@ -293,7 +289,7 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
             )
         super()._fit(lookup, X, y, sample_weight, is_partial=is_partial)
         labels = self._encode_task_target(self.task_, y) if lookup.card else self._encode_target(y)
-        rows = Rows(X, labels, weight=_check_sample_weight(sample_weight, X))
+        rows = Rows(X, labels, weight=validate_sample_weight(sample_weight, len(X)))
         rule = (self.classes_, self.class_weights, self.threshold)
         self.model_ = add_decision_rule(self.model_, rows, *rule)
         for site, model in getattr(self, "site_models_", {}).items():
@@ -372,7 +368,7 @@ class GossipRegressor(RegressorMixin, BaseGossipEstimator):
         if not hasattr(self, "target_models_"):
             return float(super().score(X, y, sample_weight))
         predicted = self.predict(X)
-        weights = None if sample_weight is None else _check_sample_weight(sample_weight, X)
+        weights = None if sample_weight is None else validate_sample_weight(sample_weight, len(y))
         return score_known_labels(y, predicted, weights)
 
 

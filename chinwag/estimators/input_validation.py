@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from numbers import Number
 from typing import Any, ClassVar, Final
 
 import numpy as np
@@ -11,6 +12,7 @@ from sklearn.utils.validation import check_is_fitted, validate_data
 from peer.client.raw_rows import AMBIGUOUS_COLUMNS, RawRowEncoder
 from peer.learning.errors import DataError
 from peer.learning.learned_ranges import describe_unlearned_values
+from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.profiling.column_types import IDENTIFIER_NAME, accepts_encoded_features
 from peer.tabular.profiling.outliers import find_column_outliers
 from peer.text.shell_quoting import append_next_step
@@ -26,6 +28,28 @@ from .site_simulation import pop_site_column
 from .sklearn_model_wrapper import describe_estimator
 
 MAX_LISTED_OUTLIERS: Final = 5
+
+
+def validate_sample_weight(sample_weight: Any, n_rows: int) -> Floats:
+    """Return one weight per row. As in scikit-learn, a number applies to all rows, and None is 1.
+
+    Raises
+    ------
+    ValueError
+        If the weights are not finite, are all zero, or do not have the shape (n_rows,).
+    """
+    if sample_weight is None:
+        return np.ones(n_rows)
+    if isinstance(sample_weight, Number):
+        sample_weight = np.full(n_rows, sample_weight)
+    weights: Floats = check_array(
+        sample_weight, ensure_2d=False, dtype=np.float64, order="C", input_name="sample_weight"
+    )
+    if weights.shape != (n_rows,):
+        raise ValueError(f"sample_weight.shape == {weights.shape}, expected {(n_rows,)}")
+    if not weights.any():
+        raise ValueError("Sample weights must contain at least one non-zero number.")
+    return weights
 
 
 class InputValidationMixin:

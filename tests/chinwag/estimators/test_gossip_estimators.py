@@ -196,6 +196,29 @@ def test_missing_values_are_mean_imputed() -> None:
     assert np.allclose(actual.predict_proba(holes), reference.predict_proba(holes), atol=1e-6)
 
 
+@pytest.mark.parametrize(
+    ("weights", "problem"),
+    [
+        ([1, 1], "shape"),
+        ([[1], [1], [1]], "shape"),
+        ([1, np.nan, 1], "NaN"),
+        ([1, -1, 1], "Negative"),
+        (0, "non-zero"),
+    ],
+)
+def test_unusable_sample_weights_are_refused(weights, problem) -> None:
+    with pytest.raises(ValueError, match=problem):
+        GossipRegressor().fit([[0.0], [1.0], [2.0]], [0.0, 1.0, 4.0], sample_weight=weights)
+
+
+def test_scalar_sample_weight_applies_to_every_row() -> None:
+    X = [[0.0], [1.0], [2.0]]
+    y = [0.0, 1.0, 4.0]
+    scalar = GossipRegressor(alpha=1.0).fit(X, y, sample_weight=3)
+    listed = GossipRegressor(alpha=1.0).fit(X, y, sample_weight=[3, 3, 3])
+    assert scalar.predict(X) == pytest.approx(listed.predict(X))
+
+
 def test_sample_weight_equals_row_repetition() -> None:
     X, y = load_diabetes(return_X_y=True)
     times = np.random.default_rng(2).integers(0, 4, len(X))
