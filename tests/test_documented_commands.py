@@ -1,6 +1,7 @@
 """Check that every command and option in the documentation exists."""
 
 import re
+from itertools import pairwise
 
 import click
 import pytest
@@ -27,7 +28,9 @@ def find_unknown_word(words):
     """Return the first subcommand or long option that the command line does not have, or None."""
     context = click.Context(chinwag, info_name="chinwag", obj=GlobalOptions(more=_COMMANDS))
     command = chinwag
-    for word in words:
+    for previous, word in pairwise(["chinwag", *words]):
+        if previous == "--home":
+            continue  # A folder's name can look like a subcommand.
         if word.startswith("--"):
             options = {
                 name
@@ -61,3 +64,8 @@ def test_unknown_commands_and_options_are_found():
         "create",
         None,
     ]
+
+
+def test_command_after_a_home_folder_is_checked():
+    assert find_unknown_word(["--home", "ada", "status"]) is None
+    assert find_unknown_word(["--home", "ada", "state"]) == "state"
