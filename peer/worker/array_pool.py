@@ -19,7 +19,12 @@ import msgspec
 import numpy as np
 
 from ..home.atomic_files import write_atomic
-from ..learning.secagg.compressed_columns import CompressedColumn, WordColumn, compress_column
+from ..learning.secagg.compressed_columns import (
+    CompressedColumn,
+    WordColumn,
+    compress_column,
+    share_stream,
+)
 
 SUFFIX: Final = ".array"
 
@@ -115,7 +120,7 @@ class ArrayPool:
 
 def _begin_alike(first: WordColumn, second: WordColumn) -> bool:
     n_shared = min(len(first), len(second))
-    return np.array_equal(first[:n_shared], second[:n_shared])
+    return share_stream(first, second) or np.array_equal(first[:n_shared], second[:n_shared])
 
 
 def _decode(content: bytes) -> list[CompressedColumn]:

@@ -15,7 +15,7 @@ import shutil
 import zlib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from pathlib import Path
 from typing import Any, Final, Literal, TypeVar, cast
 
@@ -25,7 +25,12 @@ from numpy.typing import NDArray
 
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..learning.errors import DataError
-from ..learning.secagg.compressed_columns import COMPRESSION_LEVEL, WordColumn
+from ..learning.secagg.compressed_columns import (
+    COMPRESSION_LEVEL,
+    CompressedColumn,
+    WordColumn,
+    Words,
+)
 from ..learning.secagg.table_cell_hashes import Cells, Indices, SourceRows
 from ..tabular.io.file_listing import list_files
 from ..tabular.io.file_validation import source_id
@@ -574,8 +579,17 @@ def _compress_in_pieces(content: bytes) -> list[bytes | memoryview]:
 
 
 def _unpack_indices(packed: PackedArray) -> Indices:
-    indices: Indices = np.asarray(unpack_array(packed)[0]).view("<i4")
+    [column] = unpack_array(packed)
+    if isinstance(column, CompressedColumn):
+        column = _decompress_indices(column)
+    indices: Indices = np.asarray(column).view("<i4")
     return indices
+
+
+@lru_cache(maxsize=4)
+def _decompress_indices(column: CompressedColumn) -> Words:
+    """Keep the row numbers of two views at hand, because a comparison needs them many times."""
+    return np.asarray(column)
 
 
 def _read_by_rules(read: Reader[T], settings: ReadSettings) -> tuple[T, Cells]:

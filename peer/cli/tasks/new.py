@@ -108,6 +108,7 @@ def new(name: str, **values: Any) -> None:
 
 def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     from ...tabular.io.table import read_table
+    from ...worker.free_memory import release_free_memory
     from .card import draft_card
     from .media import prepare_new_task
 
@@ -123,6 +124,7 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
         # The daemon reads this file only after the task has been published.
         read_table(fields["test"])
     draft = draft_card(out, control, name, source, chosen)
+    release_free_memory()  # This process waits while the trainer reads the same table.
     summary = draft.summary
     ranges = get_secagg_ranges(summary)
     is_agreed = not chosen.is_dry_run and is_agreed_already(out, unwrap_response(summary))

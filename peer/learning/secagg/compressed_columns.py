@@ -49,7 +49,38 @@ class CompressedColumn:
         return CompressedColumn(self.stream, n_rows, self.is_prefix or n_rows < self.n_rows)
 
 
-WordColumn = Words | CompressedColumn
+@dataclass(frozen=True, slots=True, eq=False)
+class SelectedRows:
+    """Some rows of a compressed column, which are likewise gathered for each use."""
+
+    column: CompressedColumn
+    indices: NDArray[np.intp]
+
+    def __len__(self) -> int:
+        return len(self.indices)
+
+    def __array__(self, dtype: Any = None, copy: bool | None = None) -> Words:
+        return np.asarray(self.column[self.indices], dtype)
+
+    def __getitem__(self, rows: NDArray[np.intp] | slice) -> Words:
+        return self.column[self.indices[rows]]
+
+
+WordColumn = Words | CompressedColumn | SelectedRows
+
+
+def select_rows(column: WordColumn, indices: NDArray[np.intp]) -> WordColumn:
+    """Return the given rows of a column. Many rows of a compressed one stay compressed."""
+    if isinstance(column, CompressedColumn) and len(indices) >= MIN_COMPRESSED_ROWS:
+        return SelectedRows(column, indices)
+    return column[indices]
+
+
+def share_stream(first: WordColumn, second: WordColumn) -> bool:
+    """Return True if it is known without decompressing that one column begins with the other."""
+    if isinstance(first, CompressedColumn) and isinstance(second, CompressedColumn):
+        return first.stream == second.stream
+    return False
 
 
 def compress_column(column: WordColumn) -> CompressedColumn:

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import Column, Task
 
 from ..encoded_dataset import Rows
-from .compressed_columns import WordColumn, compress_if_long
+from .compressed_columns import WordColumn, compress_if_long, select_rows, share_stream
 
 IDENTIFYING_FRACTION: Final = 0.9
 """Columns identify rows if at least this fraction of the rows is distinct in them."""
@@ -135,7 +135,7 @@ class Cells:
 
     def take(self, indices: Indices) -> Cells:
         """Return the rows at the given indices."""
-        return Cells(self.names, [array[indices] for array in self.arrays])
+        return Cells(self.names, [select_rows(array, indices) for array in self.arrays])
 
     def is_identified_by(self, names: Iterable[str]) -> bool:
         """Return True if nearly all rows are distinct in these columns."""
@@ -149,6 +149,8 @@ class Cells:
         """Return True if both tables have the same columns, and this one holds every row of `other`
         with the same weight.
         """
+        if self.names == other.names and all(map(share_stream, self.arrays, other.arrays)):
+            return len(self) >= len(other)
         ours = self.with_weights()
         theirs = other.with_weights()
         return ours.names == theirs.names and theirs.count_shared_rows(ours) == len(theirs)

@@ -56,7 +56,9 @@ class ClassGroups:
             sizes.append(_count_rarest(labels[rows]))
             sizes.append(_count_rarest(self._labels[candidate.ids[rows]]))
         known = candidate.ids[candidate.ids != UNKNOWN]
-        changed = self._labels[np.setxor1d(known, base.ids)]
+        added = known[~np.isin(known, base.ids)]
+        removed = base.ids[~np.isin(base.ids, known)]
+        changed = self._labels[np.concatenate([added, removed])]
         # New rows cannot be cancelled, so they bound their classes already.
         for label in np.setdiff1d(changed, new):
             sizes.append(self._count_isolable(known, label))

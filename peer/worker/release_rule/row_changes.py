@@ -11,6 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ...learning.encoded_dataset import WEIGHT_KEY
+from ...learning.secagg.compressed_columns import share_stream
 from ...learning.secagg.table_cell_hashes import Indices, pair_equal_keys
 from ..dataset_snapshots import View
 
@@ -37,12 +38,16 @@ def find_altered_rows(ours: Selection, theirs: Selection) -> dict[str, Indices]:
     partners = pair_equal_keys(ours.ids, theirs.ids)
     our_rows = np.flatnonzero(partners >= 0)
     their_rows = partners[our_rows]
+    is_in_step = np.array_equal(our_rows, their_rows)
     their_columns = theirs.view.cells.with_weights().columns
     is_altered: dict[str, Mask] = {}
     for name, column in ours.view.cells.with_weights().columns.items():
         if name in their_columns:
             origin = name.partition("\0")[0] or name
-            differs = column[our_rows] != their_columns[name][their_rows]
+            if is_in_step and share_stream(column, their_columns[name]):
+                differs = np.zeros(len(our_rows), dtype=bool)
+            else:
+                differs = column[our_rows] != their_columns[name][their_rows]
             is_altered[origin] = is_altered.get(origin, differs) | differs
     return {origin: our_rows[mask] for origin, mask in is_altered.items()}
 
