@@ -139,7 +139,6 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.NOT_SAMPLED
             | WaitCause.ROUND
             | WaitCause.AGGREGATING
-            | WaitCause.FINAL_MODEL
             | WaitCause.SITE_SLOW
             | WaitCause.SITE_PERMIT
             | WaitCause.COHORT_CHECK

@@ -113,7 +113,6 @@ class WaitCause(StrEnum):
     GRANT_INTERVAL = "grant-interval"
     ROUND = "round"
     AGGREGATING = "aggregating"
-    FINAL_MODEL = "final-model"
 
     # A vertical task needs all its parties.
     PARTY_LEFT = "party-left"

@@ -189,7 +189,6 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
         "[; the app sends other messages on {others}]"
     ),
     WaitCause.AGGREGATING: "aggregating {detail} among {n_devices} devices[; the app sends other messages on {others}]",
-    WaitCause.FINAL_MODEL: "the stated privacy loss is used up; waiting for {n_devices} devices to agree on the final model",
     WaitCause.PARTY_LEFT: "The task lacks the columns of {devices}, which left it.",
     WaitCause.PARTY_CONSENT: "The owner of {devices} has not accepted the task yet.",
     WaitCause.PARTY_PAUSED: "Sharing is paused on {devices}.",

@@ -5,11 +5,9 @@ A new cause needs a situation in one of the modules beside this one, or in `test
 
 import asyncio
 import inspect
-from pathlib import Path
 
 import pytest
 
-import peer
 from peer.status.waits import WaitCause
 from tests.peer.status.causes import (  # noqa: F401 (Importing them registers their situations.)
     aggregation_situations,
@@ -32,9 +30,6 @@ some waits expire, so an action that does nothing fails.
 
 MAX_READINGS = 2000
 """Number of readings after which the search for a brief wait fails, so that it fails quickly."""
-
-UNREPORTED = (WaitCause.FINAL_MODEL,)
-"""The causes that have a wording, but that no component reports."""
 
 
 @pytest.fixture
@@ -65,7 +60,7 @@ def advance_until(situation, is_expected, poll_s=POLL_S):
     pytest.fail(f"The status showed only {history}.")
 
 
-@pytest.mark.parametrize("cause", [cause for cause in WaitCause if cause not in UNREPORTED])
+@pytest.mark.parametrize("cause", WaitCause)
 def test_wait_appears_and_ends(cause, request):
     assert cause in CASES, f"Add a situation for {cause.name}."
     case = CASES[cause]
@@ -80,11 +75,3 @@ def test_wait_appears_and_ends(cause, request):
     advance_until(situation, lambda causes: causes == case.remaining)
     situation.advance(situation.hold_s)
     assert situation.list_causes() == case.remaining
-
-
-@pytest.mark.parametrize("cause", UNREPORTED)
-def test_cause_without_a_situation_is_never_reported(cause):
-    reference = f"WaitCause.{cause.name}".encode()
-    paths = Path(peer.__file__).parent.rglob("*.py")
-    users = [path.name for path in paths if reference in path.read_bytes()]
-    assert sorted(users) == ["endings.py", "wording.py"]
