@@ -5,19 +5,27 @@ Only one block of rows is in memory at a time.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
+from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier, Model, Transformer
 from ..learning.learned_ranges import UnlearnedValues
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.dates.time_zones import add_time_zones
+from ..tabular.io.file_listing import list_files
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
+from ..tabular.io.source_spec import Source
+from ..tabular.io.text_table import Table
 from ..tabular.loader import PredictionInput, open_to_predict
+from ..text.formatting import plural
+
+OTHER_OUTPUT_ADVICE: Final = "choose another file with --out"
 
 
 class PredictedTable(NamedTuple):
@@ -76,8 +84,48 @@ def predict_table(
 
     blocks = predict_blocks()
     first = list(islice(blocks, 1))  # A short file then fails before anything is written.
-    rows = chain.from_iterable(chain(first, blocks))
+    rows: Iterator[Sequence[str]] = chain.from_iterable(chain(first, blocks))
+    if is_file_of(target, table.source):
+        rows = _require_every_line(rows, table)
     return PredictedTable(list(style.texts(header)), rows, style, notes)
+
+
+def is_file_of(target: str, source: Source) -> bool:
+    """Return True if an output path is a source's file under any name, or one in its folder."""
+    if target == "-" or not os.path.isfile(target):
+        return False
+    files = list_files(source.path) or [source.path]
+    return any(os.path.isfile(file) and file.samefile(target) for file in files)
+
+
+def _require_every_line(rows: Iterator[Sequence[str]], table: Table) -> Iterator[Sequence[str]]:
+    """Yield the rows that are to replace a table's own file, and raise DataError unless they and
+    the header account for all its lines. A file is written atomically, so it then stays as it was.
+    """
+    dialect = table.dialect
+    label = table.source.label
+    if dialect is None or dialect.converted is not None or not table.source.path.is_file():
+        raise DataError(
+            f"Only a single CSV file can be replaced by its predictions, and {label} is none.",
+            OTHER_OUTPUT_ADVICE,
+        )
+    n_kept = min(dialect.above, 1)  # Of the lines above the rows, only the header is written.
+    for row in rows:
+        n_kept += _count_lines(",".join(row))
+        yield row
+    with table.source.path.open(encoding=dialect.encoding, errors="replace") as file:
+        n_lost = sum(map(_count_lines, file)) - n_kept
+    if n_lost > 0:
+        raise DataError(
+            f"{label} was not overwritten, because it would lose {plural(n_lost, 'line')} "
+            "without a prediction, such as damaged rows, comments or totals.",
+            OTHER_OUTPUT_ADVICE,
+        )
+
+
+def _count_lines(text: str) -> int:
+    """Count the lines that are not blank."""
+    return sum(1 for line in text.splitlines() if line.strip())
 
 
 def list_output_names(model: Model, with_probabilities: bool) -> list[str]:

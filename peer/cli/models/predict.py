@@ -120,13 +120,16 @@ def predict(
     from ...worker.file_prediction import predict_table
     from .input_source import open_source, show_progress
     from .input_stream import answer_standard_input, write_rows
+    from .output_file import reject_input_file, reject_training_file
 
     out = get_output()
+    reject_training_file(out.home, target)
     vertical = None if exported else find_vertical_task(out, name, must_be_unique=True)
     if vertical is not None:
         reject_media_options("a vertical task", text, encoder)
         _reject_more_files(more_files)
         _reject_window(window_s)
+        reject_input_file([file], target)
         predict_jointly(
             vertical, file, target, form, sheet, require_all, timezone, probabilities=probabilities
         )
@@ -160,6 +163,7 @@ def predict(
     with explain_missing_inputs(loaded, file):
         if media is not None:
             files = [file, *more_files]
+            reject_input_file(files, target)
             count = media.predict(
                 files, target, chosen_form, window_s, with_probabilities=probabilities
             )

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import csv
+import gzip
 import io
 import json
 import os
@@ -114,6 +115,57 @@ def test_predictions_are_appended_to_input_rows(
     assert list(found[0]) == ["rpm", "Temp", "fault", "prediction", "probability"]
     assert [row["prediction"] for row in found] == [row["fault"] for row in found]
     assert "made of 2 peers, 120 rows, epoch 3" in ran.err
+
+
+@pytest.mark.parametrize("command", [("init", "--target", "fault", "--data"), ("data", "add")])
+@pytest.mark.parametrize("name", ["rows.csv", "linked/rows.csv"])
+def test_training_file_is_not_overwritten(chinwag, held, file, tmp_path, command, name):
+    assert chinwag(*command, str(file)).code == 0
+    if name != file.name:
+        if os.name != "posix":
+            pytest.skip("Creating a symbolic link needs a privilege.")
+        (tmp_path / "linked").symlink_to(tmp_path)
+    new = tmp_path / "new.csv"
+    new.write_text(HEADER + "".join(ROWS[:5]))
+    ran = chinwag("predict", str(new), "-o", str(tmp_path / name))
+    assert (ran.code, file.read_text()) == (2, HEADER + "".join(ROWS))
+    assert "training or test rows" in " ".join(ran.err.split())
+
+    other = tmp_path / "other.csv"
+    other.write_text("earlier predictions")
+    assert chinwag("predict", str(new), "-o", str(other)).code == 0
+    assert len(table(other.read_text())) == 5
+
+
+def test_input_is_overwritten_if_every_line_is_kept(chinwag, held, file):
+    file.write_text(HEADER + "".join(ROWS) + '1500,20,"not\nknown"\n\n')
+    ran = chinwag("predict", str(file), "-o", str(file))
+    assert ran.code == 0, ran.err
+    assert len(table(file.read_text())) == len(ROWS) + 1
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        [HEADER, *ROWS[:30], "1500,2\x00\x001460,29,yes,1,2\n", *ROWS[30:]],
+        ["# Exported from the pump room\n", HEADER, *ROWS],
+    ],
+    ids=["damaged", "comment"],
+)
+def test_input_is_kept_if_a_line_would_be_lost(chinwag, held, file, lines):
+    file.write_text("".join(lines))
+    ran = chinwag("predict", str(file), "-o", str(file))
+    assert (ran.code != 0, file.read_text()) == (True, "".join(lines))
+    assert "would lose 1 line" in " ".join(ran.err.split())
+
+
+def test_compressed_input_is_not_overwritten(chinwag, held, file):
+    archive = file.with_suffix(".csv.gz")
+    content = gzip.compress(file.read_bytes())
+    archive.write_bytes(content)
+    ran = chinwag("predict", str(archive), "-o", str(archive))
+    assert (ran.code != 0, archive.read_bytes()) == (True, content)
+    assert "Only a single CSV file" in " ".join(ran.err.split())
 
 
 def test_rotated_file_without_a_header_is_read_with_the_header_of_the_dataset(
