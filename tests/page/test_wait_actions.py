@@ -1,7 +1,8 @@
-"""Browser test of the controls for a new class, a moved file and a departure."""
+"""Browser test of the controls for a new class, a moved file, a renamed column and a departure."""
 
 import numpy as np
 
+from peer.home.config import Home, load_config
 from scenarios.testbed.devices import provision_network, until
 
 from .browsers import audit_page
@@ -44,6 +45,23 @@ def test_waits_are_ended_on_the_page(windows, devices):
     until(lambda: hub.chinwag("status", "--json").json["tasks"][0]["is_current"], hub.read_log_tail)
     page.get_by_role("button", name="Add the classes").click()
     page.get_by_text("rows are skipped").wait_for(state="detached")
+
+    path.write_text(path.read_text().replace("flow,heat,", "flow,sensor_2,"))
+    page.get_by_role("link", name="Match the columns").wait_for(timeout=60_000)
+    assert audit_page(page, "renamed-column", schemes=("light",)) == []
+    page.get_by_role("link", name="Match the columns").click()
+    page.get_by_label("heat is").select_option("sensor_2")
+    page.get_by_text("your sensor_2").wait_for()
+    assert audit_page(page, "match-columns") == []
+    page.get_by_role("button", name="Use these columns").click()
+    page.wait_for_url("**/#/")
+    page.get_by_role("link", name="Match the columns").wait_for(state="detached")
+    with path.open("a") as file:
+        file.write(format_rows(9, 8, "suond", 50))
+    page.get_by_role("button", name="Correct the spelling").click(timeout=60_000)
+    page.get_by_text("rows are skipped").wait_for(state="detached")
+    [saved] = load_config(Home(hub.home)).tasks.values()
+    assert saved.map == {"heat": "sensor_2", "state:wron": "worn", "state:suond": "sound"}
 
     phone.chinwag("leave", "pumps")
     page.get_by_role("link", name="Go on by gossip").click()

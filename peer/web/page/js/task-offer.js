@@ -204,7 +204,7 @@ function describeUndisclosed(card, result) {
 	return `your file and its rows, apart from what can be worked out as described here.${columns}`;
 }
 
-const renderPreview = (result) => {
+export const renderPreview = (result) => {
 	const isSeen = (name) => result.used.includes(name);
 	return [
 		h(

@@ -54,11 +54,18 @@ export function renderRemedy(task) {
 	if (!action) return until && !deadline && h("p", {}, `This lasts until ${until}.`);
 	if (action.kind !== "approve" || action.place) return renderTaskAction(task, action);
 	// Waiting classes have an offer of their own.
-	const approval = !task.classes?.waiting.length && state.optionalApprovals.find(({ id }) => id === task.id);
+	return !task.classes?.waiting.length && renderOptionalApproval(task.id, "Update now");
+}
+
+export const isApprovalOpen = (id) => openApprovals.has(id);
+
+/** Render the button that opens the approval of a task's or study's waiting rows, or that approval once it is open. */
+export function renderOptionalApproval(id, label) {
+	const approval = state.optionalApprovals.find((each) => each.id === id);
 	if (!approval) return false;
-	const close = () => openApprovals.delete(task.id);
-	if (openApprovals.has(task.id)) return renderApproval(approval, { title: "Share the waiting rows", onAccepted: close, onDeclined: close });
-	return h("div", { class: "acts" }, actionButton("Update now", "The form is shown.", () => openApprovals.add(task.id), { class: "button plain" }));
+	const close = () => openApprovals.delete(id);
+	if (isApprovalOpen(id)) return renderApproval(approval, { title: "Share the waiting rows", onAccepted: close, onDeclined: close });
+	return h("div", { class: "acts" }, actionButton(label, "The form is shown.", () => openApprovals.add(id), { class: "button plain" }));
 }
 
 /** Return a task's waits on devices that may have been replaced, which an owner must see before approving. */

@@ -1,10 +1,10 @@
 // The controls with which an owner takes a wait's action in place. The daemon chooses the action.
 
 import { actionButton } from "./action-button.js";
-import { accept, post } from "./api.js";
+import { accept, loadMapping, post } from "./api.js";
 import { renderPathForm } from "./followed-file.js";
 import { h } from "./dom.js";
-import { findDatasetOf, findMappingOf, getCard } from "./state.js";
+import { findDatasetOf, getCard } from "./state.js";
 import { renderAction, setsOption } from "./waits.js";
 
 const renderButton = (label, done, act) => h("div", { class: "acts" }, actionButton(label, done, act, { class: "button plain" }));
@@ -18,9 +18,9 @@ async function proposeClasses(task) {
 	await post(`/tasks/${task.id}/propose`, { classes, categories: Object.fromEntries(targets) });
 }
 
-function addMapping(task, operands) {
+async function addMapping(task, operands) {
 	const entries = operands.map((text) => [text.slice(0, text.lastIndexOf("=")), text.slice(text.lastIndexOf("=") + 1)]);
-	return accept(task.id, { map: { ...findMappingOf(task.id), ...Object.fromEntries(entries) } });
+	return accept(task.id, { map: { ...(await loadMapping(task.id)), ...Object.fromEntries(entries) } });
 }
 
 const CONTROLS = {
@@ -38,5 +38,6 @@ export function renderTaskAction(task, action) {
 	if (action.place) return renderAction(action);
 	const dataset = findDatasetOf(task.id);
 	if (dataset && setsOption(action, "replace")) return renderPathForm(dataset, { id: `path-${task.id}`, label: "If the file has moved, give its new path on this device" });
+	if (action.kind === "repair" && action.command.startsWith("chinwag data map ")) return renderLink("Match the columns", `#/columns/${task.id}`);
 	return CONTROLS[action.kind]?.(task, action) ?? renderAction(action);
 }

@@ -16,7 +16,7 @@ import { createQuestionLog, renderTable } from "../study-log.js";
 import { renderPlanForm, renderPlanProgress, renderReportLinks } from "../study-plan-run.js";
 import { mayOmitDevices, renderQuestionForm } from "../study-question-form.js";
 import { renderPlan, renderTerms } from "../study-terms.js";
-import { renderApproval } from "../task-progress.js";
+import { isApprovalOpen, renderApproval, renderOptionalApproval } from "../task-progress.js";
 
 /** Return the local names of a study's columns: those in use, or before acceptance those that its dataset remembers. */
 function findColumnMapping(study) {
@@ -99,13 +99,14 @@ function createStudyPage(path, update) {
 		const mayAsk = study.is_analyst && study.state === "running";
 		const hasAnswers = questions.some((question) => question.state === "answered");
 		const consentKey = [study.state === "closed", study.decision, study.source, study.is_reviewed, getStudyDataset(study)?.source, state.datasets.length, state.standing.map((grant) => grant.state), findColumnMapping(study)];
-		head.show([summarize(study), study.why, hasAnswers, approval, renderAcceptanceNotes(study).length], () => [
+		head.show([summarize(study), study.why, hasAnswers, approval, state.optionalApprovals, isApprovalOpen(study.id), renderAcceptanceNotes(study).length], () => [
 			h("h1", {}, study.name),
 			study.about && h("p", {}, study.about),
 			h("p", { class: "soft" }, summarize(study)),
 			study.why && h("p", { role: "status" }, study.wait?.text ?? study.why),
 			// The controls for an action on this device are below.
 			study.wait?.action?.place && renderAction(study.wait.action),
+			study.wait?.cause === "few-new-rows" && renderOptionalApproval(study.id, "Approve the waiting rows"),
 			...renderAcceptanceNotes(study),
 			hasAnswers && renderReportLinks(`${path}/report`, "report"),
 			approval && renderApproval(approval),
