@@ -270,6 +270,10 @@ class Wait(NamedTuple):
     paused: Sequence[str] = ()
     others: Sequence[str] = ()
     """Further devices in the role that the cause implies, such as the restored ones."""
+    lacking: Sequence[str] = ()
+    """The devices that have yet to gain the `n_rows` new rows which would end the wait."""
+    unreadable: Sequence[str] = ()
+    """The devices without which there cannot be enough new rows, but whose file is unusable."""
     tasks: Sequence[str] = ()
     """The earlier tasks and studies that used the same rows."""
     n_rows: int | None = None

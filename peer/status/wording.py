@@ -36,9 +36,15 @@ _BOUNDED: Final = "[, so it waits for up to {remaining} more]"
 
 _DELETED_ROWS: Final = "[{if_kept}, but rows that were deleted or edited here stay in it for good]"
 
-_LACKING_ROWS: Final = "[ (still lacking: {devices})]"
+_BATCH_CLAUSES: Final = (
+    "[ {cluster}][ (still lacking: {lacking})][ after a repair of the data file on {unreadable}]"
+)
+"""The clauses that follow the placeholder `batch` in any cause."""
 
-_PRICE: Final = "[. You can approve the update now instead. {detail}]"
+_EARLY_APPROVAL: Final = (
+    "[{if_detail}. You can approve the update now instead][, but it then also needs approval on {others}]"
+    "[, but it then still waits for {offline}][. {detail}]"
+)
 
 _FURTHER_CLAUSES: Final = (
     "[ (the same rows were used in {tasks})]"
@@ -76,7 +82,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     ),
     WaitCause.GROUP_QUORUM: "fewer than {n_devices} devices are in groups that can train now",
     WaitCause.REVOKED: (
-        "an aggregate without {devices} (revoked) could expose its data and needs {batch}[ (still lacking: {others})]; "
+        "an aggregate without {devices} (revoked) could expose its data and needs {batch}; "
         "after 30 days of absence, the other owners can agree to go on without a device"
     ),
     WaitCause.REVOKED_AFTER_WAIVER: (
@@ -110,8 +116,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.FORMING: "an aggregate with {devices} is planned, but its session has not started yet",
     WaitCause.TURN: "the new rows go to {detail} first, which reads the same rows and has missed their last update",
     WaitCause.NEW_ROWS: "the next update waits for {batch}, so that it reveals no device's rows"
-    + _LACKING_ROWS
-    + _PRICE,
+    + _EARLY_APPROVAL,
     WaitCause.OWN_APPROVAL: "the devices in this task are waiting for your approval",
     WaitCause.UNHEARD: "this device has left the task, but no other participant has heard; keep it on until one has",
     WaitCause.LEFT: "this device has left the task",
@@ -161,8 +166,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.GROUPS_TRAINING: "its rows go in after the other groups of devices have finished training",
     WaitCause.FEW_NEW_ROWS: (
         "new rows wait, so that no update reveals single rows: {done} so far[; the next update needs {batch}]"
-        + _LACKING_ROWS
-        + _PRICE
+        "[{if_study}. They enter only when the analyst refreshes the study]" + _EARLY_APPROVAL
     ),
     WaitCause.COHORT_FULL: "the task has reached its limit of {n_devices} contributing devices: this device only uses their model",
     WaitCause.OTHER_SUMS: "its rows go in as soon as the other groups of devices have also updated their sums",
@@ -444,8 +448,14 @@ def _describe_remedy(remedy: Remedy, subject: Subject) -> ActionFields:
 
 def _format_cause(wait: Wait, subject: Subject, now: float | None) -> str:
     values = _format_fields(wait, subject, now)
+    if "batch" in values:
+        values["batch"] += _fill_template(_BATCH_CLAUSES, values)
+    return _fill_template(CAUSES[wait.cause] + _FURTHER_CLAUSES, values)
+
+
+def _fill_template(template: str, values: Mapping[str, str]) -> str:
     text = ""
-    clauses = re.split(r"[\[\]]", CAUSES[wait.cause] + _FURTHER_CLAUSES)
+    clauses = re.split(r"[\[\]]", template)
     for index, clause in enumerate(clauses):
         is_optional = index % 2 == 1
         if not is_optional:
@@ -465,6 +475,8 @@ def _format_fields(wait: Wait, subject: Subject, now: float | None) -> dict[str,
         "offline": wait.offline,
         "paused": wait.paused,
         "others": wait.others,
+        "lacking": wait.lacking,
+        "unreadable": wait.unreadable,
     }
     for name, devices in groups.items():
         if devices:
@@ -480,6 +492,9 @@ def _format_fields(wait: Wait, subject: Subject, now: float | None) -> dict[str,
         values["tasks"] = join_names(wait.tasks)
     if wait.detail is not None:
         values["detail"] = wait.detail
+        values["if_detail"] = ""
+    if subject.noun == "study":
+        values["if_study"] = ""
     if wait.deadline is not None and now is not None:
         minutes = max(math.ceil((wait.deadline - now) / 60), 1)
         values["remaining"] = format_duration(60 * minutes)

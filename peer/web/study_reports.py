@@ -419,7 +419,8 @@ class StudyReporter:
             waits.append(Wait(WaitCause.ATTEMPT_FAILED, detail=member.session.failure.rstrip(".")))
         if self._describe_approval() is not None:
             waits.append(Wait(WaitCause.OWN_CHANGE, action=Remedy(RemedyKind.APPROVE)))
-        return choose_wait(waits) or self._find_cohort_wait()
+        wait = choose_wait(waits) or self._find_cohort_wait()
+        return wait or member.ledger.find_waiting_rows(log.id, self._now)
 
     def _find_cohort_wait(self) -> Wait | None:
         """Return why the study has no cohort, or one that lacks the current rows of some sites."""

@@ -16,6 +16,7 @@ from ...client.task_lookup import find_task, match_entries
 from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_request
+from ...text.formatting import join_names
 from ..activity_lists import describe_other_request, list_other_requests, review_other_request
 from ..membership.departures import warn_of_departures
 from ..root_command import Command, yes_option
@@ -127,6 +128,8 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     answer = routes.APPROVE.call(control, request.id, body=body, timeout_s=READ_TIMEOUT_S)
     label = "per-site updates" if is_per_site else KIND_LABELS[request.kind]
     out.print_result(unwrap_response(answer), f"Approved {label} for {request.name}.")
+    if request.kind == "waiver" and request.devices:
+        out.print_info(f"The update also needs approval on {join_names(request.devices)}.")
     out.next("chinwag status")
 
 

@@ -30,7 +30,7 @@ from protocol.release_rule.statements import (
 )
 from protocol.secagg.session_state import Holdouts
 
-from ...status.waits import Wait
+from ...status.waits import Remedy, RemedyKind, Wait
 from ..egress import Consent, build_broadcast_entry
 from ..events import Action, ExtensionCommand, Persist, Seconds, TaskId, Train, Trained
 from ..jobs import JobFailed, LoadRows
@@ -48,6 +48,7 @@ from .interrupted_versions import InterruptedVersions
 from .jobs import CompareRows, DeleteCopies, LoadLegacyRows, RelatedScopes, RowsCompared
 from .ledger import DatasetLedger
 from .ledger_state import LedgerState
+from .ledger_waits import WaitFinder
 from .owner_approvals import ApprovalKind, PendingApproval, find_pending_approval
 from .restored_backups import recover_releases
 from .scope_state import ComparisonKey, ScopeState
@@ -243,6 +244,27 @@ class LedgerCoordinator(Extension):
     def find_wait(self, scope: bytes, now: Seconds) -> Wait | None:
         """Return why a scope's next aggregate cannot run, or None if nothing holds it up."""
         return self._reporter.find_wait(scope, now)
+
+    def find_waiting_rows(self, scope: bytes, now: Seconds) -> Wait | None:
+        """Return the wait of the rows that this device has added, or None if none wait."""
+        state = self.state.scopes.get(scope)
+        if state is None:
+            return None
+        wait = WaitFinder(self.state, state, now).explain_waiting_rows()
+        if wait is None:
+            return None
+        return self.offer_approval(scope, wait, now)
+
+    def offer_approval(self, scope: bytes, wait: Wait, now: Seconds) -> Wait:
+        """Add the approval that the owner can give instead of waiting for rows, if there is one,
+        with its price and anything else that the update would need.
+        """
+        pending = self.find_approval(scope)
+        if pending is None:
+            return wait
+        price = self._reporter.describe_exposure(pending)
+        wait = wait._replace(action=Remedy(RemedyKind.APPROVE), detail=price.removesuffix("."))
+        return WaitFinder(self.state, self.state.scopes[scope], now).add_further_needs(wait)
 
     def note_holdouts(self, scope: bytes, holdouts: Holdouts | None, now: Seconds) -> None:
         """Record the members that keep a scope's permitted session from starting, or None if there

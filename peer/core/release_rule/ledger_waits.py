@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Set
 from typing import Final
 
 from protocol.membership.identity import PeerId
-from protocol.release_rule.plans import ACTIVE, Cause
+from protocol.release_rule.absence_planner import plan_aggregate
+from protocol.release_rule.plans import ACTIVE, Cause, Role
 from protocol.release_rule.statements import Status, get_owner
 from protocol.secagg.attendance import ABSENT_DEVICES
+from protocol.secagg.groups import is_in_group
 from protocol.secagg.session import REFUSED_BY_POLICY
 
 from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
@@ -50,7 +53,8 @@ class WaitFinder:
         if state.turn is not None:
             return Wait(WaitCause.TURN, deadline=state.turn.until, detail=state.turn.name)
         if self._is_waiting_for_rows():
-            return self._add_batch(Wait(WaitCause.NEW_ROWS, self._name_lacking_rows()))
+            wait = self._add_batch(Wait(WaitCause.NEW_ROWS))
+            return wait._replace(devices=wait.lacking)
 
         match self._decision.cause:
             case Cause.APPROVAL:
@@ -67,18 +71,52 @@ class WaitFinder:
             case Cause.LOADING | Cause.WAIVING | None:
                 return self._find_slow_step()
 
-    def explain_waiting_rows(self) -> Wait:
-        """Return the wait of this device's added rows, with the rows that would release them."""
+    def explain_waiting_rows(self) -> Wait | None:
+        """Return the wait of this device's added rows, with the rows that would release them.
+        Return None if none wait, or if the next aggregate takes them in.
+        """
         choice = self._state.choice
+        if not choice.waiting_rows or self._state.is_entering_version:
+            return None
         wait = Wait(WaitCause.FEW_NEW_ROWS, progress=Progress(choice.waiting_rows))
         if choice.is_local:
             return wait._replace(n_rows=self._terms.min_rows, n_devices=1)
         if len(self._list_protected()) < self._terms.quorum:
             return wait
-        return self._add_batch(wait._replace(devices=self._name_lacking_rows()))
+        wait = self._add_batch(wait)
+        return wait._replace(devices=wait.lacking)
+
+    def add_further_needs(self, wait: Wait) -> Wait:
+        """Add the approvals and the devices that the update would still lack after this device's
+        owner has approved it.
+        """
+        if self._state.status != Status.READY:
+            return wait
+        me = self._context.me
+        graph = self._ledger.graph
+        offers = {**self._offers, me: self._state.preview_approved_offer(graph)}
+        all_offers = {**self._ledger.offers, self._terms.scope: offers}
+        decision = plan_aggregate(self._terms, all_offers, graph, self._ledger.absences, self._now)
+        plan = decision.plan
+        if plan is not None and plan.roles.get(me, Role.COPY) != Role.COPY:
+            return wait  # These rows go in, even if those of another device keep waiting.
+        names = self._name(set(decision.peers) - {me})
+        if decision.cause == Cause.APPROVAL:
+            return wait._replace(others=names)
+        if decision.cause in (Cause.OFFLINE, Cause.ABSENT):
+            return wait._replace(offline=names)
+        return wait
 
     def _list_active(self) -> set[PeerId]:
-        active = {peer for peer, offer in self._offers.items() if offer.status in ACTIVE}
+        """Return the devices that take part in the aggregates of this device's group."""
+        statuses = set(ACTIVE)
+        if self._terms.is_study:
+            statuses.add(Status.FROZEN)  # This is the status of a site between two refreshes.
+        active = {
+            peer
+            for peer, offer in self._offers.items()
+            if offer.status in statuses and is_in_group(self._terms.group, peer)
+        }
         return active - self._ledger.absences.revoked
 
     def _list_protected(self) -> set[PeerId]:
@@ -88,11 +126,6 @@ class WaitFinder:
         return {
             peer for peer in self._list_active() if graph.resolve(peer + scope) not in graph.begun
         }
-
-    def _name_lacking_rows(self) -> list[str]:
-        return self._name(
-            peer for peer in self._list_protected() if not self._offers[peer].is_fresh
-        )
 
     def _is_waiting_for_rows(self) -> bool:
         """Return True if only waivers or fresh rows would allow the update, and no member asks for
@@ -272,14 +305,12 @@ class WaitFinder:
         action = Remedy(RemedyKind.START_DAEMON, awaited)
         wait = Wait(WaitCause.OFFLINE, names, action=action, offline=awaited)
         if self._decision.can_use_fresh_rows:
-            return self._add_batch(wait)
+            return self._add_batch(wait, without=offline)
         return wait._replace(is_kept=True)
 
     def _await_removal(self, revoked: list[str]) -> Wait:
         if self._decision.can_use_fresh_rows:
-            return self._add_batch(
-                Wait(WaitCause.REVOKED, revoked, others=self._name_lacking_rows())
-            )
+            return self._add_batch(Wait(WaitCause.REVOKED, revoked))
         waived = self._list_active() - self._list_protected()
         return Wait(WaitCause.REVOKED_AFTER_WAIVER, revoked, others=self._name(waived))
 
@@ -327,8 +358,20 @@ class WaitFinder:
             return Remedy(RemedyKind.START_DAEMON, wait.offline)
         return Remedy(RemedyKind.RESUME, wait.paused)
 
-    def _add_batch(self, wait: Wait) -> Wait:
-        """Add the numbers of fresh rows and devices that would start a new version."""
-        if self._terms.sums_subsets:
-            return wait._replace(n_rows=self._terms.min_rows)
-        return wait._replace(n_rows=self._terms.min_rows, n_devices=self._terms.quorum)
+    def _add_batch(self, wait: Wait, without: Set[PeerId] = frozenset()) -> Wait:
+        """Add the numbers of fresh rows and devices that would start a new version, and the devices
+        that still lack such rows. The version would leave out the devices in `without`.
+        """
+        terms = self._terms
+        candidates = self._list_protected() - without
+        lacking = {peer for peer in candidates if not self._offers[peer].is_fresh}
+        wait = wait._replace(n_rows=terms.min_rows, lacking=self._name(lacking))
+        if not terms.sums_subsets:
+            wait = wait._replace(n_devices=terms.quorum)
+        if self._participation is None:
+            return wait
+        # A device whose file is unusable still offers its earlier rows, but gains no new ones.
+        unreadable = lacking & self._participation.unreadable
+        if terms.sums_subsets or len(candidates - unreadable) < terms.quorum:
+            wait = wait._replace(unreadable=self._name(unreadable))
+        return wait._replace(cluster=self._participation.task.cluster)

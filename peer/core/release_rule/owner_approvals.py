@@ -34,7 +34,7 @@ class PendingApproval:
     change: ChangeCounts | None = None
     """The counts of the rows that the correction would expose, if they are known."""
     others: set[PeerId] = field(default_factory=set)
-    """The other devices that would waive."""
+    """The other devices whose owners have yet to approve a waiver."""
 
     @property
     def kind(self) -> ApprovalKind | None:
@@ -72,9 +72,11 @@ def find_pending_approval(
     for request in requests:
         for input_ in graph.resolve_all(request.waivers):
             is_known = input_ in graph.accounts or bool(graph.get_versions(input_))
+            if graph.get_stage(input_) != Stage.PROTECTED:
+                continue
             if get_owner(input_) != me:
                 pending.others.add(get_owner(input_))
-            elif is_known and graph.get_stage(input_) == Stage.PROTECTED:
+            elif is_known:
                 pending.waivers.add(input_)
         if me in offers and offers[me].status == Status.READY and not offers[me].may_correct:
             pending.is_correction |= me in map(get_owner, request.corrections)

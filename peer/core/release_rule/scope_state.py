@@ -197,6 +197,14 @@ class ScopeState:
         return (self.status == Status.READY or is_between_refreshes) and self.choice.asks_owner
 
     @property
+    def is_entering_version(self) -> bool:
+        """True if the running or planned aggregate takes the current rows into a new version."""
+        if self.running is not None:
+            return self.running.view == self.view
+        plan = self.decision.plan
+        return plan is not None and plan.roles.get(self._me) == Role.NEW
+
+    @property
     def will_ask_owner(self) -> bool:
         """True if deleted or edited rows need the owner's approval, unless a new version hides
         them first.
@@ -234,6 +242,11 @@ class ScopeState:
                 offer = replace(offer, attendance=self.terms.absence.attendance)
             self._offer = (basis, offer)
         return self._offer[1]
+
+    def preview_approved_offer(self, graph: WaiverGraph) -> Offer:
+        """Return the offer that this device would make if its owner approved the current rows."""
+        offer = self._describe_rows(self.get_offer(graph), self.view, graph)
+        return replace(offer, may_correct=True)
 
     @property
     def is_away(self) -> bool:

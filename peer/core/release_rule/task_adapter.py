@@ -21,8 +21,6 @@ from ..secagg.absence.model_coverage import CoverageReporter
 from ..secagg.statistics import SecureStatistics
 from ..tasks.participation import Participation
 from ..tasks.status_fields import TaskStatus
-from .blocking_reasons import LedgerReporter
-from .ledger_waits import WaitFinder
 
 if TYPE_CHECKING:
     from .coordinator import LedgerCoordinator
@@ -232,19 +230,11 @@ class LedgerTasks:
             wait, self._ledger.state, participation, self.get_tracker(participation), now
         )
         if wait is not None and wait.cause == WaitCause.NEW_ROWS:
-            return self._offer_approval(participation.task_id, wait)
+            return self._ledger.offer_approval(participation.task_id, wait, now)
         if wait is None or BLOCKED_CAUSES.get(wait.cause) not in ("offline", "absent"):
             return wait
         state = self._ledger.state.scopes[participation.task_id]
         return wait._replace(precedes_approval=state.will_ask_owner)
-
-    def _offer_approval(self, scope: TaskId, wait: Wait) -> Wait:
-        """Add the approval that ends a wait for rows, with its price, if the owner can give one."""
-        pending = self._ledger.find_approval(scope)
-        if pending is None:
-            return wait
-        price = LedgerReporter(self._ledger.state).describe_exposure(pending)
-        return wait._replace(action=Remedy(RemedyKind.APPROVE), detail=price.removesuffix("."))
 
     def list_routine_waits(self, participation: Participation, now: Seconds) -> list[Wait]:
         """Return the reasons why rows are missing from the model of a running task."""
@@ -255,9 +245,9 @@ class LedgerTasks:
         part = participation.statistics
         _, members = self._ledger.state.get_latest(participation.task_id)
         waits = []
-        if state.choice.waiting_rows:
-            wait = WaitFinder(self._ledger.state, state, now).explain_waiting_rows()
-            waits.append(self._offer_approval(participation.task_id, wait))
+        waiting_rows = self._ledger.find_waiting_rows(participation.task_id, now)
+        if waiting_rows is not None:
+            waits.append(waiting_rows)
         if context.me not in members and len(members) >= state.terms.max_members:
             waits.append(Wait(WaitCause.COHORT_FULL, n_devices=state.terms.max_members))
         if isinstance(part, SecureStatistics) and part.is_aggregated and not part.is_counted:

@@ -73,7 +73,9 @@ class ShortageAdvisor:
         """Return the revision with which the present devices can go on, or why there is none."""
         task = self._participation.task
         online = self._ledger.graph.online
-        if wait is None or wait.cluster is not None or self._maintainer not in online:
+        if wait is None or self._maintainer not in online:
+            return None
+        if wait.cause == WaitCause.QUORUM and wait.cluster is not None:
             return None
         n_present = sum(
             offer.status in ACTIVE for peer, offer in self._offers.items() if peer in online

@@ -5,14 +5,19 @@ from dataclasses import replace
 import pytest
 
 from peer.core import events as ev
+from peer.core.studies.coordinator import Studies
 from peer.drafting.revision import Revision
+from peer.web.study_reports import StudyReporter
 from protocol.cards.task_notices import NOTICES
 from protocol.membership.identity import format_short_id
+from protocol.release_rule.log_progress import REGULAR_VERSIONS
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.wire import WireError
 from scenarios.upkeep.secagg_test_network import INITIAL_ROWS, MIN_ROWS, Consortium
 from tests.peer.core.release_rule.test_lifecycle import start
 from tests.peer.core.secagg import test_absent_devices as fleet
+from tests.peer.core.studies.test_coordinator import start_study
+from tests.peer.core.tasks import test_unreadable_files as files
 
 pytestmark = pytest.mark.slow
 
@@ -178,6 +183,122 @@ def test_waiting_rows_name_the_devices_and_the_approval(n_rows, lacking, approve
         add_batches(world)
     assert list_waits(a, task) == {}
     assert a.get_status(task)["rows_total"] >= 3 * INITIAL_ROWS + n_rows
+
+
+def test_approval_that_is_not_enough_names_the_other_owners():
+    world, task, a, b, c = start(3)
+    for _ in range(REGULAR_VERSIONS):
+        add_batches(world)
+    world.set_rows(c, world.draw_rows(INITIAL_ROWS))
+    world.run(20)
+    assert "also needs approval on a and b." in c.get_status(task)["why"]
+
+    c.feed(ev.Approve(task))
+    world.run()
+    assert c.get_status(task)["wait"]["action"]["devices"] == ["a", "b"]
+    assert a.get_status(task)["approval"]["devices"] == ["b"]
+    for device in (a, b):
+        device.feed(ev.Approve(task))
+    world.run(20)
+    assert list_waits(c, task) == {}
+    assert c.get_status(task)["rows_total"] == len(a.rows) + len(b.rows) + INITIAL_ROWS
+
+
+def test_approval_of_few_rows_says_that_it_waits_for_an_offline_device():
+    world, task, a, _, c = start(3)
+    fleet.switch_off(world, c)
+    world.edit(a, add=1)
+    world.run(100)
+    assert "still waits for c." in a.get_status(task)["why"]
+    a.feed(ev.Approve(task))
+    world.run()
+    assert a.get_status(task)["next"] == "on c: chinwag start"
+
+
+def test_approval_that_is_enough_names_nobody_else():
+    world, task, a, b, _ = start(3)
+    for device in (a, b):
+        world.edit(device, add=2 * MIN_ROWS)
+    world.run()
+    assert "You can approve the update now instead. " in a.get_status(task)["why"]
+    a.feed(ev.Approve(task))
+    world.run()
+    assert a.get_status(task)["rows_total"] == 3 * INITIAL_ROWS + 2 * MIN_ROWS
+
+
+@pytest.mark.parametrize("n_devices", [3, 4])
+def test_new_rows_are_not_promised_from_an_unusable_file(n_devices):
+    world, task = files.start(n_devices, "batched")
+    growing, locked, *_ = world.loggers
+    world.set_locked(locked, is_locked=True)
+    files.append(world, growing)
+    needs_repair = "after a repair of the data file on logger-1" in growing.get_status(task)["why"]
+    files.append(world, *(each for each in world.loggers if each is not locked))
+    is_stuck = not growing.get_status(task)["is_current"]
+    assert needs_repair == is_stuck == (n_devices == 3)
+
+
+def test_no_approval_is_offered_for_rows_that_are_being_summed():
+    world, task, a, *_ = start(3)
+    for device in world.devices:
+        world.edit(device, add=2 * MIN_ROWS)
+    world.run_until_contribution()
+    assert not a.get_status(task)["is_current"]
+    assert list_waits(a, task) == {}
+
+
+@pytest.mark.parametrize(("added", "removed"), [(1, 0), (100, 0), (0, 1)])
+def test_wait_in_a_declared_cluster_names_the_devices_that_need_rows(added, removed):
+    world = Consortium(6)
+    a, b, c, *_ = world.devices
+    task = world.create_task(
+        world.devices, clusters=dict(zip(world.devices, "xxxyyy", strict=True))
+    )
+    world.run(10)
+    world.edit(a, add=added, remove=removed)
+    world.run(20)
+    lacking = "b and c" if added > MIN_ROWS else "b, c and this device"
+    assert f"3 devices in cluster x (still lacking: {lacking})" in a.get_status(task)["why"]
+    for device in (a, b, c):
+        world.edit(device, add=2 * MIN_ROWS)
+    world.run(20)
+    assert list_waits(a, task) == {}
+
+
+def refresh_after_new_rows(n_rows, updates):
+    world, study = start_study(3, updates=updates)
+    site = world.devices[1]
+    world.edit(site, add=n_rows)
+    study.start()
+    world.run(20)
+
+    def describe():
+        return StudyReporter(site.node.extensions.get(Studies), study.id, site.now()).describe()
+
+    return world, study, site, describe
+
+
+@pytest.mark.parametrize("approves", [True, False])
+@pytest.mark.parametrize(
+    ("updates", "needs"), [("batched", "(still lacking: a, b and c)"), ("per-site", "rows here")]
+)
+def test_waiting_rows_of_a_study_name_the_sites_that_need_rows(updates, needs, approves):
+    world, study, site, describe = refresh_after_new_rows(1, updates)
+    summary = describe()
+    assert (summary.wait.cause, summary.wait.action.kind) == ("few-new-rows", "approve")
+    assert needs in summary.why
+    if approves:
+        site.feed(ev.Approve(study.id))
+    else:
+        for device in world.devices:
+            world.edit(device, add=40)
+    assert study.wait(study.start()).rows == sum(len(device.rows) for device in world.devices)
+    assert describe().wait is None
+
+
+def test_refresh_that_needs_an_approval_names_the_sites_that_need_rows():
+    *_, describe = refresh_after_new_rows(100, "batched")
+    assert "(still lacking: a and c)" in describe().why
 
 
 def test_device_with_too_few_rows_waits_for_its_own():

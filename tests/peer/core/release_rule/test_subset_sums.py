@@ -24,7 +24,8 @@ def test_interrupted_session_is_retried_and_an_update_needs_new_rows_everywhere(
     for device in world.devices[1:]:
         world.edit(device, add=10)
     world.run()
-    assert first.get_status(task)["why"].endswith("or 5 new rows on every device")
+    why = first.get_status(task)["why"]
+    assert why.endswith("or 5 new rows on every device (still lacking: this device)")
     world.edit(first, add=10)
     world.run()
     assert (first.get_status(task)["rows_total"], world.exposure.waiving) == (120, set())
