@@ -155,3 +155,32 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
         assert list(network.folder.glob("*/studies/*/*"))
         assert run(1, "study", "close", "<i>wards")[1]["state"] == "closed"
         _wait_until(lambda: not list(network.folder.glob("*/studies/*")))
+
+
+def test_site_approves_the_waiting_rows_of_a_study(windows, capsys):
+    with start_sites(3, 200) as (network, controls, sources):
+
+        def run(index, *words):
+            assert main(["--home", str(network.peers[index].home), "--json", *words]) == 0
+            return json.loads(capsys.readouterr().out)
+
+        run(0, "study", "new", "wards", "--data", str(sources[0]), "--yes")
+        _wait_until(lambda: all(control.get("/studies")["studies"] for control in controls))
+        for index in (1, 2):
+            run(index, "study", "accept", "wards", "--data", str(sources[index]), "--yes")
+        run(0, "study", "start")
+        text = sources[1].read_text()
+        sources[1].write_text(text + sources[2].read_text().splitlines()[1] + "\n")
+        run(0, "study", "refresh")
+
+        window = windows()
+        page = window.page
+        page.goto(controls[1].post("/links")["url"] + "/studies")
+        page.get_by_role("link", name="wards").click()
+        window.wait_for_text("still lacking")
+        page.get_by_role("button", name="Approve the waiting rows").click()
+        page.get_by_role("button", name="Accept", exact=True).click()
+        page.get_by_text("still lacking").wait_for(state="detached")
+        page.goto("about:blank")
+        run(0, "study", "refresh")
+        assert run(0, "ask", "mean", "age")["answer"]["rows"] == 601

@@ -70,11 +70,14 @@ def test_owners_answer_a_waiver_request_with_the_per_site_policy(tmp_path, capsy
             await post(
                 north, "/approvals/dose", {"exposes": requests[0]["per_site"], "per_site": True}
             )
-            await post(south, "/approvals/dose")
+            await until(west, lambda status: status["tasks"][0]["approval"]["devices"] == ["south"])
             assert (
                 await run_command(tmp_path / "west", "approve", "dose", "--per-site", "--yes") == 0
             )
-            assert "Approved per-site updates for dose." in capsys.readouterr().out
+            output = capsys.readouterr().out
+            assert "Approved per-site updates for dose." in output
+            assert "The update also needs approval on south." in output
+            await post(south, "/approvals/dose")
             await wait_for_rows(north, 130)
             policies = [(await get(daemon))["tasks"][0]["snapshot"]["policy"] for daemon in daemons]
             assert policies == ["per-site", "immediate", "per-site"]
