@@ -10,6 +10,7 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -166,6 +167,17 @@ def test_compressed_input_is_not_overwritten(chinwag, held, file):
     ran = chinwag("predict", str(archive), "-o", str(archive))
     assert (ran.code != 0, archive.read_bytes()) == (True, content)
     assert "Only a single CSV file" in " ".join(ran.err.split())
+
+
+@pytest.mark.parametrize("lookup", ["find_vertical_task", "_open_media_model"])
+def test_input_of_a_vertical_or_media_task_is_not_overwritten(
+    chinwag, held, file, monkeypatch, lookup
+):
+    found = SimpleNamespace(embedding=SimpleNamespace(medium="text"))
+    monkeypatch.setattr(f"peer.cli.models.predict.{lookup}", lambda *_, **__: found)
+    ran = chinwag("predict", str(file), "-o", str(file))
+    assert (ran.code, file.read_text()) == (2, HEADER + "".join(ROWS))
+    assert "is also an input" in " ".join(ran.err.split())
 
 
 def test_rotated_file_without_a_header_is_read_with_the_header_of_the_dataset(
