@@ -23,7 +23,7 @@ from peer.home.model_checkpoints import read_checkpoint
 from peer.learning.custom_models.weight_updates import Delta, Layout, encode_delta
 from peer.local_api.api_client import Control, ControlError, Exit
 from peer.local_api.script_instructions import Instruction
-from peer.local_api.training_script_client import RETRY_S, ScriptClient
+from peer.local_api.training_script_client import RETRY_S, ScriptClient, request_checkpoint
 from peer.privacy.accounting import DELTA
 from peer.privacy.device_level import compute_unit, privatize_update
 from protocol.custom_models import tensor_groups
@@ -349,6 +349,7 @@ class TrainingRun:
         Checkpoints are ranked by the metric in the task's `monitor` setting. Raises ModelError if
         there is none.
         """
+        request_checkpoint(self._home, self._task_id)
         checkpoint = read_checkpoint(self._home, bytes.fromhex(self._task_id), "best")
         if checkpoint is None:
             raise ModelError(

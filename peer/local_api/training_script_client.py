@@ -8,6 +8,7 @@ import http.client
 import json
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -33,6 +34,13 @@ gone.
 """
 
 CONNECTION_ERRORS: Final = (OSError, http.client.HTTPException)
+
+
+def request_checkpoint(home: Path, task_id: str) -> None:
+    """Make a running daemon bring a task's checkpoint files up to date, before they are read."""
+    # A stopped daemon has nothing newer, and one of an earlier release saves every few seconds.
+    with suppress(ControlError):
+        Control.of(home).post(f"/tasks/{task_id}/checkpoint", timeout_s=TIMEOUT_S)
 
 
 class ScriptClient:

@@ -31,6 +31,7 @@ PROGRAM_PATHS: Final = (
     "/reload",
     "/custom-tasks",
     "/tasks/{id}/app-rounds",
+    "/tasks/{id}/checkpoint",
     "/tasks/{id}/initial-weights",
     "/tasks/{id}/script",
     "/tasks/{id}/step",

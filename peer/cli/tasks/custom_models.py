@@ -117,11 +117,11 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
     from ...core.custom_models.training_run import describe_missing_devices
     from ...home.atomic_files import write_atomic
     from ...home.store import read_saved
+    from ...local_api.training_script_client import request_checkpoint
 
-    saved = read_saved(out.home)
     tasks = {
         task_id: task
-        for task_id, stored in saved.tasks.items()
+        for task_id, stored in read_saved(out.home).tasks.items()
         if (task := open_custom_task(stored.card))
     }
     matches = [
@@ -146,6 +146,7 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
     if task.app is not None:
         tensors, facts = _read_app_model(out.home, task_id, name, is_best=is_best)
     else:
+        request_checkpoint(out.home, task_id.hex())
         tensors, completed = _read_shared_tensors(out.home, task_id, task, is_best=is_best)
         facts = {
             "task": task.name,
@@ -153,7 +154,7 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
             "round": completed,
             "protocol": task.protocol,
         }
-        stored = saved.values.get(CUSTOM, {}).get(f"missing/{task_id.hex()}", b"")
+        stored = read_saved(out.home).values.get(CUSTOM, {}).get(f"missing/{task_id.hex()}", b"")
         missing = stored.decode().splitlines()
         if missing:
             facts["missing_devices"] = missing

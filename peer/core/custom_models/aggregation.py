@@ -201,7 +201,8 @@ class Aggregation:
             progress = record_contributors(progress, self.roster)
         self._has_total = True
         self.result = (progress, Delta(self._total, units / weight))
-        return self._start_reduction(owner.layout, units, now) + owner.save_if_best(progress)
+        owner.keep_if_best(progress)
+        return self._start_reduction(owner.layout, units, now)
 
     def _compute_units(
         self, scales: NDArray[np.float64], weight: float, n_inputs: int

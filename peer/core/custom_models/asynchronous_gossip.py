@@ -99,8 +99,7 @@ class AsynchronousGossip(RoundProtocol):
 
     @property
     def has_results(self) -> bool:
-        holders = self._models.list_best_holders(self._list_available())
-        return self._models.is_best_saved and not holders
+        return not self._models.list_best_holders(self._list_available())
 
     @property
     def turn(self) -> Turn:
@@ -537,8 +536,8 @@ class AsynchronousGossip(RoundProtocol):
         self._set_checkpoint(model)
         return True
 
-    def _save(self, now: Seconds) -> list[Action]:
-        return self._models.save_best() + super()._save(now)
+    def _take_unsaved_best(self) -> Checkpoint | None:
+        return self._models.take_unsaved_best()
 
     def _list_private_rows(self) -> list[Weights]:
         return self._models.list_private_rows()

@@ -37,7 +37,7 @@ from ..events import Action, Persist, Seconds
 from ..notifications import RoundCompleted, RoundsFinished, RoundStarted
 from ..overlay.connection_table import Link
 from ..persisted_records import StoreValue
-from .checkpoints import Checkpoint, StoreCheckpoint
+from .checkpoints import Checkpoint, SaveSchedule, StoreCheckpoint
 from .model_transfers import Transfers
 from .peer_messaging import Channel
 from .training_run import CustomRun, DeviceShare
@@ -45,12 +45,6 @@ from .training_run import CustomRun, DeviceShare
 MIN_TURN_S: Final = 0.03
 """Minimum seconds between turns. A round takes up to nine messages per link, of which four are
 refunded; a peer accepts 200 a second.
-"""
-
-SAVE_EVERY_S: Final = 5.0
-SAVE_BYTES_PER_S: Final = 5e6
-"""Limits on the rate of checkpoint writes. Faster rounds are cheaper to fetch or repeat than to
-flush, which also wears SD cards.
 """
 
 
@@ -91,7 +85,9 @@ class RoundProtocol(ABC):
         self._took_ms = 0
         self._counted_examples = 0
         """This device's examples in the last round, if that was an exact weighted mean of all."""
-        self._not_before = self._next_save_at = 0.0
+        self._not_before = 0.0
+        self._saves = SaveSchedule()
+        self._unsaved_best: Checkpoint | None = None
         self._is_saved = True
         self._is_stopping = False
         self._too_few_examples_in: int | None = None
@@ -156,6 +152,12 @@ class RoundProtocol(ABC):
         """Return the other records that are stored with the latest checkpoint."""
         return []
 
+    def _take_unsaved_best(self) -> Checkpoint | None:
+        """Return the best model if it has changed since the last call."""
+        best = self._unsaved_best
+        self._unsaved_best = None
+        return best
+
     def _list_omitted(self, participants: set[PeerId]) -> set[PeerId]:
         """Return those of the `participants` whose updates the checkpoint is known to lack."""
         return set()
@@ -219,6 +221,7 @@ class RoundProtocol(ABC):
         """
         self.script, self._too_few_examples_in = "waiting" if is_attached else "absent", None
         self._turn += 1
+        self._saves = SaveSchedule()
 
     def submit(self, update: Update, now: Seconds) -> None:
         """Accept the training script's update for the current round. It is discarded if it has
@@ -235,6 +238,10 @@ class RoundProtocol(ABC):
             self._is_ready or self._is_finished or self.run.is_budget_spent
         ):
             self.update = update
+
+    def request_save(self) -> None:
+        """Make `advance` write any unsaved checkpoint, because its file is about to be read."""
+        self._saves.due = 0.0
 
     def prepare_to_stop(self, now: Seconds) -> None:
         """Save every checkpoint without delay from now on, because the daemon is about to stop."""
@@ -505,6 +512,9 @@ class RoundProtocol(ABC):
         return self.script == "waiting" or status.phase == "finished"
 
     def _set_checkpoint(self, checkpoint: Checkpoint) -> None:
+        if self.run.checkpoint is None:
+            # The owner may have erased the model from which it came.
+            self._unsaved_best = None
         self.run.checkpoint, self._is_saved, self._deadline = checkpoint, False, None
         self._turn += 1
         if self._is_finished:
@@ -512,21 +522,25 @@ class RoundProtocol(ABC):
 
     def _save(self, now: Seconds) -> list[Action]:
         checkpoint = self.run.checkpoint
-        is_urgent = self._is_finished or self.script == "absent" or self._is_stopping
+        is_urgent = self._is_finished or self._is_stopping or not self.run.is_active
         if (
             self._is_saved
             or checkpoint is None
-            or not (is_urgent or self._has_reached(self._next_save_at, now))
+            or not (is_urgent or self._has_reached(self._saves.due, now))
         ):
             return []
         private_rows = self._list_private_rows()
         size_bytes = checkpoint.state.nbytes + sum(row.nbytes for row in private_rows)
         self._is_saved = True
-        self._next_save_at = now + max(SAVE_EVERY_S, size_bytes / SAVE_BYTES_PER_S)
+        self._saves.record_save(size_bytes, now)
         state = checkpoint.state[:1] if self._is_finished else checkpoint.state
         stored = Checkpoint(checkpoint.progress, state)
-        latest = StoreCheckpoint(self.run.task_id, "latest", stored, private_rows)
-        write = Persist((latest, *self._list_private_values(), *self._record_missing()))
+        files = [StoreCheckpoint(self.run.task_id, "latest", stored, private_rows)]
+        best = self._take_unsaved_best()
+        if best is not None:
+            # A crash between the two files must not leave a history whose best model is missing.
+            files.insert(0, StoreCheckpoint(self.run.task_id, "best", best))
+        write = Persist((*files, *self._list_private_values(), *self._record_missing()))
         if self._is_finished:
             return [write, RoundsFinished(self.task.name, round=self._round)]
         return [write]
@@ -545,19 +559,22 @@ class RoundProtocol(ABC):
         key = f"missing/{self.run.task_id.hex()}"
         return [StoreValue(CUSTOM, key, "\n".join(missing).encode())]
 
-    def save_if_best(self, progress: Progress) -> list[Action]:
-        """Save the current weights as the best checkpoint if the training history `progress`
-        reports a new best metric.
+    def keep_if_best(self, progress: Progress) -> None:
+        """Keep the current weights as the best model if the training history `progress` reports a
+        new best metric. They are stored with the next checkpoint.
         """
         checkpoint = self.run.checkpoint
         if checkpoint is None or progress.best is checkpoint.progress.best:
-            return []
-        best = Checkpoint(checkpoint.progress, checkpoint.state[:1])
-        return [Persist((StoreCheckpoint(self.run.task_id, "best", best),))]
+            return
+        # The round changes the weights in place.
+        self._unsaved_best = Checkpoint(checkpoint.progress, checkpoint.state[:1].copy())
 
     def _complete_round(self, checkpoint: Checkpoint, punctual: Iterable[PeerId]) -> list[Action]:
         for peer in punctual:
             self._missed.pop(peer, None)
+        if self._round == 0:
+            # The wait for the other devices does not count as time trained.
+            self._saves = SaveSchedule()
         self._set_checkpoint(checkpoint)
         summary = checkpoint.progress.history[-1]
         return [RoundCompleted(self.task.name, summary.round, summary.devices, summary.metrics)]

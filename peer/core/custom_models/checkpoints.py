@@ -1,14 +1,16 @@
 """Checkpoints, training history and early stopping for user-defined models.
 
 A checkpoint need not be written before every round. Keys and updates live only in memory, so a
-restart cannot reuse either, and a neighbour has the lost rounds.
+restart cannot reuse either, and a neighbour has the lost rounds. Only a crash of all devices loses
+rounds, and `SaveSchedule` limits how many.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from protocol.custom_models.messages import MAX_HISTORY, Progress, RoundSummary
 from protocol.light_dataclasses import dataclass
@@ -18,6 +20,31 @@ if TYPE_CHECKING:
     from protocol.custom_models.task_definition import RoundSettings
 
     from ...learning.custom_models.weight_updates import Weights
+
+MIN_SAVE_INTERVAL_S: Final = 5.0
+SAVE_BYTES_PER_S: Final = 5e6
+"""Limits on the rate of checkpoint writes. Faster rounds are cheaper to fetch or repeat than to
+flush.
+"""
+
+SAVE_INTERVAL_SHARE: Final = 0.25
+MAX_SAVE_INTERVAL_S: Final = 3600.0
+"""The interval between checkpoints as a share of the time trained so far, and its upper limit. They
+give 54 checkpoints on the first day and 24 on each later one, which an SD card can endure.
+"""
+
+
+class SaveSchedule:
+    """The time `due` from which a changed checkpoint is written. The first write is due at once."""
+
+    def __init__(self) -> None:
+        self.due = 0.0
+        self._started_at = math.inf
+
+    def record_save(self, size_bytes: int, now: float) -> None:
+        self._started_at = min(self._started_at, now)
+        interval_s = min(SAVE_INTERVAL_SHARE * (now - self._started_at), MAX_SAVE_INTERVAL_S)
+        self.due = now + max(interval_s, MIN_SAVE_INTERVAL_S, size_bytes / SAVE_BYTES_PER_S)
 
 
 @dataclass(slots=True, eq=False)

@@ -18,9 +18,8 @@ from protocol.membership.identity import PeerId
 from protocol.wire import decode
 
 from ...learning.custom_models.weight_updates import Layout, Weights
-from ..events import Action, Persist
 from ..persisted_records import StoreValue
-from .checkpoints import Checkpoint, StoreCheckpoint
+from .checkpoints import Checkpoint
 from .common_models import CommonModel, CommonModels
 from .contributor_table import ContributorTable
 from .gossip_replica import GossipRecord, Replica
@@ -207,12 +206,12 @@ class GossipCheckpoints:
 
     # Storage
 
-    def save_best(self) -> list[Action]:
-        """Return the write of the best model, or [] if it is already stored."""
-        if self._best is None or self.is_best_saved:
-            return []
+    def take_unsaved_best(self) -> Checkpoint | None:
+        """Return the best model if it has changed since the last call."""
+        if self.is_best_saved:
+            return None
         self.is_best_saved = True
-        return [Persist((StoreCheckpoint(self._run.task_id, "best", self._best),))]
+        return self._best
 
     def list_private_rows(self) -> list[Weights]:
         """Return the arrays that are stored with the checkpoint."""

@@ -139,6 +139,8 @@ class CustomModels(Extension):
                 protocol.seed(value)
             case "submit":
                 protocol.submit(value, now)
+            case "save":
+                protocol.request_save()
             case "report" | "finish":
                 self._get_app(run).report(value, is_final=command.verb == "finish")
         return []

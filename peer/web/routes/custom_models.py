@@ -224,6 +224,7 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
             query=UpdateQuery,
             command=command,
         ),
+        json_route("POST", "/tasks/{id}/checkpoint", api.save, command="chinwag model export"),
     ]
 
 
@@ -330,7 +331,7 @@ class ScriptApi:
         action = await wait_for_action(self._daemon, lambda: _choose_action(protocol, query))
         if action == "stop":
             # The script may now read the best checkpoint from its file.
-            await self._daemon.wait_until_saved()
+            await send_command(self._daemon, protocol.run.task_id, "save", None)
         buffer = self._buffers.get((protocol.run.task_id, query.buffer))
         if buffer is None:
             return FiniteStream(_stream_turn(protocol, query), media_type=BINARY)
@@ -391,6 +392,14 @@ class ScriptApi:
             header.is_retry,
         )
         await send_command(self._daemon, protocol.run.task_id, "submit", update)
+        return TaskNamed(id=protocol.run.task_id.hex())
+
+    async def save(self, request: Request) -> TaskNamed:
+        """Write a custom model's latest and best weights to their checkpoint files now, instead of
+        at the next interval.
+        """
+        protocol = resolve_protocol(self._daemon, request)
+        await send_command(self._daemon, protocol.run.task_id, "save", None)
         return TaskNamed(id=protocol.run.task_id.hex())
 
     async def _read_update(

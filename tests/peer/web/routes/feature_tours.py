@@ -118,6 +118,7 @@ async def tour_custom_model_routes(folder):
         await read_first_line(
             daemon, f"{path}/update", json.dumps(header).encode() + b"\n" + bytes(8)
         )
+        await post(daemon, f"{path}/checkpoint")
         for listing in ("/status", "/tasks"):
             assert (await get(daemon, listing))["tasks"][0]["custom"]
         app = {
