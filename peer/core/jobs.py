@@ -170,6 +170,16 @@ class TrainSecurely(AlgorithmJob[JobDone], frozen=True, kw_only=True):
     """The stored rows that the release rule permits, or None for the loaded ones."""
 
 
+class ReadCheckpoint(Job[JobDone], frozen=True):
+    """Return the rows of a custom model's latest checkpoint as the array `state`, or no array if
+    the file is missing or corrupt. The daemon runs this job itself.
+    """
+
+
+class ReleaseMemory(Job[JobDone], frozen=True):
+    """Return the daemon's free memory to the system, after a custom model has been unloaded."""
+
+
 class ReadAppStep(Job[JobDone], frozen=True):
     """Return up to `size` bytes of a replicated app's stored step as the array `window`, which is
     empty if the step is no longer stored.

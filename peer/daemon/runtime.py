@@ -16,13 +16,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from protocol.cards.task_notices import NOTICES
 from protocol.custom_models.messages import CUSTOM
 from protocol.forwarding.addresses import SCHEME as FORWARDED_SCHEME
 from protocol.membership.identity import Identity
 from protocol.membership.peer_records import format_address
+from protocol.tensors import Arrays
 from protocol.wire import WireError
 
 from ..background_loops import start_loop
@@ -40,7 +41,10 @@ from ..core.events import (
     LogGrew,
     Notify,
     SetGrant,
+    Train,
+    Trained,
 )
+from ..core.jobs import JobDone, ReadCheckpoint, ReleaseMemory
 from ..core.node import Node, NodeConfig
 from ..core.notifications import MemberJoined
 from ..core.persisted_records import KeepAuthority, KeepLeaf, Saved
@@ -53,12 +57,14 @@ from ..discovery.interfaces import (
     read_choices,
 )
 from ..home.config import Config, Home, load_identity
+from ..home.model_checkpoints import read_checkpoint
 from ..home.store import Store, StoreError
 from ..links.forwarded_streams import ForwardedCarrier
 from ..links.transport import Transport
 from ..links.transport_backends import read_address
 from ..links.verification_words import derive_verification_words
 from ..local_api.api_client import ControlError, Exit
+from ..worker.free_memory import release_free_memory
 from .broker_connections import BrokerConnections
 from .core_event_loop import Driver, MonotonicWallClock
 from .data_sources import DataSources
@@ -286,7 +292,7 @@ class PeerRuntime:
                 (*records, *self.model_updates.stamp(records, time.time()))
             ),
             writer=writer,
-            train=self.jobs.run,
+            train=partial(self._run_job, writer),
             publish=self._on_notification,
             on_persisted=self._on_persisted,
             on_prediction=self.brokers.publish,
@@ -342,6 +348,20 @@ class PeerRuntime:
             self._poll_interfaces()
 
     # Driver callbacks
+
+    async def _run_job(self, writer: ThreadPoolExecutor, request: Train) -> Trained:
+        """Run a job that concerns the daemon's own memory, or pass any other to the trainer."""
+        if isinstance(request.job, ReleaseMemory):
+            release_free_memory()
+            return request.answer(JobDone())
+        if not isinstance(request.job, ReadCheckpoint):
+            return await self.jobs.run(request)
+        # The writer reads the file, because Windows cannot replace or delete one that is open.
+        loop = asyncio.get_running_loop()
+        stored = await loop.run_in_executor(writer, read_checkpoint, self._home.path, request.task)
+        if stored is None:
+            return request.answer(JobDone())
+        return request.answer(JobDone(), cast(Arrays, {"state": stored.state}))
 
     def _on_notification(self, notice: Notify) -> None:
         """Forward a notification from the peer's state machine to the log and the event streams."""

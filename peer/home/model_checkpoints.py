@@ -23,6 +23,9 @@ from .atomic_files import TEMPORARY_SUFFIX, make_private_folder, write_atomic
 
 HEADER: Final = struct.Struct("<III")
 
+READ_BYTES: Final = 1024 * 1024
+"""The size of the pieces in which a file is verified without loading it."""
+
 
 def locate_checkpoint(home: Path, task: bytes, slot: str) -> Path:
     return home / FOLDER / f"{task.hex()}.{slot}"
@@ -42,27 +45,31 @@ def write_checkpoint(home: Path, record: StoreCheckpoint) -> None:
     write_atomic(locate_checkpoint(home, record.task, record.slot), [header, progress, *rows])
 
 
-def read_checkpoint(home: Path, task: bytes, slot: str = "latest") -> Checkpoint | None:
+def read_checkpoint(
+    home: Path, task: bytes, slot: str = "latest", *, with_values: bool = True
+) -> Checkpoint | None:
     """Read a task's model weights and training progress from its checkpoint file, or return None if
     it is missing or corrupt.
+
+    If `with_values` is false, the whole file is still verified, but the state has no columns.
     """
     try:
         with locate_checkpoint(home, task, slot).open("rb") as file:
             size, rows, checksum = HEADER.unpack(file.read(HEADER.size))
-            progress, state = file.read(size), np.fromfile(file, np.float32)
+            progress = file.read(size)
+            state = np.fromfile(file, np.float32, count=-1 if with_values else 0)
+            found = zlib.crc32(state.data, zlib.crc32(progress, rows))
+            while piece := file.read(READ_BYTES):
+                found = zlib.crc32(piece, found)
     except (FileNotFoundError, struct.error):
         return None
-    if (
-        not rows
-        or len(progress) != size
-        or zlib.crc32(state.data, zlib.crc32(progress, rows)) != checksum
-    ):
+    if not rows or len(progress) != size or found != checksum:
         return None
     return Checkpoint(decode(Progress, progress), state.reshape(rows, -1))
 
 
 def load_checkpoints(home: Path, tasks: Collection[bytes]) -> dict[bytes, Checkpoint]:
-    """Return the latest model checkpoint of each task in `tasks`, keyed by task id.
+    """Return the latest model checkpoint of each task in `tasks` without its values, by task id.
 
     Delete partly written files and those of other tasks.
     """
@@ -73,7 +80,8 @@ def load_checkpoints(home: Path, tasks: Collection[bytes]) -> dict[bytes, Checkp
         ):
             path.unlink(missing_ok=True)
     checkpoints = {
-        task: read_checkpoint(home, task) or load_last_step(home, task) for task in tasks
+        task: read_checkpoint(home, task, with_values=False) or load_last_step(home, task)
+        for task in tasks
     }
     return {task: checkpoint for task, checkpoint in checkpoints.items() if checkpoint is not None}
 

@@ -222,7 +222,7 @@ class Disk:
             {task: tuple(lines) for task, lines in self.shown.items()},
             {namespace: dict(values) for namespace, values in self.values.items() if values},
             {
-                task: Checkpoint(c.progress, c.state.copy())
+                task: Checkpoint(c.progress, c.state[:, :0].copy())
                 for (task, slot), c in self.checkpoints.items()
                 if slot == "latest"
             },

@@ -11,16 +11,24 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from random import Random
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from peer.core import events as ev
 from peer.core.events import Action, Address, Notify, Seconds, TaskId
-from peer.core.jobs import ComputeStatistics, LoadRows, UpdateWeights
+from peer.core.jobs import (
+    ComputeStatistics,
+    JobDone,
+    LoadRows,
+    ReadCheckpoint,
+    ReleaseMemory,
+    UpdateWeights,
+)
 from peer.core.node import Node, NodeConfig
 from peer.core.persisted_records import Apply, KeepLeaf, Prepare, Settle
 from peer.daemon.core_event_loop import MonotonicWallClock
 from protocol.forwarding.messages import StreamMessage
 from protocol.membership.identity import Identity, MemberCertificate, PeerId
+from protocol.tensors import Arrays
 
 from .disk import Disk
 from .event_queue import EventQueue
@@ -274,7 +282,17 @@ class SimulatedHost:
 
     def _train(self, job: ev.Train, boots: int) -> None:
         if self.boots == boots and self.node is not None:
-            self.feed(self.trainer.run(job, self.context.queue.now))
+            self.feed(self._run_job(job))
+
+    def _run_job(self, request: ev.Train) -> ev.Trained:
+        if isinstance(request.job, ReleaseMemory):
+            return request.answer(JobDone())
+        if not isinstance(request.job, ReadCheckpoint):
+            return self.trainer.run(request, self.context.queue.now)
+        stored = self.disk.checkpoints.get((request.task, "latest"))
+        if stored is None:
+            return request.answer(JobDone())
+        return request.answer(JobDone(), cast(Arrays, {"state": stored.state.copy()}))
 
     # Disk
 

@@ -62,6 +62,9 @@ class AppProtocol(RosterProtocol):
         self._has_withheld_reply = False
         self._writes: list[Action] = []
         self._previous_attempt: Aggregation | None = None
+        if run.checkpoint is not None:
+            # An app's checkpoint holds no weights, so there is nothing to load.
+            run.checkpoint.state = np.zeros((1, 1), np.float32)
 
     # The script
 
@@ -159,6 +162,14 @@ class AppProtocol(RosterProtocol):
         self._writes = []
         return writes + (super()._save(now) if self._is_finished else [])
 
+    def _unload(self, now: Seconds) -> list[Action]:
+        return self._close_previous_attempt(now)
+
+    def _close_previous_attempt(self, now: Seconds) -> list[Action]:
+        attempt = self._previous_attempt
+        self._previous_attempt = None
+        return attempt.close(now) if attempt else []
+
     def _start_turn(self, now: Seconds) -> list[Action]:
         return [] if self._list_sources() else super()._start_turn(now)
 
@@ -220,7 +231,7 @@ class AppProtocol(RosterProtocol):
         assert isinstance(attempt, StepAggregation)
         # Slower members may still ask for this device's input to the secure sum, so each session is
         # kept for one more step.
-        actions = self._previous_attempt.close(now) if self._previous_attempt else []
+        actions = self._close_previous_attempt(now)
         self._previous_attempt = attempt
         self._mark_stragglers(self._list_outstanding(self._find_ready_peers()))
         for member in attempt.members:

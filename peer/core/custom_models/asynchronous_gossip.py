@@ -66,9 +66,14 @@ class AsynchronousGossip(RoundProtocol):
         super().__init__(run, channel)
         self._server = CommonModelServer(channel)
         self._reset()
-        if run.checkpoint is not None:
-            run.checkpoint = self._models.restore(run.checkpoint)
-            self._trained_round = self._round
+        self._resume()
+        self._trained_round = self._round
+
+    def _resume(self) -> None:
+        self._models = GossipCheckpoints(self.run, self.channel, self.layout)
+        self._scoring = None
+        if self.run.checkpoint is not None:
+            self.run.checkpoint = self._models.restore(self.run.checkpoint)
 
     def _reset(self) -> None:
         self._models = GossipCheckpoints(self.run, self.channel, self.layout)
@@ -493,6 +498,11 @@ class AsynchronousGossip(RoundProtocol):
 
     def _get_model(self, part: str) -> Checkpoint | None:
         return self._models.get_model(part)
+
+    def _has_work_with(self, status: RunStatus) -> bool:
+        """Also return True for an averaging pass, and while the best model can be fetched."""
+        is_averaging = status.gossip is not None and status.gossip.averaging is not None
+        return is_averaging or not self.has_results or super()._has_work_with(status)
 
     def _list_available(self) -> list[PeerId]:
         return [peer for peer in self.channel.peers if self.transfers.is_available(peer)]

@@ -4,6 +4,10 @@ deadlines and checkpoints (SPEC 14.2).
 A script is absent, waiting for its turn or training. A protocol consumes the submitted update and
 produces the next checkpoint, after which the script gets another turn. Handlers only record
 changes; `advance` makes all decisions.
+
+A task that nobody trains is *unloaded*: it keeps its progress in memory and its weights only on
+disk. It still announces its status, but takes no step until the weights have been read again.
+Loading them is the same as resuming after a restart.
 """
 
 from __future__ import annotations
@@ -14,6 +18,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import ClassVar, Final, Literal
+
+import numpy as np
 
 from protocol.custom_models.app_steps import StepRequest
 from protocol.custom_models.gossip_messages import PayloadRequest
@@ -33,7 +39,8 @@ from ...consent.grants import Grant
 from ...learning.custom_models.weight_updates import Layout, Update, Weights
 from ...status.waits import Progress as WaitProgress
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
-from ..events import Action, Persist, Seconds
+from ..events import Action, Persist, Seconds, Train
+from ..jobs import ReadCheckpoint, ReleaseMemory
 from ..notifications import RoundCompleted, RoundsFinished, RoundStarted
 from ..overlay.connection_table import Link
 from ..persisted_records import StoreValue
@@ -46,6 +53,14 @@ MIN_TURN_S: Final = 0.03
 """Minimum seconds between turns. A round takes up to nine messages per link, of which four are
 refunded; a peer accepts 200 a second.
 """
+
+UNLOAD_AFTER_S: Final = 10.0
+"""Seconds for which unused weights stay in memory. Neighbours ask for a final model at about the
+same time, and a script that is restarted attaches again soon.
+"""
+
+RETRY_LOAD_S: Final = 30.0
+"""Seconds before a checkpoint is read again after an error, each of which is logged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +105,11 @@ class RoundProtocol(ABC):
         self._unsaved_best: Checkpoint | None = None
         self._is_saved = True
         self._is_stopping = False
+        self._unload_at = math.inf
+        self._load_at = 0.0
+        """The earliest time for reading the checkpoint file, which is never during a read."""
+        self._deferred: dict[tuple[PeerId, str], tuple[Link, Message]] = {}
+        """The requests that wait for the weights to be loaded, by participant and part."""
         self._too_few_examples_in: int | None = None
         """The round in which the last submission was discarded, if it was."""
         self._missed: dict[PeerId, int] = {}
@@ -143,6 +163,13 @@ class RoundProtocol(ABC):
     @property
     def _round_label(self) -> str:
         return f"round {(self.settings.earlier_rounds or 0) + self._round + 1}"
+
+    def _resume(self) -> None:
+        """Rebuild the protocol's arrays from the run's checkpoint as it was stored, and remove the
+        private rows from that checkpoint. All earlier arrays are dropped.
+        """
+        self.published = None
+        self._unsaved_best = None
 
     def _list_private_rows(self) -> list[Weights]:
         """Return the arrays that are stored with the latest checkpoint and never sent."""
@@ -275,6 +302,17 @@ class RoundProtocol(ABC):
 
     # The network
 
+    def receive(self, link: Link, message: Message, now: Seconds) -> list[Action]:
+        """Handle a message, or defer a participant's request until the weights are loaded."""
+        assert link.peer is not None
+        if self.run.is_unloaded and isinstance(message, ModelRequest | PayloadRequest):
+            self.channel.refresh(now)
+            if message.offset == 0 and self.channel.is_usable(link):
+                self._deferred[link.peer, message.part] = (link, message)
+                self.due = now
+                return []
+        return self.on_message(link, message, now)
+
     def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
         assert link.peer is not None
         self.due = now
@@ -330,14 +368,15 @@ class RoundProtocol(ABC):
         self.due, self._waiting_for = math.inf, None
         self.channel.refresh(now)
         self.transfers.expire(now)
-        if run.is_active:
+        if run.is_active and not run.is_unloaded:
             actions = self._advance_round(now) + self._start_turn(now)
         else:
             actions = self._cancel_round(now)
+        if not run.is_active:
             self.update = self.published = None
         self.due = min(self.due, self.transfers.next_deadline)
         # The status goes first, because a peer serves only the participants that it knows.
-        return self._announce(now) + self._save(now) + actions
+        return self._announce(now) + self._save(now) + actions + self._load_or_unload(now)
 
     def _announce(self, now: Seconds) -> list[Action]:
         is_training = (
@@ -487,6 +526,72 @@ class RoundProtocol(ABC):
                 detail=self._round_label,
             )
 
+    # Weights in memory
+
+    @property
+    def _needs_weights(self) -> bool:
+        """True if a script, a transfer or the training of a neighbour may use the weights."""
+        if self.script != "absent" or self.update or self._deferred or self.transfers.downloads:
+            return True
+        return self.run.is_active and any(map(self._has_work_with, self.channel.peers.values()))
+
+    def _has_work_with(self, status: RunStatus) -> bool:
+        """Return True if a participant trains, or has a final model that this device lacks."""
+        if status.phase == "finished":
+            return not self._is_finished or status.digest != self._digest
+        return status.phase != "idle"
+
+    def _load_or_unload(self, now: Seconds) -> list[Action]:
+        if self._needs_weights:
+            self._unload_at = now + UNLOAD_AFTER_S
+            if not self.run.is_unloaded or not self._has_reached(self._load_at, now):
+                return []
+            self._load_at = math.inf
+            return [Train(self.run.task_id, ReadCheckpoint())]
+        if self.run.is_unloaded or not self._has_reached(self._unload_at, now):
+            return []
+        self._unload_at = math.inf
+        # Unloading can change the status.
+        self.due = now
+        return [*self._unload(now), Train(self.run.task_id, ReleaseMemory())]
+
+    def _unload(self, now: Seconds) -> list[Action]:
+        """Save the checkpoint if it has changed, and drop all weights from memory."""
+        self.request_save()
+        actions = self._cancel_round(now) + self._save(now)
+        checkpoint = self.run.checkpoint
+        if checkpoint is not None:
+            n_rows = len(checkpoint.state) + len(self._list_private_rows())
+            self.run.checkpoint = Checkpoint(checkpoint.progress, np.empty((n_rows, 0), np.float32))
+        self._resume()
+        return actions
+
+    def on_load_failed(self, now: Seconds) -> None:
+        """Try again later. The file may be intact, as when memory was short."""
+        self.run.notice = "the checkpoint could not be read; see the daemon's log"
+        self._load_at = now + RETRY_LOAD_S
+        self.due = now
+
+    def on_loaded(self, state: Weights | None, now: Seconds) -> list[Action]:
+        """Resume from the rows of the checkpoint file, and answer the deferred requests.
+
+        `state` is None if the file is lost. The model is then fetched from a neighbour.
+        """
+        self._load_at = now
+        self._unload_at = now + UNLOAD_AFTER_S
+        self.due = now
+        checkpoint = self.run.checkpoint
+        # The owner may have erased the model in the meantime.
+        if checkpoint is not None and self.run.is_unloaded:
+            self.run.checkpoint = None if state is None else Checkpoint(checkpoint.progress, state)
+            self._resume()
+        actions = []
+        for link, request in self._deferred.values():
+            if link.id in self.channel.extension.links:
+                actions += self.on_message(link, request, now)
+        self._deferred.clear()
+        return actions
+
     # Checkpoints
 
     @property
@@ -529,6 +634,7 @@ class RoundProtocol(ABC):
             or not (is_urgent or self._has_reached(self._saves.due, now))
         ):
             return []
+        assert not self.run.is_unloaded, "an unloaded checkpoint never changes"
         private_rows = self._list_private_rows()
         size_bytes = checkpoint.state.nbytes + sum(row.nbytes for row in private_rows)
         self._is_saved = True

@@ -52,7 +52,8 @@ class Checkpoint:
     """A snapshot of a model's weights and training history after a completed round.
 
     The first row of `state` holds the weights. Any further rows hold the state of the server-side
-    optimizer, such as momentum.
+    optimizer, such as momentum. While the values are only on disk, `state` has the rows of the file
+    and no columns.
     """
 
     progress: Progress

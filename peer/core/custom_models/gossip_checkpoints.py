@@ -200,6 +200,9 @@ class GossipCheckpoints:
             return replace(state, reference=self.training.replica.digest, averaging=averaging)
         if self._run.checkpoint is None:
             return state
+        if not self._run.checkpoint.progress.stopped:
+            # An unloaded checkpoint still has the digest of the initial weights.
+            return replace(state, reference=self._run.checkpoint.progress.digest)
         reference = self.common.header.reference if self.common else None
         devices = _count_devices(self._run.checkpoint.progress)
         return replace(state, reference=reference, devices=devices)
@@ -240,6 +243,7 @@ class GossipCheckpoints:
             record = decode(GossipRecord, self._run.gossip_record)
         if not progress.stopped:
             weights, control, reference, *rows = rows
+        if not progress.stopped and not self._run.is_unloaded:
             replica = self.begin(progress.digest, reference.copy()).replica
             replica.weights[:] = weights
             replica.control[:] = control

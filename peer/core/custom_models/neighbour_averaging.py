@@ -92,6 +92,11 @@ class MixingProtocol(RoundProtocol):
     def _is_ready(self) -> bool:
         return self.update is not None or self._is_mixing
 
+    @property
+    def _needs_weights(self) -> bool:
+        # The published model holds a submitted update, and is not stored.
+        return self._is_mixing or super()._needs_weights
+
     def _advance_round(self, now: Seconds) -> list[Action]:
         if self._pull is None and not self._is_finished:
             self._start_pull(now)

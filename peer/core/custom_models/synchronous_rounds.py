@@ -38,12 +38,17 @@ class SynchronousProtocol(RosterProtocol):
     def __init__(self, run: CustomRun, channel: Channel) -> None:
         super().__init__(run, channel)
         self._stand_in = StandIn(self.layout, is_weighted=self.settings.weighting == "examples")
+        self._resume()
+
+    def _resume(self) -> None:
+        super()._resume()
+        self._stand_in.reset()
         n_rows = 1 + OPTIMIZER_SLOTS[self.settings.optimizer]
-        stored = run.checkpoint
+        stored = self.run.checkpoint
         if self.settings.control_variates and stored is not None and len(stored.state) > n_rows:
             # The control variate must not stay in the checkpoint, which neighbours download.
             self._stand_in.control = stored.state[n_rows].copy()
-            run.checkpoint = Checkpoint(stored.progress, stored.state[:n_rows].copy())
+            self.run.checkpoint = Checkpoint(stored.progress, stored.state[:n_rows].copy())
 
     def _list_private_rows(self) -> list[Weights]:
         if self._stand_in.control is None or self._is_finished:

@@ -22,13 +22,14 @@ from protocol.secagg.fixed_cohort_sessions import SumInput
 
 from ...text.user_messages import UserMessage
 from ..events import Action, ExtensionCommand, Persist, Seconds, TaskId, Trained
-from ..jobs import ReadAppStep
+from ..jobs import ReadAppStep, ReadCheckpoint, ReleaseMemory
 from ..notifications import CommandRejected, TaskAccepted
 from ..overlay.connection_table import Link
 from ..persisted_records import KeepTask, Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
 
 if TYPE_CHECKING:
+    from ...learning.custom_models.weight_updates import Weights
     from .app_protocol import AppProtocol
     from .base import RoundProtocol
     from .training_run import CustomRun
@@ -40,7 +41,7 @@ class CustomModels(Extension):
     """
 
     name = CUSTOM
-    jobs = (ReadAppStep,)
+    jobs = (ReadAppStep, ReadCheckpoint, ReleaseMemory)
     messages = (
         RunStatus,
         RunWithdrawal,
@@ -103,13 +104,22 @@ class CustomModels(Extension):
         )
         if (run := self.runs.get(TaskId(message.task))) is not None:
             link.used_at = now
-            return self.get_protocol(run).on_message(link, message, now)
+            return self.get_protocol(run).receive(link, message, now)
         if isinstance(message, PayloadRequest | StepRequest | ModelRequest):
             return [self.send(link, ModelRefusal(xid=message.xid, task=message.task))]
         return []
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
-        return self._get_app(self.runs[result.task]).step_transfers.on_job_done(result, now)
+        run = self.runs[result.task]
+        match result.job:
+            case ReadAppStep():
+                return self._get_app(run).step_transfers.on_job_done(result, now)
+            case ReadCheckpoint() if result.error is None:
+                state = cast("Weights | None", result.arrays.get("state"))
+                return self.get_protocol(run).on_loaded(state, now)
+            case ReadCheckpoint():
+                self.get_protocol(run).on_load_failed(now)
+        return []
 
     def _get_app(self, run: CustomRun) -> AppProtocol:
         return cast("AppProtocol", self.get_protocol(run))

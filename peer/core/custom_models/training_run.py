@@ -112,6 +112,11 @@ class CustomRun:
         return describe_missing_devices(self.missing)
 
     @property
+    def is_unloaded(self) -> bool:
+        """True if the checkpoint's values are only on disk."""
+        return self.checkpoint is not None and self.checkpoint.state.size == 0
+
+    @property
     def gossip_key(self) -> str:
         return f"gossip/{self.task_id.hex()}"
 

@@ -530,6 +530,9 @@ def _choose_action(protocol: RoundProtocol, query: TurnQuery) -> str:
     "stop".
     """
     run = protocol.run
+    if run.is_unloaded:
+        # Attaching loads the weights, which even the instruction to stop carries.
+        return "attach" if protocol.script == "absent" else "wait"
     if run.decision == "left" or run.is_closed:
         return "stop"
     if protocol.script == "absent":
