@@ -26,7 +26,16 @@ def build_service_plan(home: Path, *, is_system: bool) -> ServicePlan:
     always system-wide.
     """
     updates = Installation(home).path
-    peer = ServiceTarget(home, _find_owner(home), updates=updates if updates.is_dir() else None)
+    owner = _find_owner(home)
+    # A service gets none of the shell's variables, so it uses the default folder. The path stays
+    # relative if the account has no home directory.
+    cache = Path(os.path.expanduser(f"~{owner}/.cache/huggingface"))
+    peer = ServiceTarget(
+        home,
+        owner,
+        updates=updates if updates.is_dir() else None,
+        model_cache=cache if cache.is_absolute() else None,
+    )
     if sys.platform == "win32":
         return windows.build_system_plan(peer)
     if sys.platform == "darwin":

@@ -42,6 +42,8 @@ class ServiceTarget:
     python: str = sys.executable
     updates: Path | None = None
     """The installation folder, which must be writable once the owner has opted in to updates."""
+    model_cache: Path | None = None
+    """The account's Hugging Face folder, into which the page downloads encoders."""
 
     def build_command(self, *args: str, module: str = "chinwag") -> Argv:
         """Build the command line that runs a chinwag subcommand for this peer, or passes it to

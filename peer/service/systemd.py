@@ -46,6 +46,8 @@ NoNewPrivileges=yes
 WantedBy={{target}}
 """
 
+# MemoryDenyWriteExecute is omitted, because decoding sounds and some PyTorch operations generate
+# machine code.
 SANDBOX_TEMPLATE: Final = """\
 
 # It reads the rows where they lie, and writes to its own folder only.
@@ -68,12 +70,21 @@ RestrictNamespaces=yes
 RestrictRealtime=yes
 RestrictSUIDSGID=yes
 LockPersonality=yes
-MemoryDenyWriteExecute=yes
 SystemCallArchitectures=native
 SystemCallFilter=@system-service
 SystemCallFilter=~@privileged
 SystemCallErrorNumber=EPERM
 """
+
+ENCODER_CACHE_TEMPLATE: Final = """\
+# Encoders are downloaded to the owner's Hugging Face cache. Only a folder that exists can be made
+# writable, so it is first created outside the sandbox, as the owner.
+ExecStartPre=-+{create}
+ReadWritePaths={folders}
+"""
+
+ENCODER_CACHE_FOLDERS: Final = ("hub", "xet")
+"""The folders to which a download writes. The owner's access token beside them stays read-only."""
 
 RUNTIME_DIR: Final = Path("/run/systemd/system")
 """Directory that exists while systemd is running (sd_booted(3))."""
@@ -99,6 +110,13 @@ def build_system_plan(peer: ServiceTarget) -> ServicePlan:
     limits = SANDBOX_TEMPLATE.format(
         home=" ".join(quote_value(str(path)) for path in (peer.home, peer.updates) if path)
     )
+    if peer.model_cache is not None:
+        folders = [str(peer.model_cache / name) for name in ENCODER_CACHE_FOLDERS]
+        limits += ENCODER_CACHE_TEMPLATE.format(
+            create=_format_command(("runuser", "-u", peer.account, "--", "mkdir", "-p", *folders)),
+            # The minus sign lets the service start without the folder.
+            folders=" ".join(quote_value(f"-{folder}") for folder in folders),
+        )
     text = _render_unit(
         peer,
         "multi-user.target",

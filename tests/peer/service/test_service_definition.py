@@ -15,6 +15,7 @@ from xml.etree import ElementTree
 import pytest
 
 from peer.service import install, launchd, launchd_job, systemd, windows
+from peer.service.install import build_service_plan
 from peer.service.service_definition import ServicePlan, ServiceTarget
 
 PEER = ServiceTarget(Path("/home/ada/.local/share/chinwag"), "ada", "/opt/chinwag/bin/python")
@@ -66,6 +67,16 @@ def test_system_unit_runs_as_owner_and_writes_only_to_home() -> None:
     assert plan.linger_command == ()
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="systemd runs only on Linux")
+def test_system_unit_allows_decoding_sounds_and_downloading_encoders(tmp_path: Path) -> None:
+    owner = tmp_path.owner()
+    cache = Path(f"~{owner}/.cache/huggingface").expanduser()
+    lines = build_service_plan(tmp_path, is_system=True).text.splitlines()
+    assert f"ExecStartPre=-+runuser -u {owner} -- mkdir -p {cache}/hub {cache}/xet" in lines
+    assert f"ReadWritePaths=-{cache}/hub -{cache}/xet" in lines
+    assert not any(line.startswith("MemoryDenyWriteExecute") for line in lines)
+
+
 @pytest.mark.parametrize(
     ("word", "text"),
     [
@@ -98,7 +109,8 @@ def analyze_unit(plan: ServicePlan, folder: Path, *args: str) -> str:
 def test_units_pass_systemd_analyze(tmp_path: Path) -> None:
     python = tmp_path / "100% $HOME"  # Verification fails unless the executable exists.
     python.symlink_to(sys.executable)
-    peer = ServiceTarget(tmp_path / 'a "home" of 100%, $HOME', "daemon", str(python))
+    home = tmp_path / 'a "home" of 100%, $HOME'
+    peer = ServiceTarget(home, "daemon", str(python), model_cache=home / "cache")
     assert analyze_unit(systemd.build_user_plan(peer), tmp_path, "--user", "verify") == ""
     assert analyze_unit(systemd.build_system_plan(peer), tmp_path, "verify") == ""
     output = analyze_unit(systemd.build_system_plan(peer), tmp_path, "--offline=true", "security")
