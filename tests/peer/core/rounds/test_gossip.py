@@ -78,6 +78,17 @@ def test_idle_backoff_resets_on_change() -> None:
     assert calm.due <= 5.0 + 1.0 * 0.2
 
 
+def test_agreement_before_a_change_does_not_count_towards_convergence() -> None:
+    schedule = rounds()
+    first, second, third = (PeerId(bytes([number]) * 32) for number in range(3))
+    for partner, is_still in [(first, True), (second, True), (third, False)]:
+        schedule.meets(partner, 3)
+        schedule.committed(0.01, is_still, 0.0)
+    for _ in range(CONVERGED_AFTER):
+        schedule.committed(0.01, True, 0.0)
+    assert not schedule.is_settled
+
+
 def test_failed_exchanges_retry_with_backoff() -> None:
     failing = rounds(60.0)
     waits = []
