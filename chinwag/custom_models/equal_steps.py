@@ -7,10 +7,12 @@ same number of steps on every device avoids both.
 
 from __future__ import annotations
 
+import copy
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Sized
+from contextlib import suppress
 from statistics import fmean
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar, cast
 
 from peer.client.model_adapters import ModelError
 
@@ -30,6 +32,12 @@ UNEQUAL_EPOCHS_WARNING: Final = (
     "every device, as in `for batch in round.batches(loader, 200)`"
 )
 
+REPEATED_BATCHES_WARNING: Final = (
+    "round.batches did not reach the end of a loader, which was replaced, left out of a round or "
+    "restarted elsewhere; unless it shuffles, training repeats its first batches, so create it once "
+    "before the loop and pass that object in every round"
+)
+
 
 class BatchCycle(Generic[Batch]):
     """An endless iterator over a loader, which it starts again at the end of each pass.
@@ -39,15 +47,38 @@ class BatchCycle(Generic[Batch]):
 
     def __init__(self, loader: Iterable[Batch]) -> None:
         self.loader = loader
+        self._source = _separate_workers(loader)
         self._batches: Iterator[Batch] = iter(())
+        self._n_passes = 0
+        self._position = 0
+        self._longest_pass = 0
+
+    def has_missed_batches(self, *, is_dropped: bool) -> bool:
+        """Return True if a pass has been given up, and none has yet covered the whole loader.
+
+        `is_dropped` means that the current pass will not be continued.
+        """
+        if not is_dropped and self._n_passes < 2:
+            return False
+        with suppress(TypeError):  # Not every loader has a length.
+            return self._longest_pass < len(cast(Sized, self.loader))
+        return self._n_passes < 2
 
     def __iter__(self) -> Iterator[Batch]:
         return self
 
     def __next__(self) -> Batch:
+        batch = self._take_batch()
+        self._position += 1
+        self._longest_pass = max(self._longest_pass, self._position)
+        return batch
+
+    def _take_batch(self) -> Batch:
         for batch in self._batches:
             return batch
-        self._batches = iter(self.loader)
+        self._batches = iter(self._source)
+        self._n_passes += 1
+        self._position = 0
         for batch in self._batches:
             return batch
         if self._batches is self.loader:
@@ -59,6 +90,32 @@ class BatchCycle(Generic[Batch]):
             "The loader yields no batch. Check that it has data that can be read repeatedly, and "
             "that drop_last does not discard its only batch."
         )
+
+
+def _separate_workers(loader: Iterable[Batch]) -> Iterable[Batch]:
+    """Return a loader whose passes no other loop over `loader` can disturb.
+
+    A PyTorch loader with persistent workers has a single iterator, which every loop resets. A copy
+    shares the dataset and the sampler, and starts its own workers.
+    """
+    if not getattr(loader, "__dict__", {}).get("persistent_workers"):
+        return loader
+    separate = copy.copy(loader)
+    vars(separate)["_iterator"] = None
+    return separate
+
+
+def is_progress_bar(loader: object) -> bool:
+    """Return True if `loader` is a tqdm progress bar around an iterable."""
+    package = type(loader).__module__.partition(".")[0]
+    return package == "tqdm" and getattr(loader, "iterable", None) is not None
+
+
+def advance_progress_bar(bar: Any, batches: Iterator[Batch]) -> Iterator[Batch]:
+    """Yield `batches`, and count each one on the tqdm progress bar `bar`."""
+    for batch in batches:
+        yield batch
+        bar.update()
 
 
 def compute_size_ratio(own_examples: int, all_examples: int, n_devices: int) -> float:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from itertools import islice
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
@@ -38,11 +38,14 @@ from protocol.custom_models.task_definition import CustomTask, compute_min_quoru
 from protocol.wire import WireError
 
 from .equal_steps import (
+    REPEATED_BATCHES_WARNING,
     UNEQUAL_EPOCHS_WARNING,
     Batch,
     BatchCycle,
+    advance_progress_bar,
     compute_size_ratio,
     follows_sizes,
+    is_progress_bar,
     is_very_unequal,
 )
 from .run_results import RoundReport
@@ -189,12 +192,18 @@ class Round:
         epoch of the largest, and still submit the size of the whole dataset as `examples`. A small
         device then passes its data several times per round, which a DP-SGD accountant must count.
 
+        A loader is recognized by its identity, also inside `tqdm`, so pass the same object in every
+        round. A new one starts at its first batch, and a warning follows if batches were missed.
+
         Raises ValueError if `steps` is no positive integer, or the loader is empty or exhausted.
         """
         if not hasattr(steps, "__index__") or steps < 1:
             raise ModelError(f"steps must be a positive number of batches, not {steps!r}.")
         if not isinstance(loader, Iterable) and not hasattr(loader, "__getitem__"):
             raise ModelError(f"Batches come from a loader or an iterable, not from {loader!r}.")
+        if is_progress_bar(loader):
+            batches = self.batches(cast(Any, loader).iterable, steps)
+            return advance_progress_bar(loader, batches)
         # Each cycle refers to its loader, so no other object can have that id.
         key = id(loader)
         if key not in self.cycles:
@@ -616,13 +625,20 @@ class TrainingRun:
         if self._n_turns > 2 and self._n_turns.bit_count() == 1:
             self._check_pace(turn)
         yield current
-        self.cycles = current.cycles or self.cycles
+        self._keep_cycles(current.cycles or self.cycles)
         if current.state == "open":
             raise ModelError(
                 f"Round {current.number} ended without a call to round.submit(examples=...)."
             )
         if current.state == "refused":
             self._version = ""
+
+    def _keep_cycles(self, cycles: dict[int, BatchCycle[Any]]) -> None:
+        """Replace the loaders to continue, and warn if one of the earlier ones missed batches."""
+        for key, cycle in self.cycles.items():
+            if cycle.has_missed_batches(is_dropped=key not in cycles):
+                self._reporter.warn(REPEATED_BATCHES_WARNING)
+        self.cycles = cycles
 
     def _check_pace(self, turn: Instruction) -> None:
         """Warn if the script seems to train whole epochs on very unequal devices.

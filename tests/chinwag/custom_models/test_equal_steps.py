@@ -1,5 +1,6 @@
 """Tests of `round.batches`, and of the warning about whole epochs on unequal devices."""
 
+import io
 import itertools
 import weakref
 from types import SimpleNamespace
@@ -8,7 +9,7 @@ import numpy as np
 import pytest
 
 from benchmarks.custom.gossip_trials import TRIALS
-from chinwag.custom_models.equal_steps import compute_size_ratio, follows_sizes
+from chinwag.custom_models.equal_steps import BatchCycle, compute_size_ratio, follows_sizes
 from chinwag.custom_models.training_loop import Round
 from peer.client.model_adapters import ModelError
 from peer.local_api.script_instructions import Instruction
@@ -53,6 +54,63 @@ def test_no_batch_is_kept_or_read_ahead():
     current = Round(SimpleNamespace(cycles={}), Instruction())
     assert sum(1 for _ in current.batches(Loader(), 7)) == len(references) == 7
     assert sum(reference() is not None for reference in references) <= 1
+
+
+def test_new_progress_bar_continues_its_loader_and_counts_the_batches():
+    tqdm = pytest.importorskip("tqdm").tqdm
+    loader = [0, 1, 2, 3, 4]
+    run = SimpleNamespace(cycles={})
+    for expected in ([0, 1], [2, 3], [4, 0]):
+        current = Round(run, Instruction())
+        bar = tqdm(loader, file=io.StringIO())
+        assert list(current.batches(bar, 2)) == expected
+        assert bar.n == 2
+        run.cycles = current.cycles
+
+
+class SharedIteratorLoader:
+    """A loader with one iterator that every loop resets, as PyTorch's with persistent workers."""
+
+    def __init__(self, *, persistent_workers):
+        self.persistent_workers = persistent_workers
+        self._iterator = None
+
+    def __len__(self):
+        return 5
+
+    def __iter__(self):
+        if self._iterator is None:
+            self._iterator = io.StringIO("0\n1\n2\n3\n4\n")
+        self._iterator.seek(0)
+        return map(int, self._iterator)
+
+
+@pytest.mark.parametrize("is_recognized", [True, False])
+def test_evaluated_loader_with_one_iterator_is_continued_or_reported(is_recognized):
+    loader = SharedIteratorLoader(persistent_workers=is_recognized)
+    cycle = BatchCycle(loader)
+    taken = []
+    for _ in range(2):
+        assert len(list(loader)) == 5
+        taken += itertools.islice(cycle, 2)
+    assert taken == ([0, 1, 2, 3] if is_recognized else [0, 1, 0, 1])
+    assert cycle.has_missed_batches(is_dropped=False) != is_recognized
+
+
+@pytest.mark.parametrize(
+    ("loader", "steps", "has_missed"),
+    [
+        ([0, 1, 2], 2, True),
+        ([0, 1, 2], 3, False),
+        ([0, 1, 2], 4, False),
+        (itertools.count(), 9, True),
+    ],
+)
+def test_dropped_loader_has_missed_batches_unless_a_pass_was_complete(loader, steps, has_missed):
+    cycle = BatchCycle(loader)
+    list(itertools.islice(cycle, steps))
+    assert not cycle.has_missed_batches(is_dropped=False)
+    assert cycle.has_missed_batches(is_dropped=True) == has_missed
 
 
 def test_two_loaders_keep_their_own_places():

@@ -6,13 +6,14 @@ import time
 
 import numpy as np
 import pytest
-import safetensors
+import safetensors.numpy
 from sklearn.cluster import MiniBatchKMeans
 
 import chinwag
-from chinwag.custom_models.equal_steps import UNEQUAL_EPOCHS_WARNING
+from chinwag.custom_models.equal_steps import REPEATED_BATCHES_WARNING, UNEQUAL_EPOCHS_WARNING
 from chinwag.custom_models.local_test_network import start_local_peers
 from chinwag.custom_models.training_loop import NOT_FINITE_ADVICE, SKIPPED_ROUNDS_WARNING
+from peer.cli import main
 from peer.client.frozen_checksums import encode_buffer_checksums
 from peer.client.model_adapters import ModelAdapter, ModelError
 from peer.core.custom_models.training_run import describe_missing_devices
@@ -117,6 +118,36 @@ def test_whole_epochs_on_unequal_devices_are_warned_of_once(peers, capsys, proto
     train_together(peers, f"{protocol} {uses_batches}", models, train, 3, protocol=protocol)
     n_warned = capsys.readouterr().err.count(UNEQUAL_EPOCHS_WARNING)
     assert n_warned in ((0,) if uses_batches else (1, 2, 3))
+
+
+@pytest.mark.slow
+def test_loader_that_is_built_in_each_round_is_warned_of_once(peers, capsys):
+    kept = [1, 2, 3]
+
+    def train(index, model, current):
+        model["w"] += sum(current.batches(kept.copy() if index == 0 else kept, 2))
+        current.submit(examples=5)
+
+    train_together(peers, "new loaders", [make_model() for _ in peers], train, 3)
+    assert capsys.readouterr().err.count(REPEATED_BATCHES_WARNING) == 1
+
+
+@pytest.mark.slow
+def test_export_and_best_model_are_current_between_checkpoints(peers, tmp_path):
+    path = tmp_path / "model.safetensors"
+    exported = []
+
+    def train(index, model, current):
+        if index == 0 and current.number == 4:
+            main(["--home", str(peers[0].home), "model", "export", "current", "-o", str(path)])
+            exported.append(safetensors.numpy.load_file(path)["w"][0])
+        if index == 1 and current.number == 4:
+            exported.append(current._run.load_best() + 1)
+        model["w"] += 1
+        current.submit(examples=5, metrics={"loss": -current.number})
+
+    train_together(peers, "current", [make_model() for _ in peers], train, 4, monitor="loss")
+    assert exported == pytest.approx([3, 3], abs=0.01)
 
 
 @pytest.mark.slow
