@@ -40,6 +40,17 @@ STOP_REASONS: Final = {
 CONTROL_VARIATE_COPIES: Final = {"synchronous": 1.5, "gossip": 3}
 """The further copies of a model that control variates need while no device is absent."""
 
+SCRIPT_COPIES: Final = 2.5
+"""The copies of a model that `participate` adds to a script: the shared weights, their change and
+its 16-bit words.
+"""
+
+TRANSFER_COPIES: Final = 7
+MAX_TRANSFER_BYTES: Final = 30_000_000
+"""The memory of the chunks in transit, as measured. It grows with a model only up to the size of
+the transfer windows.
+"""
+
 REMOVAL: Final = "What the others' model has already learned from this device stays in it."
 
 
@@ -302,7 +313,10 @@ def _describe_stop(task: CustomTask, progress: Progress) -> str:
 
 
 def estimate_memory(task: CustomTask) -> int:
-    """Return the bytes that the daemon needs for the task's tensors during a round."""
+    """Return the bytes that taking part adds to the daemon and the script during a round.
+
+    The script's own model, data and optimizer are not included, nor is a Flower app's process.
+    """
     if task.app is not None:
         return 4 * task.size * (3 if task.is_masked else 2 * (task.training.min_devices + 1))
     copies = {
@@ -311,10 +325,14 @@ def estimate_memory(task: CustomTask) -> int:
         "robust": MAX_ROBUST_PARTNERS + 3,
     }
     settings = task.training
-    n_copies: float = copies[task.protocol]
+    n_copies: float = copies[task.protocol] + SCRIPT_COPIES
     if settings.control_variates:
         n_copies += CONTROL_VARIATE_COPIES[task.protocol]
-    return round(task.size * (4 * n_copies + settings.update_bits // 8))
+    if settings.monitor is not None:
+        # The best model waits in memory for the next checkpoint.
+        n_copies += 1
+    transfer_bytes = min(TRANSFER_COPIES * 4 * task.size, MAX_TRANSFER_BYTES)
+    return round(task.size * (4 * n_copies + settings.update_bits // 8)) + transfer_bytes
 
 
 def describe_terms(task: CustomTask) -> dict[str, str]:
@@ -353,7 +371,7 @@ def describe_terms(task: CustomTask) -> dict[str, str]:
     return {
         "model": f"{task.size:,} values (limit: {MAX_PARAMETERS:,}), trained by a script that you run yourself",
         "protocol": ", ".join(protocol),
-        "costs": f"about {format_bytes(estimate_memory(task))} of memory, and {format_bytes(traffic)} sent per round",
+        "costs": f"about {format_bytes(estimate_memory(task))} of memory beyond your own training, and {format_bytes(traffic)} sent per round",
         "requires": f"{settings.min_devices} devices to start, and {task.quorum} in each round",
         "examples": f"at least {task.thresholds.min_rows:,} on a device",
         "deadline": f"{settings.deadline:g} s for a slow device",
