@@ -15,7 +15,7 @@ from typing import Final
 import numpy as np
 
 from protocol.custom_models.messages import Progress
-from protocol.wire import decode
+from protocol.wire import WireError, decode
 
 from ..core.custom_models.checkpoints import Checkpoint, StoreCheckpoint
 from .app_steps import FOLDER, load_last_step
@@ -61,11 +61,12 @@ def read_checkpoint(
             found = zlib.crc32(state.data, zlib.crc32(progress, rows))
             while piece := file.read(READ_BYTES):
                 found = zlib.crc32(piece, found)
-    except (FileNotFoundError, struct.error):
+        if not rows or len(progress) != size or found != checksum:
+            return None
+        # The checksum does not cover the size of the progress, so decoding can still fail.
+        return Checkpoint(decode(Progress, progress), state.reshape(rows, -1))
+    except (FileNotFoundError, struct.error, WireError):
         return None
-    if not rows or len(progress) != size or found != checksum:
-        return None
-    return Checkpoint(decode(Progress, progress), state.reshape(rows, -1))
 
 
 def load_checkpoints(home: Path, tasks: Collection[bytes]) -> dict[bytes, Checkpoint]:
