@@ -79,6 +79,12 @@ class ContributorTable:
         others = [entry.heard_in for peer, entry in self._entries.items() if peer != self._me]
         return round - max(others, default=0)
 
+    def count_forgotten_updates(self, contributors: Iterable[GossipContributor]) -> int:
+        """Return the number of this device's updates that only another device's table knows of."""
+        theirs = max((each.updates for each in contributors if each.peer == self._me), default=0)
+        own = self._entries.get(self._me)
+        return theirs - (own.contributor.updates if own else 0)
+
     def record_update(
         self, examples: int, took_ms: int, factor: float, round: int, now: float
     ) -> None:

@@ -12,6 +12,9 @@ The others' control variates stand in for a device that is switched off, and the
 keeps them from following that estimate too far. `delay_compensation.py` corrects an update for the
 exchanges that took place while it was computed.
 
+A crash returns a device to its last checkpoint, while its partners keep their side of the later
+exchanges. The sum of n h is then no longer zero, so all control variates start again.
+
 Running statistics have no control variate. They only move between values that devices measured, so
 a variance stays positive.
 """
@@ -36,7 +39,7 @@ from protocol.wire import Many, Nested, Structure, optional, wire
 
 from ...learning.custom_models.weight_codec import SMALL_TENSOR_SIZE, WeightCodec
 from ...learning.custom_models.weight_updates import Layout, Update, Weights
-from .contributor_table import ContributorTable
+from .contributor_table import SILENT_ROUNDS, ContributorTable
 from .delay_compensation import DelayCompensation
 from .metric_averages import read_metrics
 from .weight_anchor import WeightAnchor, sum_squares
@@ -131,6 +134,8 @@ class Replica:
         self._exchanges = CORRECTED_EXCHANGES
         self._age = RELAY_AGE
         self._resets = 0
+        self._reset_after_round = math.inf
+        """The round after which the control variates must start again, because of a crash."""
         self._anchor = WeightAnchor(layout)
         self._delay = DelayCompensation(layout)
 
@@ -200,6 +205,9 @@ class Replica:
         pull = self._anchor.compute_pull(self.weights, change, self.control)
         if pull is not None:
             self.weights += pull
+        # A reset would also discard the stand-in for an absent device, which matters more.
+        if round > self._reset_after_round and n_present == len(self.table.list_members()):
+            self._reset_controls()
 
     def apply_exchange(
         self,
@@ -235,6 +243,9 @@ class Replica:
         self._age = min(max(age, 1), RELAY_AGE)
         self.round = max(self.round, other.round)
         self._exchanges = min(self._exchanges + 1, MAX_COUNTER)
+        if self.table.count_forgotten_updates(other.contributors) > STALE_ROUNDS:
+            # It takes some rounds to learn which devices are absent.
+            self._reset_after_round = self.round + SILENT_ROUNDS + 1
         self.table.merge(other.contributors, self.round, now)
         self.table.mix(own.contributors, other.contributors, fraction, gain)
 
@@ -245,6 +256,10 @@ class Replica:
         The others do so when an exchange shows them the higher count.
         """
         self.table.mark_left(contributor.peer)
+        self._reset_controls()
+
+    def _reset_controls(self) -> None:
+        self._reset_after_round = math.inf
         self._resets = min(self._resets + 1, MAX_COUNTER)
         self._scale_control(0.0)
 
