@@ -189,7 +189,8 @@ class Experiment(CustomSimulation):
     def _measure(self, host: SimulatedHost) -> tuple[float | None, Array | None]:
         checkpoint = host.disk.checkpoints.get((self.task_id, "latest"))
         if host.node is not None and self.task_id in host.node.extensions.get(CustomModels).runs:
-            checkpoint = self.get_protocol(host).run.checkpoint
+            run = self.get_protocol(host).run
+            checkpoint = checkpoint if run.is_unloaded else run.checkpoint
         if checkpoint is None or host.number in self._diverged:
             return None, None
         weights = checkpoint.state[0]

@@ -97,14 +97,14 @@ class FaultInjector:
         self._schedule_recovery(fault, reboot)
 
     def _restart(self, host: SimulatedHost, fault: Fault) -> None:
-        host.power_off(is_silent=False, is_durable=True)
+        host.stop()
         at = fault.at if fault.until is None else fault.until
         self._schedule_recovery(
             Fault(fault.at, fault.kind, fault.peers, at), lambda: self._simulation.start(host)
         )
 
     def _stop(self, host: SimulatedHost, fault: Fault) -> None:
-        host.power_off(is_silent=False, is_durable=True)
+        host.stop()
         host.is_silent = True
         self._schedule_recovery(fault, lambda: self._simulation.start(host))
 

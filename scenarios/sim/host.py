@@ -26,6 +26,7 @@ from peer.core.jobs import (
 from peer.core.node import Node, NodeConfig
 from peer.core.persisted_records import Apply, KeepLeaf, Prepare, Settle
 from peer.daemon.core_event_loop import MonotonicWallClock
+from protocol.custom_models.messages import CUSTOM
 from protocol.forwarding.messages import StreamMessage
 from protocol.membership.identity import Identity, MemberCertificate, PeerId
 from protocol.tensors import Arrays
@@ -144,6 +145,16 @@ class SimulatedHost:
         self.node = Node(self.identity, self.config, self.disk.saved(), random)
         self.context.network.reset_stale_links(self.number)
         self.feed(ev.AddressesChanged((self.address,)))
+
+    def stop(self) -> None:
+        """Stop the daemon cleanly, which saves the latest round of each custom model."""
+        node = self.node
+        self.power_off(is_silent=False, is_durable=True)
+        if node is None or not self.disk.checkpoints:
+            return
+        for action in node.handle(ev.ExtensionCommand(CUSTOM, "stop", {}), self.now()):
+            if isinstance(action, ev.Persist):
+                self._commit(action.records)
 
     def power_off(self, *, is_silent: bool, is_durable: bool = False) -> None:
         """Shut down the simulated device and discard its in-memory state.

@@ -577,6 +577,7 @@ class RoundProtocol(ABC):
 
         `state` is None if the file is lost. The model is then fetched from a neighbour.
         """
+        self.run.notice = None
         self._load_at = now
         self._unload_at = now + UNLOAD_AFTER_S
         self.due = now

@@ -144,6 +144,13 @@ def test_clean_stop_saves_the_last_round(protocol):
     assert get_checkpoint(run, 0).progress.round == len(list_times(run, 0, "round.completed")) > 5
 
 
+def test_simulated_stop_is_a_clean_stop():
+    run = simulate(
+        make_scripts([1, 2, 3]), rounds=100, faults=[Fault(1.15, "stop", (0,))], seconds=1.2
+    )
+    assert get_checkpoint(run, 0).progress.round == len(list_times(run, 0, "round.completed")) > 5
+
+
 @pytest.mark.parametrize("rounds", [3, 100])
 def test_erasing_after_leaving_deletes_the_gossip_record(rounds):
     run = build(make_scripts([1, 2, 3]), protocol="gossip", rounds=rounds, seconds=2.5)
