@@ -7,6 +7,7 @@ and the scripts import, so that an earlier release can be measured in the same w
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -19,8 +20,6 @@ from typing import Any, Final
 
 from scenarios.lan import Host, Lan
 from scenarios.testbed.devices import Device, provision_network, until
-
-from ..processes import read_rss_mib
 
 N_DEVICES: Final = 3
 ROUND_S: Final = 5.0
@@ -109,13 +108,18 @@ def measure_daily_writes(tree: Path) -> DailyWrites:
 
 
 def measure_resting_memory_mb(tree: Path) -> float:
-    """Return a daemon's resident megabytes after three finished masked tasks of 44 MB."""
+    """Return a daemon's megabytes after three finished masked tasks of 44 MB.
+
+    The figure is the resident memory that the system cannot reclaim, so it omits program files.
+    """
     with _start_network(tree) as devices:
         for name in ("first", "second", "third"):
             arguments = [name, "synchronous", str(LARGE_MODEL_VALUES), "2", "0"]
             _wait_for_scripts(_start_scripts(devices, arguments))
         time.sleep(REST_S)
-        return read_rss_mib(devices[0].pid) * 2**20 / 1e6
+        status = Path(f"/proc/{devices[0].pid}/status").read_text()
+    sizes_kib = re.findall(r"Rss(?:Anon|Shmem):\s+(\d+)", status)
+    return sum(map(int, sizes_kib)) * 1024 / 1e6
 
 
 def _measure_day(tree: Path, devices: Sequence[Device], protocol: str) -> DayOfWrites:
@@ -125,26 +129,20 @@ def _measure_day(tree: Path, devices: Sequence[Device], protocol: str) -> DayOfW
     rounds = WARM_UP_ROUNDS + MEASURED_ROUNDS + 2
     arguments = [protocol, protocol, str(SMALL_MODEL_VALUES), str(rounds), str(ROUND_S)]
     scripts = _start_scripts(devices, arguments)
-    _wait_for_round(scripts[0], WARM_UP_ROUNDS + 1)
-    [path] = set(device.home.glob("checkpoints/*.latest")) - earlier_files
-
+    _wait_for_rounds(scripts[0], WARM_UP_ROUNDS + 1)
     first_bytes = _read_written_bytes(device.pid)
-    versions = {path.stat().st_mtime_ns}
-    started_at = time.monotonic()
-    while time.monotonic() < started_at + MEASURED_ROUNDS * ROUND_S:
-        time.sleep(MIN_PAUSE_S)
-        versions.add(path.stat().st_mtime_ns)
+    _wait_for_rounds(scripts[0], MEASURED_ROUNDS)
     written_bytes = _read_written_bytes(device.pid) - first_bytes
-    status = path.stat()
-    versions.add(status.st_mtime_ns)
-    windows_per_day = DAY_S / (time.monotonic() - started_at)
+    [path] = set(device.home.glob("checkpoints/*.latest")) - earlier_files
+    size_bytes = path.stat().st_size
     _wait_for_scripts(scripts)
 
-    saves = len(versions) - 1
-    other_bytes = written_bytes - saves * status.st_size
-    assert 0 < other_bytes < status.st_size, "a checkpoint overlapped an end of the measurement"
-    daily_saves = _count_scheduled_saves(tree, status.st_size) or saves * windows_per_day
-    return DayOfWrites(daily_saves * status.st_size / 1e9, other_bytes * windows_per_day / 1e9)
+    # All other writes together are far smaller than one checkpoint.
+    saves, other_bytes = divmod(written_bytes, size_bytes)
+    assert other_bytes < size_bytes / 4, "a checkpoint overlapped an end of the measurement"
+    factor = DAY_S / ROUND_S / MEASURED_ROUNDS
+    daily_saves = _count_scheduled_saves(tree, size_bytes) or saves * factor
+    return DayOfWrites(daily_saves * size_bytes / 1e9, other_bytes * factor / 1e9)
 
 
 def _count_scheduled_saves(tree: Path, size_bytes: int) -> int | None:
@@ -217,10 +215,11 @@ def _accept_task(device: Device, name: str) -> None:
     )
 
 
-def _wait_for_round(script: subprocess.Popen[str], number: int) -> None:
+def _wait_for_rounds(script: subprocess.Popen[str], count: int) -> None:
+    """Wait until a script has started `count` more rounds."""
     assert script.stdout is not None
-    while int(script.stdout.readline()) < number:
-        pass
+    for _ in range(count):
+        assert script.stdout.readline(), "a training script has ended early"
 
 
 def _wait_for_scripts(scripts: Sequence[subprocess.Popen[str]]) -> None:
