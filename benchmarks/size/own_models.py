@@ -192,7 +192,6 @@ def _start_network(tree: Path) -> Iterator[list[Device]]:
         provision_network(devices)
         for device in devices:
             device.start()
-        for device in devices:
             device.wait_until_up()
         yield devices
 
