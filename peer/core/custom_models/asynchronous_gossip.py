@@ -69,12 +69,6 @@ class AsynchronousGossip(RoundProtocol):
         self._resume()
         self._trained_round = self._round
 
-    def _resume(self) -> None:
-        self._models = GossipCheckpoints(self.run, self.channel, self.layout)
-        self._scoring = None
-        if self.run.checkpoint is not None:
-            self.run.checkpoint = self._models.restore(self.run.checkpoint)
-
     def _reset(self) -> None:
         self._models = GossipCheckpoints(self.run, self.channel, self.layout)
         self._trained_round = 0
@@ -90,6 +84,12 @@ class AsynchronousGossip(RoundProtocol):
         self._present: set[bytes] = set()
         self._seen_training: set[PeerId] = set()
         """The participants that have announced a round while they trained."""
+
+    def _resume(self) -> None:
+        self._models = GossipCheckpoints(self.run, self.channel, self.layout)
+        self._scoring = None
+        if self.run.checkpoint is not None:
+            self.run.checkpoint = self._models.restore(self.run.checkpoint)
 
     def _begin(self, initial: Checkpoint) -> None:
         self._reset()
