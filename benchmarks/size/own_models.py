@@ -140,6 +140,8 @@ def _measure_day(tree: Path, devices: Sequence[Device], protocol: str) -> DayOfW
     # All other writes together are far smaller than one checkpoint.
     saves, other_bytes = divmod(written_bytes, size_bytes)
     assert other_bytes < size_bytes / 4, "a checkpoint overlapped an end of the measurement"
+    # No release saves more than once in 5 s, but a busy computer makes the rounds longer.
+    saves = min(saves, MEASURED_ROUNDS)
     factor = DAY_S / ROUND_S / MEASURED_ROUNDS
     daily_saves = _count_scheduled_saves(tree, size_bytes) or saves * factor
     return DayOfWrites(daily_saves * size_bytes / 1e9, other_bytes * factor / 1e9)
