@@ -11,16 +11,25 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from random import Random
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from peer.core import events as ev
 from peer.core.events import Action, Address, Notify, Seconds, TaskId
-from peer.core.jobs import ComputeStatistics, LoadRows, UpdateWeights
+from peer.core.jobs import (
+    ComputeStatistics,
+    JobDone,
+    LoadRows,
+    ReadCheckpoint,
+    ReleaseMemory,
+    UpdateWeights,
+)
 from peer.core.node import Node, NodeConfig
 from peer.core.persisted_records import Apply, KeepLeaf, Prepare, Settle
 from peer.daemon.core_event_loop import MonotonicWallClock
+from protocol.custom_models.messages import CUSTOM
 from protocol.forwarding.messages import StreamMessage
 from protocol.membership.identity import Identity, MemberCertificate, PeerId
+from protocol.tensors import Arrays
 
 from .disk import Disk
 from .event_queue import EventQueue
@@ -136,6 +145,16 @@ class SimulatedHost:
         self.node = Node(self.identity, self.config, self.disk.saved(), random)
         self.context.network.reset_stale_links(self.number)
         self.feed(ev.AddressesChanged((self.address,)))
+
+    def stop(self) -> None:
+        """Stop the daemon cleanly, which saves the latest round of each custom model."""
+        node = self.node
+        self.power_off(is_silent=False, is_durable=True)
+        if node is None or not self.disk.checkpoints:
+            return
+        for action in node.handle(ev.ExtensionCommand(CUSTOM, "stop", {}), self.now()):
+            if isinstance(action, ev.Persist):
+                self._commit(action.records)
 
     def power_off(self, *, is_silent: bool, is_durable: bool = False) -> None:
         """Shut down the simulated device and discard its in-memory state.
@@ -274,7 +293,17 @@ class SimulatedHost:
 
     def _train(self, job: ev.Train, boots: int) -> None:
         if self.boots == boots and self.node is not None:
-            self.feed(self.trainer.run(job, self.context.queue.now))
+            self.feed(self._run_job(job))
+
+    def _run_job(self, request: ev.Train) -> ev.Trained:
+        if isinstance(request.job, ReleaseMemory):
+            return request.answer(JobDone())
+        if not isinstance(request.job, ReadCheckpoint):
+            return self.trainer.run(request, self.context.queue.now)
+        stored = self.disk.checkpoints.get((request.task, "latest"))
+        if stored is None:
+            return request.answer(JobDone())
+        return request.answer(JobDone(), cast(Arrays, {"state": stored.state.copy()}))
 
     # Disk
 

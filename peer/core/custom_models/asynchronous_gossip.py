@@ -66,9 +66,8 @@ class AsynchronousGossip(RoundProtocol):
         super().__init__(run, channel)
         self._server = CommonModelServer(channel)
         self._reset()
-        if run.checkpoint is not None:
-            run.checkpoint = self._models.restore(run.checkpoint)
-            self._trained_round = self._round
+        self._resume()
+        self._trained_round = self._round
 
     def _reset(self) -> None:
         self._models = GossipCheckpoints(self.run, self.channel, self.layout)
@@ -86,6 +85,12 @@ class AsynchronousGossip(RoundProtocol):
         self._seen_training: set[PeerId] = set()
         """The participants that have announced a round while they trained."""
 
+    def _resume(self) -> None:
+        self._models = GossipCheckpoints(self.run, self.channel, self.layout)
+        self._scoring = None
+        if self.run.checkpoint is not None:
+            self.run.checkpoint = self._models.restore(self.run.checkpoint)
+
     def _begin(self, initial: Checkpoint) -> None:
         self._reset()
         self._models.begin(initial.progress.digest, initial.state[0])
@@ -99,8 +104,7 @@ class AsynchronousGossip(RoundProtocol):
 
     @property
     def has_results(self) -> bool:
-        holders = self._models.list_best_holders(self._list_available())
-        return self._models.is_best_saved and not holders
+        return not self._models.list_best_holders(self._list_available())
 
     @property
     def turn(self) -> Turn:
@@ -495,6 +499,11 @@ class AsynchronousGossip(RoundProtocol):
     def _get_model(self, part: str) -> Checkpoint | None:
         return self._models.get_model(part)
 
+    def _has_work_with(self, status: RunStatus) -> bool:
+        """Also return True for an averaging pass, and while the best model can be fetched."""
+        is_averaging = status.gossip is not None and status.gossip.averaging is not None
+        return is_averaging or not self.has_results or super()._has_work_with(status)
+
     def _list_available(self) -> list[PeerId]:
         return [peer for peer in self.channel.peers if self.transfers.is_available(peer)]
 
@@ -537,8 +546,8 @@ class AsynchronousGossip(RoundProtocol):
         self._set_checkpoint(model)
         return True
 
-    def _save(self, now: Seconds) -> list[Action]:
-        return self._models.save_best() + super()._save(now)
+    def _take_unsaved_best(self) -> Checkpoint | None:
+        return self._models.take_unsaved_best()
 
     def _list_private_rows(self) -> list[Weights]:
         return self._models.list_private_rows()

@@ -4,6 +4,10 @@ deadlines and checkpoints (SPEC 14.2).
 A script is absent, waiting for its turn or training. A protocol consumes the submitted update and
 produces the next checkpoint, after which the script gets another turn. Handlers only record
 changes; `advance` makes all decisions.
+
+A task that nobody trains is *unloaded*: it keeps its progress in memory and its weights only on
+disk. It still announces its status, but takes no step until the weights have been read again.
+Loading them is the same as resuming after a restart.
 """
 
 from __future__ import annotations
@@ -14,6 +18,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import ClassVar, Final, Literal
+
+import numpy as np
 
 from protocol.custom_models.app_steps import StepRequest
 from protocol.custom_models.gossip_messages import PayloadRequest
@@ -33,11 +39,12 @@ from ...consent.grants import Grant
 from ...learning.custom_models.weight_updates import Layout, Update, Weights
 from ...status.waits import Progress as WaitProgress
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
-from ..events import Action, Persist, Seconds
+from ..events import Action, Persist, Seconds, Train
+from ..jobs import ReadCheckpoint, ReleaseMemory
 from ..notifications import RoundCompleted, RoundsFinished, RoundStarted
 from ..overlay.connection_table import Link
 from ..persisted_records import StoreValue
-from .checkpoints import Checkpoint, StoreCheckpoint
+from .checkpoints import Checkpoint, SaveSchedule, StoreCheckpoint
 from .model_transfers import Transfers
 from .peer_messaging import Channel
 from .training_run import CustomRun, DeviceShare
@@ -47,11 +54,13 @@ MIN_TURN_S: Final = 0.03
 refunded; a peer accepts 200 a second.
 """
 
-SAVE_EVERY_S: Final = 5.0
-SAVE_BYTES_PER_S: Final = 5e6
-"""Limits on the rate of checkpoint writes. Faster rounds are cheaper to fetch or repeat than to
-flush, which also wears SD cards.
+UNLOAD_AFTER_S: Final = 10.0
+"""Seconds for which unused weights stay in memory. Neighbours ask for a final model at about the
+same time, and a script that is restarted attaches again soon.
 """
+
+RETRY_LOAD_S: Final = 30.0
+"""Seconds before a checkpoint is read again after an error, each of which is logged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,9 +100,16 @@ class RoundProtocol(ABC):
         self._took_ms = 0
         self._counted_examples = 0
         """This device's examples in the last round, if that was an exact weighted mean of all."""
-        self._not_before = self._next_save_at = 0.0
+        self._not_before = 0.0
+        self._saves = SaveSchedule()
+        self._unsaved_best: Checkpoint | None = None
         self._is_saved = True
         self._is_stopping = False
+        self._unload_at = math.inf
+        self._load_at = 0.0
+        """The earliest time for reading the checkpoint file, which is never during a read."""
+        self._deferred: dict[tuple[PeerId, str], tuple[Link, Message]] = {}
+        """The requests that wait for the weights to be loaded, by participant and part."""
         self._too_few_examples_in: int | None = None
         """The round in which the last submission was discarded, if it was."""
         self._missed: dict[PeerId, int] = {}
@@ -148,6 +164,13 @@ class RoundProtocol(ABC):
     def _round_label(self) -> str:
         return f"round {(self.settings.earlier_rounds or 0) + self._round + 1}"
 
+    def _resume(self) -> None:
+        """Rebuild the protocol's arrays from the run's checkpoint as it was stored, and remove the
+        private rows from that checkpoint. All earlier arrays are dropped.
+        """
+        self.published = None
+        self._unsaved_best = None
+
     def _list_private_rows(self) -> list[Weights]:
         """Return the arrays that are stored with the latest checkpoint and never sent."""
         return []
@@ -155,6 +178,12 @@ class RoundProtocol(ABC):
     def _list_private_values(self) -> list[StoreValue]:
         """Return the other records that are stored with the latest checkpoint."""
         return []
+
+    def _take_unsaved_best(self) -> Checkpoint | None:
+        """Return the best model if it has changed since the last call."""
+        best = self._unsaved_best
+        self._unsaved_best = None
+        return best
 
     def _list_omitted(self, participants: set[PeerId]) -> set[PeerId]:
         """Return those of the `participants` whose updates the checkpoint is known to lack."""
@@ -219,6 +248,7 @@ class RoundProtocol(ABC):
         """
         self.script, self._too_few_examples_in = "waiting" if is_attached else "absent", None
         self._turn += 1
+        self._saves = SaveSchedule()
 
     def submit(self, update: Update, now: Seconds) -> None:
         """Accept the training script's update for the current round. It is discarded if it has
@@ -235,6 +265,10 @@ class RoundProtocol(ABC):
             self._is_ready or self._is_finished or self.run.is_budget_spent
         ):
             self.update = update
+
+    def request_save(self) -> None:
+        """Make `advance` write any unsaved checkpoint, because its file is about to be read."""
+        self._saves.due = 0.0
 
     def prepare_to_stop(self, now: Seconds) -> None:
         """Save every checkpoint without delay from now on, because the daemon is about to stop."""
@@ -267,6 +301,17 @@ class RoundProtocol(ABC):
         return self._waiting_for
 
     # The network
+
+    def receive(self, link: Link, message: Message, now: Seconds) -> list[Action]:
+        """Handle a message, or defer a participant's request until the weights are loaded."""
+        assert link.peer is not None
+        if self.run.is_unloaded and isinstance(message, ModelRequest | PayloadRequest):
+            self.channel.refresh(now)
+            if message.offset == 0 and self.channel.is_usable(link):
+                self._deferred[link.peer, message.part] = (link, message)
+                self.due = now
+                return []
+        return self.on_message(link, message, now)
 
     def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
         assert link.peer is not None
@@ -323,14 +368,15 @@ class RoundProtocol(ABC):
         self.due, self._waiting_for = math.inf, None
         self.channel.refresh(now)
         self.transfers.expire(now)
-        if run.is_active:
+        if run.is_active and not run.is_unloaded:
             actions = self._advance_round(now) + self._start_turn(now)
         else:
             actions = self._cancel_round(now)
+        if not run.is_active:
             self.update = self.published = None
         self.due = min(self.due, self.transfers.next_deadline)
         # The status goes first, because a peer serves only the participants that it knows.
-        return self._announce(now) + self._save(now) + actions
+        return self._announce(now) + self._save(now) + actions + self._load_or_unload(now)
 
     def _announce(self, now: Seconds) -> list[Action]:
         is_training = (
@@ -480,6 +526,73 @@ class RoundProtocol(ABC):
                 detail=self._round_label,
             )
 
+    # Weights in memory
+
+    @property
+    def _needs_weights(self) -> bool:
+        """True if a script, a transfer or the training of a neighbour may use the weights."""
+        if self.script != "absent" or self.update or self._deferred or self.transfers.downloads:
+            return True
+        return self.run.is_active and any(map(self._has_work_with, self.channel.peers.values()))
+
+    def _has_work_with(self, status: RunStatus) -> bool:
+        """Return True if a participant trains, or has a final model that this device lacks."""
+        if status.phase == "finished":
+            return not self._is_finished or status.digest != self._digest
+        return status.phase != "idle"
+
+    def _load_or_unload(self, now: Seconds) -> list[Action]:
+        if self._needs_weights:
+            self._unload_at = now + UNLOAD_AFTER_S
+            if not self.run.is_unloaded or not self._has_reached(self._load_at, now):
+                return []
+            self._load_at = math.inf
+            return [Train(self.run.task_id, ReadCheckpoint())]
+        if self.run.is_unloaded or not self._has_reached(self._unload_at, now):
+            return []
+        self._unload_at = math.inf
+        # Unloading can change the status.
+        self.due = now
+        return [*self._unload(now), Train(self.run.task_id, ReleaseMemory())]
+
+    def _unload(self, now: Seconds) -> list[Action]:
+        """Save the checkpoint if it has changed, and drop all weights from memory."""
+        self.request_save()
+        actions = self._cancel_round(now) + self._save(now)
+        checkpoint = self.run.checkpoint
+        if checkpoint is not None:
+            n_rows = len(checkpoint.state) + len(self._list_private_rows())
+            self.run.checkpoint = Checkpoint(checkpoint.progress, np.empty((n_rows, 0), np.float32))
+        self._resume()
+        return actions
+
+    def on_load_failed(self, now: Seconds) -> None:
+        """Try again later. The file may be intact, as when memory was short."""
+        self.run.notice = "the checkpoint could not be read; see the daemon's log"
+        self._load_at = now + RETRY_LOAD_S
+        self.due = now
+
+    def on_loaded(self, state: Weights | None, now: Seconds) -> list[Action]:
+        """Resume from the rows of the checkpoint file, and answer the deferred requests.
+
+        `state` is None if the file is lost. The model is then fetched from a neighbour.
+        """
+        self.run.notice = None
+        self._load_at = now
+        self._unload_at = now + UNLOAD_AFTER_S
+        self.due = now
+        checkpoint = self.run.checkpoint
+        # The owner may have erased the model in the meantime.
+        if checkpoint is not None and self.run.is_unloaded:
+            self.run.checkpoint = None if state is None else Checkpoint(checkpoint.progress, state)
+            self._resume()
+        actions = []
+        for link, request in self._deferred.values():
+            if link.id in self.channel.extension.links:
+                actions += self.on_message(link, request, now)
+        self._deferred.clear()
+        return actions
+
     # Checkpoints
 
     @property
@@ -505,6 +618,9 @@ class RoundProtocol(ABC):
         return self.script == "waiting" or status.phase == "finished"
 
     def _set_checkpoint(self, checkpoint: Checkpoint) -> None:
+        if self.run.checkpoint is None:
+            # The owner may have erased the model from which it came.
+            self._unsaved_best = None
         self.run.checkpoint, self._is_saved, self._deadline = checkpoint, False, None
         self._turn += 1
         if self._is_finished:
@@ -512,21 +628,26 @@ class RoundProtocol(ABC):
 
     def _save(self, now: Seconds) -> list[Action]:
         checkpoint = self.run.checkpoint
-        is_urgent = self._is_finished or self.script == "absent" or self._is_stopping
+        is_urgent = self._is_finished or self._is_stopping or not self.run.is_active
         if (
             self._is_saved
             or checkpoint is None
-            or not (is_urgent or self._has_reached(self._next_save_at, now))
+            or not (is_urgent or self._has_reached(self._saves.due, now))
         ):
             return []
+        assert not self.run.is_unloaded, "an unloaded checkpoint never changes"
         private_rows = self._list_private_rows()
         size_bytes = checkpoint.state.nbytes + sum(row.nbytes for row in private_rows)
         self._is_saved = True
-        self._next_save_at = now + max(SAVE_EVERY_S, size_bytes / SAVE_BYTES_PER_S)
+        self._saves.record_save(size_bytes, now)
         state = checkpoint.state[:1] if self._is_finished else checkpoint.state
         stored = Checkpoint(checkpoint.progress, state)
-        latest = StoreCheckpoint(self.run.task_id, "latest", stored, private_rows)
-        write = Persist((latest, *self._list_private_values(), *self._record_missing()))
+        files = [StoreCheckpoint(self.run.task_id, "latest", stored, private_rows)]
+        best = self._take_unsaved_best()
+        if best is not None:
+            # A crash between the two files must not leave a history whose best model is missing.
+            files.insert(0, StoreCheckpoint(self.run.task_id, "best", best))
+        write = Persist((*files, *self._list_private_values(), *self._record_missing()))
         if self._is_finished:
             return [write, RoundsFinished(self.task.name, round=self._round)]
         return [write]
@@ -545,19 +666,22 @@ class RoundProtocol(ABC):
         key = f"missing/{self.run.task_id.hex()}"
         return [StoreValue(CUSTOM, key, "\n".join(missing).encode())]
 
-    def save_if_best(self, progress: Progress) -> list[Action]:
-        """Save the current weights as the best checkpoint if the training history `progress`
-        reports a new best metric.
+    def keep_if_best(self, progress: Progress) -> None:
+        """Keep the current weights as the best model if the training history `progress` reports a
+        new best metric. They are stored with the next checkpoint.
         """
         checkpoint = self.run.checkpoint
         if checkpoint is None or progress.best is checkpoint.progress.best:
-            return []
-        best = Checkpoint(checkpoint.progress, checkpoint.state[:1])
-        return [Persist((StoreCheckpoint(self.run.task_id, "best", best),))]
+            return
+        # The round changes the weights in place.
+        self._unsaved_best = Checkpoint(checkpoint.progress, checkpoint.state[:1].copy())
 
     def _complete_round(self, checkpoint: Checkpoint, punctual: Iterable[PeerId]) -> list[Action]:
         for peer in punctual:
             self._missed.pop(peer, None)
+        if self._round == 0:
+            # The wait for the other devices does not count as time trained.
+            self._saves = SaveSchedule()
         self._set_checkpoint(checkpoint)
         summary = checkpoint.progress.history[-1]
         return [RoundCompleted(self.task.name, summary.round, summary.devices, summary.metrics)]

@@ -18,9 +18,8 @@ from protocol.membership.identity import PeerId
 from protocol.wire import decode
 
 from ...learning.custom_models.weight_updates import Layout, Weights
-from ..events import Action, Persist
 from ..persisted_records import StoreValue
-from .checkpoints import Checkpoint, StoreCheckpoint
+from .checkpoints import Checkpoint
 from .common_models import CommonModel, CommonModels
 from .contributor_table import ContributorTable
 from .gossip_replica import GossipRecord, Replica
@@ -201,18 +200,21 @@ class GossipCheckpoints:
             return replace(state, reference=self.training.replica.digest, averaging=averaging)
         if self._run.checkpoint is None:
             return state
+        if not self._run.checkpoint.progress.stopped:
+            # An unloaded checkpoint still has the digest of the initial weights.
+            return replace(state, reference=self._run.checkpoint.progress.digest)
         reference = self.common.header.reference if self.common else None
         devices = _count_devices(self._run.checkpoint.progress)
         return replace(state, reference=reference, devices=devices)
 
     # Storage
 
-    def save_best(self) -> list[Action]:
-        """Return the write of the best model, or [] if it is already stored."""
-        if self._best is None or self.is_best_saved:
-            return []
+    def take_unsaved_best(self) -> Checkpoint | None:
+        """Return the best model if it has changed since the last call."""
+        if self.is_best_saved:
+            return None
         self.is_best_saved = True
-        return [Persist((StoreCheckpoint(self._run.task_id, "best", self._best),))]
+        return self._best
 
     def list_private_rows(self) -> list[Weights]:
         """Return the arrays that are stored with the checkpoint."""
@@ -241,6 +243,7 @@ class GossipCheckpoints:
             record = decode(GossipRecord, self._run.gossip_record)
         if not progress.stopped:
             weights, control, reference, *rows = rows
+        if not progress.stopped and not self._run.is_unloaded:
             replica = self.begin(progress.digest, reference.copy()).replica
             replica.weights[:] = weights
             replica.control[:] = control

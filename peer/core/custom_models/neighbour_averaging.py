@@ -92,6 +92,11 @@ class MixingProtocol(RoundProtocol):
     def _is_ready(self) -> bool:
         return self.update is not None or self._is_mixing
 
+    @property
+    def _needs_weights(self) -> bool:
+        # The published model holds a submitted update, and is not stored.
+        return self._is_mixing or super()._needs_weights
+
     def _advance_round(self, now: Seconds) -> list[Action]:
         if self._pull is None and not self._is_finished:
             self._start_pull(now)
@@ -161,9 +166,8 @@ class MixingProtocol(RoundProtocol):
         for peer in pull.progress:
             self.channel.context.view.record_exchange(peer)
         checkpoint = Checkpoint(progress, self._combine(pull.models, before.state[0]))
-        return self.save_if_best(progress) + self._complete_round(
-            checkpoint, pull.progress.keys() & self._list_awaited()
-        )
+        self.keep_if_best(progress)
+        return self._complete_round(checkpoint, pull.progress.keys() & self._list_awaited())
 
     def _combine(self, models: list[Weights], centre: Weights) -> Weights:
         if len(models) > 1:
