@@ -26,9 +26,9 @@ def carry_trees(former: Task, statistics: Arrays, task: Task, rows: Rows) -> Arr
     """
     if not KINDS[task.model].is_boosted or not _only_adds_categories(former, task):
         return None
-    pairs = list(zip(list_features(former), list_features(task), strict=True))
+    former_codes = list(map(_list_former_codes, list_features(former), list_features(task)))
     table = statistics["splits"][: int(statistics["length"])]
-    splits = [_extend_split(row, *pairs[int(row[FEATURE])]) for row in table.tolist()]
+    splits = [_recode_split(row, former_codes[int(row[FEATURE])]) for row in table.tolist()]
     extended = build_table(splits, list_features(task))
     padded = np.pad(extended, ((0, len(statistics["splits"]) - len(splits)), (0, 0)))
     [totals] = run_locally([pool_totals(task, rows)])
@@ -42,7 +42,7 @@ def _only_adds_categories(former: Task, task: Task) -> bool:
         return False
     return all(
         (before.name, bool(before.categories)) == (after.name, bool(after.categories))
-        and before.categories == after.categories[: len(before.categories)]
+        and set(before.categories) <= set(after.categories)
         for before, after in zip(old, new, strict=True)
     )
 
@@ -53,10 +53,15 @@ def _describe_model(task: Task) -> tuple[object, ...]:
     return task.model, task.alpha, task.settings, task.target, task.definitions, numeric
 
 
-def _extend_split(row: list[float], before: Feature, after: Feature) -> Split:
-    """Send the added categories, and the new code of *other*, to the side of its old code."""
-    codes = sum(int(word) << 32 * k for k, word in enumerate(row[CODES:]))
-    other = len(before.categories)
-    if before.categories and codes >> other & 1:
-        codes |= (1 << after.n_codes) - (1 << other)
+def _list_former_codes(before: Feature, after: Feature) -> list[int]:
+    """Return the former code for each code of a feature. An added category had that of *other*."""
+    codes = {category: code for code, category in enumerate(before.categories)}
+    other = len(codes)
+    return [*(codes.get(category, other) for category in after.categories), other]
+
+
+def _recode_split(row: list[float], former_codes: list[int]) -> Split:
+    """Return a row of the table of splits with the bit set of its feature's new codes."""
+    former = sum(int(word) << 32 * k for k, word in enumerate(row[CODES:]))
+    codes = sum((former >> old & 1) << new for new, old in enumerate(former_codes))
     return Split._make([*row[:CODES], codes])

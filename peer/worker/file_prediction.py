@@ -5,6 +5,7 @@ Only one block of rows is in memory at a time.
 
 from __future__ import annotations
 
+import io
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice
@@ -18,10 +19,11 @@ from ..learning.learned_ranges import UnlearnedValues
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.dates.time_zones import add_time_zones
 from ..tabular.io.file_listing import list_files
-from ..tabular.io.growing_file_reader import ProgressCallback
+from ..tabular.io.growing_file_reader import ProgressCallback, open_prefix
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
 from ..tabular.io.source_spec import Source
 from ..tabular.io.text_table import Table
+from ..tabular.io.workbooks import has_one_sheet
 from ..tabular.loader import PredictionInput, open_to_predict
 from ..text.formatting import plural
 
@@ -104,16 +106,19 @@ def _require_every_line(rows: Iterator[Sequence[str]], table: Table) -> Iterator
     """
     dialect = table.dialect
     label = table.source.label
-    if dialect is None or dialect.converted is not None or not table.source.path.is_file():
+    path = table.source.path
+    is_converted = dialect is not None and dialect.converted is not None
+    if dialect is None or not path.is_file() or (is_converted and not has_one_sheet(path)):
         raise DataError(
-            f"Only a single CSV file can be replaced by its predictions, and {label} is none.",
+            f"Only a CSV file or a workbook with one sheet can be replaced by its predictions, and {label} is neither.",
             OTHER_OUTPUT_ADVICE,
         )
     n_kept = min(dialect.above, 1)  # Of the lines above the rows, only the header is written.
     for row in rows:
         n_kept += _count_lines(",".join(row))
         yield row
-    with table.source.path.open(encoding=dialect.encoding, errors="replace") as file:
+    content = open_prefix(path, dialect.end, converted=dialect.converted)
+    with io.TextIOWrapper(content, dialect.encoding, errors="replace") as file:
         n_lost = sum(map(_count_lines, file)) - n_kept
     if n_lost > 0:
         raise DataError(

@@ -97,6 +97,16 @@ def load_sheet(path: Path, name: str | None) -> ConvertedText:
     )
 
 
+def has_one_sheet(path: Path) -> bool:
+    """Return True if a file that has been read is an .xlsx workbook without any other sheet."""
+    if path.suffix.lower() != ".xlsx":
+        return False
+    import python_calamine as calamine
+
+    with calamine.load_workbook(path) as book:
+        return len(book.sheet_names) == 1
+
+
 def _select_sheet(book: CalamineWorkbook, path: Path, name: str | None) -> ConvertedText:
     """Return the named sheet, even if hidden, or else the first visible sheet with a table. Raises
     DataError if there is none.

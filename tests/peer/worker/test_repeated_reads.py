@@ -61,7 +61,7 @@ class Device:
     def append(self, n_rows):
         flows = self._random.normal(size=n_rows)
         kinds = self._random.choice(KINDS, n_rows)
-        faults = np.where((flows > 0) != (kinds > "b"), "yes", "no")
+        faults = np.where((flows > 0) != np.isin(kinds, ["a", "c"]), "yes", "no")
         with self.path.open("a") as file:
             file.writelines(
                 f"{flow:.4f},{kind},{fault}\n"
@@ -141,11 +141,13 @@ def test_local_fit_is_reused_only_for_the_same_rows(device, monkeypatch):
     assert longer["rows"] == third.train_rows > first.train_rows
 
 
-@pytest.mark.parametrize("added", [["c"], ["c", "d", *map(str, range(40))]])
+@pytest.mark.parametrize("added", [["c"], ["c", *map(str, range(40))]])
 def test_revision_with_more_categories_keeps_the_local_trees(device, monkeypatch, added):
-    task = make_task("boosted-classifier")
+    original = make_task("boosted-classifier")
+    task = extend_task(original, [], {"kind": ["d"]})
     arrays, first = device.open(task)
-    revision = extend_task(task, [], {"kind": added})
+    # Merging two proposals sorts their categories, which moves the code of "d".
+    revision = extend_task(original, [], {"kind": [*added, "d"]})
     fits = count_calls(monkeypatch, BoostedTrees, "train")
     carried, second = device.open(revision, REVISION, EarlierRead(sign(task), first.view), arrays)
     assert not fits

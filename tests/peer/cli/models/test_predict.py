@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+import xlsxwriter
 from safetensors.numpy import load_file
 from sklearn.decomposition import PCA
 from sklearn.preprocessing import StandardScaler
@@ -166,7 +167,22 @@ def test_compressed_input_is_not_overwritten(chinwag, held, file):
     archive.write_bytes(content)
     ran = chinwag("predict", str(archive), "-o", str(archive))
     assert (ran.code != 0, archive.read_bytes()) == (True, content)
-    assert "Only a single CSV file" in " ".join(ran.err.split())
+    assert "Only a CSV file" in " ".join(ran.err.split())
+
+
+@pytest.mark.parametrize("has_other_sheet", [False, True])
+def test_workbook_is_overwritten_unless_it_has_another_sheet(chinwag, held, file, has_other_sheet):
+    path = file.with_suffix(".xlsx")
+    with xlsxwriter.Workbook(path) as book:
+        sheet = book.add_worksheet()
+        for number, line in enumerate([HEADER, *ROWS]):
+            sheet.write_row(number, 0, line.strip().split(","))
+        if has_other_sheet:
+            book.add_worksheet().write(0, 0, "notes")
+    content = path.read_bytes()
+    ran = chinwag("predict", str(path), "-o", str(path))
+    assert (ran.code != 0) == has_other_sheet, ran.err
+    assert (path.read_bytes() == content) == has_other_sheet
 
 
 @pytest.mark.parametrize("lookup", ["find_vertical_task", "_open_media_model"])
