@@ -42,7 +42,7 @@ from ..learning.errors import DataError
 from ..learning.evaluation import compute_evaluation
 from ..learning.fitted_models import Model
 from ..learning.local_statistics import compute_statistics, converge_locally
-from ..learning.metrics import predict_in_blocks
+from ..learning.metrics import Predictions, predict_in_blocks
 from ..learning.model_diagnostics import compute_error_metrics, compute_importance
 from ..learning.models import fit
 from ..learning.multi_model_tasks.consent_text import warn_of_lacking_targets
@@ -198,9 +198,11 @@ class TaskDataset:
             own = select_prefixed("alone/", own or {}) or converge_locally(self.task, self.train)
         return {**(own or compute_statistics(self.task, self.train)), "starter": np.array(1.0)}
 
-    def score(self, job: ScoreModel, arrays: Arrays) -> tuple[Arrays, ModelScored]:
+    def score(
+        self, job: ScoreModel, arrays: Arrays, known: Predictions | None = None
+    ) -> tuple[Arrays, ModelScored]:
         """Return the evaluation statistics and the scores of the model in `arrays`. Raises
-        NothingLearned if its statistics cover no rows.
+        NothingLearned if its statistics cover no rows. Its predictions may be `known` already.
         """
         statistics, weights = split_model_arrays(arrays)
         is_evaluated = job.is_evaluated and self.is_held_out
@@ -212,7 +214,7 @@ class TaskDataset:
                 return {}, scores
             return evaluate_submodels(self.task, statistics, self.train, self.test), scores
         model = fit(self.task, statistics, weights)
-        now, detail = _score_rows(model, self.test, select_scored_rows(model, self.test))
+        now, detail = _score_rows(model, self.test, select_scored_rows(model, self.test), known)
         importance = None
         # The columns of an embedding have no meaning of their own.
         if job.is_explained and find_embedding(self.task) is None:
@@ -237,14 +239,17 @@ class TaskDataset:
 
 
 def _score_rows(
-    model: Model, test: Rows, scored: NDArray[np.intp] | slice = slice(None)
+    model: Model,
+    test: Rows,
+    scored: NDArray[np.intp] | slice = slice(None),
+    known: Predictions | None = None,
 ) -> tuple[float | None, ErrorMetrics]:
     """Return a model's score on the rows `scored`, if there are any, and its errors on all rows."""
     truth = test.y[scored]
     if not len(truth) or type(model).score is not Model.score:
         score = model.score(test.take(scored)) if len(truth) else None
         return score, compute_error_metrics(model, test)
-    predicted = predict_in_blocks(model, test.X)
+    predicted = predict_in_blocks(model, test.X) if known is None else known.predicted
     score = model.score_predictions(truth, predicted[scored])
     return score, compute_error_metrics(model, test, predicted)
 
@@ -314,15 +319,15 @@ class JobRunner:
         dataset = self._get_dataset(task)
         if dataset.task.epsilon is not None and not len(dataset.train):
             return {}, ModelScored(now=None)
-        evaluation, scores = dataset.score(job, arrays)
+        predictor = self._predictors[task]
+        assessment = predictor.assess(*split_model_arrays(arrays), is_settled=job.is_explained)
+        evaluation, scores = dataset.score(job, arrays, predictor.get_assessed_predictions())
         released_test = self._snapshots.released_test.get(task, dataset.test)
         if job.is_evaluated and released_test is not dataset.test:
             evaluation = {}
             if len(released_test):
                 released = TaskDataset(dataset.task, dataset.train, released_test)
                 evaluation, _ = released.score(ScoreModel(is_evaluated=True), arrays)
-        statistics, weights = split_model_arrays(arrays)
-        assessment = self._predictors[task].assess(statistics, weights, is_settled=job.is_explained)
         return evaluation, msgspec.structs.replace(scores, assessment=assessment)
 
     def _train_securely(self, task: bytes, job: TrainSecurely, arrays: Arrays) -> JobOutput:

@@ -29,6 +29,7 @@ from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Model
 from ..learning.local_trees import can_have_trees, sample_rows
+from ..learning.metrics import Predictions
 from ..learning.models import fit
 from ..learning.multi_model_tasks.submodel_selection import select_models
 from ..learning.score_fields import Assessment, TreeGain
@@ -165,6 +166,11 @@ class RowPredictor:
         if server is None or model is None:
             return None
         return server.assess(model, is_settled=is_settled)
+
+    def get_assessed_predictions(self) -> Predictions | None:
+        """Return what the model of the last call of `assess` predicted for the test rows."""
+        server = self._servers.get(0)
+        return None if server is None else server.predictions.get("shared")
 
     def describe_form(self, model: Model) -> InputForm:
         """Describe the input form, with one field per source column however many features it is

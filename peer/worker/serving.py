@@ -62,7 +62,8 @@ class ModelServer:
         self._has_clusters = has_clusters
         self.split, self._fit_local, self._local = split, fit_local, local
         self._variants: ModelVariants | None = None
-        self._local_predictions: dict[str, Predictions] = {}
+        self.predictions: dict[str, Predictions] = {}
+        """The predictions for the test rows from the last call of `assess`, by variant."""
         self._better: str | None = None
         self._default = "shared"
         self.total: Total | None = None
@@ -110,10 +111,11 @@ class ModelServer:
         if not len(self.split.test):
             return None
         models = {"shared": shared, "local": self._get_variants(shared).get("local")}
+        self.predictions.pop("shared", None)  # Only the local model stays the same.
         comparison = Comparison(
-            models, train, self.split.test, self.split.test_groups, self._local_predictions
+            models, train, self.split.test, self.split.test_groups, self.predictions
         )
-        self._local_predictions = {"local": comparison.predictions["local"]}
+        self.predictions = comparison.predictions
         if is_settled:
             self._better = self._find_better(shared, comparison)
             self._default = self._choose_variant(shared, "shared")

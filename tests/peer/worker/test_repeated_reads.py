@@ -6,6 +6,7 @@ import msgspec
 import numpy as np
 import pytest
 
+from peer.core.jobs import ScoreModel
 from peer.learning.models import fit
 from peer.learning.models.boosted import BoostedTrees
 from peer.learning.secagg import compressed_columns
@@ -166,6 +167,21 @@ def test_new_class_or_new_rows_grow_the_local_trees_again(device, monkeypatch, c
     revision = extend_task(task, classes, {"kind": ["c"]})
     device.open(revision, REVISION, EarlierRead(sign(task), first.view), arrays)
     assert len(fits) == 1
+
+
+def test_each_shared_model_is_scored_on_its_own_predictions(device):
+    arrays, opened = device.open(make_task())
+    flipped = {**arrays, "sums": arrays["sums"][::-1], "counts": arrays["counts"][::-1]}
+    scores = []
+    for statistics in (arrays, flipped):
+        prefixed = {f"statistics/{name}": array for name, array in statistics.items()}
+        _, scored = device.runner.run(ScoreModel(), TASK, prefixed)
+        variants = scored.assessment["scores"]
+        assert variants["shared"]["accuracy"]["value"] == pytest.approx(scored.now)
+        assert variants["local"]["accuracy"]["value"] == pytest.approx(opened.alone)
+        scores.append(scored.now)
+    assert scores == pytest.approx([opened.alone, 1.0 - opened.alone])
+    assert scores[0] != scores[1]
 
 
 def test_compressed_hashes_give_the_same_comparisons_across_restarts(tmp_path, monkeypatch):
