@@ -290,7 +290,7 @@ def test_array_parser_matches_the_json_parser_on_all_short_cells(monkeypatch):
         np.testing.assert_equal(
             parse_plain_numbers(column, "."), parse_plain_numbers(cells, "."), cell
         )
-        assert column.counts == Counter(map(str.strip, cells))
+        assert fast_numbers.count_cells(column) == Counter(map(str.strip, cells))
 
 
 def test_layout_is_detected_again_only_after_a_change(
