@@ -134,11 +134,11 @@ def _train(owners: list[Owner], tables: list[Path], model: str) -> None:
 
 
 def _append_rows(source: Path, observer: Owner) -> None:
-    """Append every 50th row of a table again in another decade, and wait for the update."""
+    """Append every 50th row of a table again four years later, and wait for the update."""
     n_before = observer.read_task()["rows_total"]
     lines = source.read_text().splitlines(keepends=True)[1::50]
     with source.open("a") as file:
-        file.write("".join("202" + line.removeprefix("201") for line in lines))
+        file.write("".join(f"{int(line[:4]) + 4}{line[4:]}" for line in lines))
     until(
         lambda: observer.read_task()["rows_total"] != n_before, observer.read_task, PATIENCE_S, 3.0
     )

@@ -19,6 +19,7 @@ from ...consent.standing_consent import (
     list_local_columns,
 )
 from ...consent.standing_form import build_standing_form
+from ...core.events import TaskId
 from ...home.config import load_config
 from ...home.datasets import Dataset
 from ...home.standing_grants import StandingGrant, Statement
@@ -301,7 +302,10 @@ class StandingGrantApi:
         uses = {use.id: use for use in self._daemon.datasets.list_uses()}
         for request in self._acceptor.list_requests():
             use = uses.get(request.id.hex())
-            if use is None or reference not in (use.id, request.original_id.hex()):
+            # Another device may have caused a revision while the owner read the prompt.
+            former_ids = self._daemon.node.lineage.list_former(TaskId(request.id))
+            known_ids = (request.id, request.original_id, *former_ids)
+            if use is None or reference not in map(bytes.hex, known_ids):
                 continue
             terms = await self._build_default_terms(request.author, use.source)
             terms = derive_limits(terms, request.card)

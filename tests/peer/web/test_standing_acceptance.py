@@ -325,3 +325,26 @@ def test_task_with_several_targets_asks_a_device_whose_rows_are_partly_labelled(
 
         _wait_until(lambda: get_grant(1)["running"] and get_grant(2)["waiting"])
         assert "partly labelled" in get_grant(2)["waiting"][0]["why"]
+
+
+def test_standing_consent_can_follow_a_revision_that_has_since_been_replaced():
+    with start_sites(2, 10) as (network, (author, owner), sources):
+
+        def run(index, kinds, *words):
+            rows = "".join(f"{row},{kinds[row % len(kinds)]},{row % 7}\n" for row in range(60))
+            sources[index].write_text("age,kind,cost\n" + rows)
+            options = ["--data", str(sources[index]), "--yes"]
+            assert main(["--home", str(network.peers[index].home), "task", *words, *options]) == 0
+
+        def get_accepted_id():
+            [task] = owner.get("/status")["tasks"]
+            return task["id"]
+
+        _wait_until(lambda: _have_met([author, owner]))
+        run(0, "ab", "new", "costs", "--target", "cost", "--model", "ridge")
+        _wait_until(lambda: owner.get("/status")["tasks"])
+        run(1, "abc", "accept", "costs")
+        replaced = get_accepted_id()
+        run(1, "abcd", "accept", "costs")
+        _wait_until(lambda: get_accepted_id() != replaced)
+        assert owner.post("/standing-grants", {"like": replaced})["terms"]["columns"]
