@@ -65,6 +65,9 @@ class TableObserver(Protocol):
 
     def add(self, block: Block) -> None: ...
 
+    def end(self) -> None:
+        """Follow the last block, before the loader needs most memory."""
+
 
 def read_rows(
     task: Task,
@@ -192,18 +195,17 @@ class PreparedTable:
         self, on_progress: ProgressCallback | None, observers: Sequence[TableObserver]
     ) -> Iterator[Block]:
         """Yield the blocks of the mapped table, and show the source's blocks to the observers."""
-        is_derived = self.mapped.table is not self.source
         for observer in observers:
             observer.start(self.source)
-        if is_derived:
-            yield from self.mapped.table.blocks(on_progress)
-            if not observers:
-                return
-        for block in self.source.blocks(None if is_derived else on_progress):
-            if not is_derived:
-                yield block
-            for observer in observers:
-                observer.add(block)
+        for block in self.mapped.table.blocks(on_progress):
+            yield block
+            if self.mapped.table is self.source:
+                _show_block(block, observers)
+        if observers and self.mapped.table is not self.source:
+            for block in self.source.blocks():
+                _show_block(block, observers)
+        for observer in observers:
+            observer.end()
 
     def expand(self, is_kept: NDArray[np.bool_]) -> NDArray[np.bool_]:
         """Convert a mask of the population's rows to a mask of the source's rows."""
@@ -214,6 +216,11 @@ class PreparedTable:
         expanded = self.is_member.copy()
         expanded[self.is_member] = is_kept
         return expanded
+
+
+def _show_block(block: Block, observers: Sequence[TableObserver]) -> None:
+    for observer in observers:
+        observer.add(block)
 
 
 def prepare_table(

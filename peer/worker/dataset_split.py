@@ -106,7 +106,7 @@ class DatasetSplit:
         return replace(self, rows=rows, train=train, test=test, folds=folds, test_groups=groups)
 
 
-class _SplitObserver:
+class _SplitObserver(TableObserver):
     """Reads the columns of a stored split along with the values.
 
     `reader` stays None for a new split, whose columns are chosen from those values.

@@ -4,6 +4,7 @@ publishes it to the network.
 
 from __future__ import annotations
 
+import gc
 import shlex
 from collections.abc import Mapping
 from pathlib import Path
@@ -124,7 +125,6 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
         # The daemon reads this file only after the task has been published.
         read_table(fields["test"])
     draft = draft_card(out, control, name, source, chosen)
-    release_free_memory()  # This process waits while the trainer reads the same table.
     summary = draft.summary
     ranges = get_secagg_ranges(summary)
     is_agreed = not chosen.is_dry_run and is_agreed_already(out, unwrap_response(summary))
@@ -156,6 +156,9 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     out.print_info("", *form, "")
     require_consent(out, chosen.is_sure, "Create this task and take part in it?")
     media.register(out, control)
+    # This process waits while the trainer reads the same table.
+    gc.collect()
+    release_free_memory()
     created = routes.NEW_TASK.call(control, body=draft.request)
     answer = accept_task(
         out, control, created.id, name, fields, draft.mapping or None, draft.mapping

@@ -13,6 +13,7 @@ import re
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Final
 
 from protocol.cards.task_revisions import accepts_classes
@@ -312,6 +313,7 @@ def label_key(task: Task, local_label: str) -> str:
     return f"{task.target.name}:{local_label}"
 
 
+@lru_cache(maxsize=4096)  # Every block of a long table repeats the same categories.
 def class_key(text: str, has_decimal_comma: bool = False) -> str:
     """Return the canonical form of a label as a task card lists it."""
     return shorten_label(canonicalize_label(text, has_decimal_comma))

@@ -53,21 +53,24 @@ class SourceHasher:
         for place, column in self._columns.items():
             column += _hash_cells(block.columns[place], self._table.has_decimal_comma).data
 
+    def end(self) -> None:
+        self._hashes = {}
+        while self._columns:
+            place, content = self._columns.popitem()
+            name = SOURCE_PREFIX + self._table.names[place]
+            self._hashes[name] = compress_if_long(np.frombuffer(content, np.uint32))
+
     def finish(self, positions: Indices, held_out: Indices) -> SourceRows:
         """Return the hashes up to the last row in use. Raises DataError.
 
         `positions` and `held_out` number the training and test rows.
         """
         count = 1 + int(max(positions.max(initial=-1), held_out.max(initial=-1)))
-        columns = {}
-        while self._columns:
-            place, content = self._columns.popitem()
-            hashes = np.frombuffer(content, np.uint32)
-            if len(hashes) < count:
-                label = self._table.source.label
-                raise DataError(f"{label} changed while it was read.", "try again")
-            columns[SOURCE_PREFIX + self._table.names[place]] = compress_if_long(hashes[:count])
-        cells = Cells.from_hashes(columns)
+        cells = Cells.from_hashes(self._hashes)
+        if len(cells) < count:
+            raise DataError(f"{self._table.source.label} changed while it was read.", "try again")
+        if len(cells) > count:
+            cells = cells.take(np.arange(count))
         read = tuple(name for name in cells.names if name.removeprefix(SOURCE_PREFIX) in self._read)
         return SourceRows(cells, read, positions, held_out)
 
@@ -82,6 +85,7 @@ def read_source_rows(
         hasher.start(table)
         for block in table.blocks():
             hasher.add(block)
+        hasher.end()
 
     process_table(source, scan)
     return hasher.finish(positions, held_out)

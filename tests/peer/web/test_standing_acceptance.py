@@ -341,7 +341,7 @@ def test_standing_consent_can_follow_a_revision_that_has_since_been_replaced():
             return task["id"]
 
         _wait_until(lambda: _have_met([author, owner]))
-        run(0, "ab", "new", "costs", "--target", "cost", "--model", "ridge")
+        run(0, "ab", "new", "costs", "--target", "cost", "--model", "ridge", "--privacy", "secure")
         _wait_until(lambda: owner.get("/status")["tasks"])
         run(1, "abc", "accept", "costs")
         replaced = get_accepted_id()
