@@ -106,7 +106,7 @@ class DatasetSplit:
         return replace(self, rows=rows, train=train, test=test, folds=folds, test_groups=groups)
 
 
-class _SplitObserver(TableObserver):
+class _SplitObserver:
     """Reads the columns of a stored split along with the values.
 
     `reader` stays None for a new split, whose columns are chosen from those values.
@@ -133,6 +133,9 @@ class _SplitObserver(TableObserver):
     def add(self, block: Block) -> None:
         if self.reader is not None:
             self.reader.add(block)
+
+    def end(self) -> None:
+        """Do nothing, because the reader is finished once the kept rows are known."""
 
 
 def load_split(
