@@ -282,6 +282,8 @@ class Wait(NamedTuple):
     """The declared cluster that the wait concerns, or "" for the devices outside all clusters."""
     is_kept: bool = False
     """True if earlier rows or an earlier model stay in use."""
+    needs_refresh: bool = False
+    """True if the waiting rows enter only once a study's analyst refreshes it."""
     precedes_approval: bool = False
     """True if this device's owner will be asked to approve an edit once the wait has ended."""
     can_skip: Literal["always", "if-safe"] | None = None

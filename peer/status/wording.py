@@ -166,7 +166,8 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.GROUPS_TRAINING: "its rows go in after the other groups of devices have finished training",
     WaitCause.FEW_NEW_ROWS: (
         "new rows wait, so that no update reveals single rows: {done} so far[; the next update needs {batch}]"
-        "[{if_study}. They enter only when the analyst refreshes the study]" + _EARLY_APPROVAL
+        "[{if_refresh_needed}. They enter only when the analyst refreshes the study]"
+        + _EARLY_APPROVAL
     ),
     WaitCause.COHORT_FULL: "the task has reached its limit of {n_devices} contributing devices: this device only uses their model",
     WaitCause.OTHER_SUMS: "its rows go in as soon as the other groups of devices have also updated their sums",
@@ -493,8 +494,8 @@ def _format_fields(wait: Wait, subject: Subject, now: float | None) -> dict[str,
     if wait.detail is not None:
         values["detail"] = wait.detail
         values["if_detail"] = ""
-    if subject.noun == "study":
-        values["if_study"] = ""
+    if wait.needs_refresh:
+        values["if_refresh_needed"] = ""
     if wait.deadline is not None and now is not None:
         minutes = max(math.ceil((wait.deadline - now) / 60), 1)
         values["remaining"] = format_duration(60 * minutes)

@@ -78,7 +78,8 @@ class WaitFinder:
         choice = self._state.choice
         if not choice.waiting_rows or self._state.is_entering_version:
             return None
-        wait = Wait(WaitCause.FEW_NEW_ROWS, progress=Progress(choice.waiting_rows))
+        progress = Progress(choice.waiting_rows)
+        wait = Wait(WaitCause.FEW_NEW_ROWS, progress=progress, needs_refresh=self._terms.is_study)
         if choice.is_local:
             return wait._replace(n_rows=self._terms.min_rows, n_devices=1)
         if len(self._list_protected()) < self._terms.quorum:
