@@ -287,6 +287,7 @@ def test_waiting_rows_of_a_study_name_the_sites_that_need_rows(updates, needs, a
     summary = describe()
     assert (summary.wait.cause, summary.wait.action.kind) == ("few-new-rows", "approve")
     assert needs in summary.why
+    assert "only when the analyst refreshes" in summary.why
     if approves:
         site.feed(ev.Approve(study.id))
     else:
