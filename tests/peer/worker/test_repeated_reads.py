@@ -59,10 +59,10 @@ class Device:
         self.append(400)
         self.restart()
 
-    def append(self, n_rows):
+    def append(self, n_rows, inverted_kinds=("a", "c")):
         flows = self._random.normal(size=n_rows)
         kinds = self._random.choice(KINDS, n_rows)
-        faults = np.where((flows > 0) != np.isin(kinds, ["a", "c"]), "yes", "no")
+        faults = np.where((flows > 0) != np.isin(kinds, inverted_kinds), "yes", "no")
         with self.path.open("a") as file:
             file.writelines(
                 f"{flow:.4f},{kind},{fault}\n"
@@ -86,7 +86,9 @@ class Device:
 
 
 @pytest.fixture
-def device(tmp_path):
+def device(tmp_path, monkeypatch):
+    # The key chooses the test rows, on which the scores depend.
+    monkeypatch.setattr("secrets.randbits", lambda bits: 1)
     return Device(tmp_path)
 
 
@@ -170,6 +172,8 @@ def test_new_class_or_new_rows_grow_the_local_trees_again(device, monkeypatch, c
 
 
 def test_each_shared_model_is_scored_on_its_own_predictions(device):
+    # A linear model cannot beat chance on the first rows.
+    device.append(1600, inverted_kinds=())
     arrays, opened = device.open(make_task())
     flipped = {**arrays, "sums": arrays["sums"][::-1], "counts": arrays["counts"][::-1]}
     scores = []
@@ -181,7 +185,7 @@ def test_each_shared_model_is_scored_on_its_own_predictions(device):
         assert variants["local"]["accuracy"]["value"] == pytest.approx(opened.alone)
         scores.append(scored.now)
     assert scores == pytest.approx([opened.alone, 1.0 - opened.alone])
-    assert scores[0] != scores[1]
+    assert scores[0] > 0.8
 
 
 def test_compressed_hashes_give_the_same_comparisons_across_restarts(tmp_path, monkeypatch):
