@@ -17,10 +17,16 @@ from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
-from sklearn.base import ClassifierMixin, ClusterMixin, RegressorMixin, TransformerMixin
+from sklearn.base import (
+    ClassifierMixin,
+    ClusterMixin,
+    OneToOneFeatureMixin,
+    RegressorMixin,
+    TransformerMixin,
+)
 from sklearn.utils.metaestimators import available_if
 from sklearn.utils.multiclass import check_classification_targets
-from sklearn.utils.validation import _check_feature_names_in, check_array, check_is_fitted
+from sklearn.utils.validation import check_array, check_is_fitted
 
 from peer.learning.encoded_dataset import Rows
 from peer.learning.stats.sufficient_statistics import Floats
@@ -417,7 +423,7 @@ class GossipTransformer(TransformerMixin, BaseGossipEstimator):
     def get_feature_names_out(self, input_features: Any = None) -> NDArray[Any]:
         """Return the output column names, which are the input names for one-to-one transforms."""
         check_is_fitted(self, "model_")
-        names = _check_feature_names_in(self, input_features)
+        names = OneToOneFeatureMixin.get_feature_names_out(self, input_features)
         outputs = self.model_.outputs
         is_same = outputs == tuple(column.name for column in self.task_.columns)
         return np.asarray(names if is_same else outputs, dtype=object)
