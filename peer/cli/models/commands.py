@@ -199,6 +199,7 @@ def export(
     from ...learning.export.formats import list_derived_inputs, list_encoded_inputs, serialize_model
     from ...reports.card_html import render_model_card
     from ..tasks.custom_models import export_custom
+    from .output_file import reject_training_file
 
     out = get_output()
     extension = target.suffix.removeprefix(".")
@@ -209,6 +210,7 @@ def export(
             Exit.USAGE,
         )
     form = form or extension or "safetensors"
+    reject_training_file(out.home, str(target))
     if export_custom(out, task, target, form, is_best=is_best):
         return
     card_path, page_path = target.with_suffix(".json"), target.with_suffix(".html")
@@ -218,6 +220,7 @@ def export(
             f"-o FILE.{form}",
             Exit.USAGE,
         )
+    reject_training_file(out.home, str(card_path))
     stored = select_target_model(
         load_served_model(out.home, task, resolve_variant(use, personalized)), column
     )

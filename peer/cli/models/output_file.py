@@ -1,4 +1,4 @@
-"""The checks that keep `chinwag predict` from overwriting rows that cannot be recovered."""
+"""The checks that keep predictions and exports from overwriting rows that cannot be recovered."""
 
 from __future__ import annotations
 

@@ -470,6 +470,17 @@ def test_export_rejects_model_card_extension(
     assert not (tmp_path / "m.json").exists()
 
 
+def test_model_card_does_not_replace_a_table_of_the_same_name(chinwag, held, file, tmp_path):
+    table = tmp_path / "visits.json"
+    content = json.dumps([{"age": 20 + k, "stay": k % 5} for k in range(40)])
+    table.write_text(content)
+    assert chinwag("data", "add", str(table)).code == 0
+    ran = chinwag("model", "export", "pump-faults", "-o", str(tmp_path / "visits.npz"))
+    assert ran.code == 2
+    assert table.read_text() == content
+    assert not (tmp_path / "visits.npz").exists()
+
+
 def test_export_rejects_unknown_extension(
     chinwag: Run, held: Path, file: Path, tmp_path: Path
 ) -> None:
