@@ -137,7 +137,11 @@ def _build_form(
     wording: _Wording,
     exposures: list[str],
 ) -> ShortForm:
-    details = [*exposures, "An approval is signed and logged."]
+    details = [
+        *exposures,
+        "An approval also serves the other tasks and studies on the same dataset.",
+        "An approval is signed and logged.",
+    ]
     if approval.devices and approval.kind != "lost-device":
         details.append(f"Also asked: {', '.join(approval.devices)}.")
     dataset = f" from {approval.dataset}" if approval.dataset else ""
@@ -153,7 +157,7 @@ def _build_form(
         risk=" ".join(
             filter(None, [wording.risk, _describe_further_risk(approval), TRUST_WARNING])
         ),
-        stop="Declining delays the update. Approval is final.",
+        stop="Declining delays the update. Approval is final and covers other tasks.",
         details=details,
     )
     if subject is None:

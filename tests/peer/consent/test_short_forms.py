@@ -420,6 +420,11 @@ def test_approval_names_the_smallest_exposed_group(counts):
     assert " 2 rows" in approval_forms.build_approval_form("trial", approval).risk
 
 
+def test_approval_says_that_it_covers_other_tasks():
+    approval = approval_forms.ApprovalRequest(devices=[], **describe_change(changed=2))
+    assert "other tasks" in approval_forms.build_approval_form("trial", approval).stop
+
+
 @pytest.mark.parametrize(
     "terms",
     [{}, {"epsilon": 2.0, "person": "patient"}, {"updates": "per-site", "has_exact_times": True}],
