@@ -48,19 +48,24 @@ def restore_input_header(home: Path, loaded: StoredModel | ExportedModel, source
 
 
 def build_input_mapping(loaded: StoredModel | ExportedModel) -> dict[str, str]:
-    """Return the column mapping for new rows, which also states the time zones and the range of
-    dates of the training rows.
+    """Return the column mapping for new rows, which also states the time zones, and the range and
+    order of the dates of the training rows.
     """
     return add_conventions(loaded.mapping, load_date_conventions(loaded))
 
 
 def load_date_conventions(loaded: StoredModel | ExportedModel) -> InputConventions | None:
-    """Return the time zones and the range of dates of a model's training rows, or None if they are
-    unknown or not needed.
+    """Return the time zones, and the range and order of the dates of a model's training rows, or
+    None if they are unknown or not needed.
     """
     if isinstance(loaded, ExportedModel):
         about = loaded.model.about
-        return InputConventions({}, about.get("time_zones", {}), about.get("date_ranges", {}))
+        return InputConventions(
+            spellings={},
+            time_zones=about.get("time_zones", {}),
+            date_ranges=about.get("date_ranges", {}),
+            date_orders=about.get("date_orders", {}),
+        )
     has_dates = any(column.part is not None for column in loaded.task.columns)
     conventions = loaded.conventions if has_dates else None
     updated_at = ModelUpdateTimes(loaded.saved).get(loaded.task_id.hex())

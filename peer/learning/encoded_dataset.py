@@ -34,6 +34,8 @@ class InputConventions(NamedTuple):
     time_zones: Mapping[str, str]
     date_ranges: Mapping[str, str] = {}
     """The first and last date, such as "2026-03-01 to 2026-03-14"."""
+    date_orders: Mapping[str, str] = {}
+    """Either "month first" or "year first", for the columns whose dates are written that way."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)

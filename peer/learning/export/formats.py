@@ -95,6 +95,8 @@ def serialize_model(
     spellings = conventions.spellings if conventions is not None else {}
     if conventions is not None and conventions.time_zones:
         card = {**card, "time_zones": dict(conventions.time_zones)}
+    if conventions is not None and conventions.date_orders:
+        card = {**card, "date_orders": dict(conventions.date_orders)}
     if conventions is not None and conventions.date_ranges and model.task.epsilon is None:
         # The first and last day belong to single rows, so a file that may be passed on gets only
         # their months.

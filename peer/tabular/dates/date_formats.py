@@ -65,6 +65,14 @@ true dates.
 YEAR_2001_S: Final = range(11_323 * DAY_S, 11_688 * DAY_S)
 """The year in which monthly dates such as 24.03.01 all fall if they are misread as day-first."""
 
+ORDER_KEY_SUFFIX: Final = ": training order"
+"""Suffix of the mapping key that tells the reader of new rows how the training rows wrote dates."""
+
+ORDER_NAMES: Final = {MONTH_FIRST: "month first", YEAR_FIRST: "year first"}
+"""Names of the orders that new rows inherit. Day first is the default, and is also the order of a
+column whose notation leaves no doubt, so it says nothing about new rows.
+"""
+
 
 @dataclass(frozen=True)
 class DateFormat:
@@ -88,6 +96,8 @@ class DateFormat:
     """True if the cells are months, quarters or weeks. Each stands for its first day."""
     decisive_cell: str = field(default="", compare=False)
     """The only cell that rules out the other order of day and month, if many others fit both."""
+    possible_orders: tuple[int, ...] = field(default=(), compare=False)
+    """The orders under which at least as many cells are valid as under the chosen one."""
 
     def __setstate__(self, state: Any) -> None:
         if isinstance(state, list):
@@ -134,6 +144,13 @@ class DateFormat:
             rival_order=None,
             decisive_cell="",
         )
+
+    def prefer_order(self, name: str) -> DateFormat:
+        """Return this format with the named order, unless its cells rule that order out."""
+        for order in self.possible_orders:
+            if ORDER_NAMES.get(order) == name:
+                return self.with_order(order)
+        return self
 
     def parse(self, cells: Sequence[str]) -> NDArray[np.datetime64]:
         """Parse cells into datetime64[s] values of shape (n,), with NaT for invalid cells. Times
@@ -324,6 +341,13 @@ class DateFormatDetector:
         ]
 
     @property
+    def has_mixed_orders(self) -> bool:
+        """True if nearly all cells are dates, but no order of day, month and year fits them."""
+        are_dates = self.invalid.count <= MAX_INVALID_FRACTION * self._count
+        has_both = self._match_counts[[DAY_FIRST, MONTH_FIRST]].all()
+        return bool(are_dates and has_both and self.form is None)
+
+    @property
     def day_counts(self) -> DayCounts:
         """The number of cells on each day, in the detected format."""
         assert self._counts_days
@@ -380,7 +404,15 @@ class DateFormatDetector:
         decisive = self._decisive.get(order, CellExamples())
         if is_ambiguous and decisive.count == 1 and self._count >= MIN_MEASUREMENTS:
             form = replace(form, decisive_cell=decisive.texts[0])
-        return replace(form, is_unclear=rival is not None, rival_order=rival, is_period=is_period)
+        n_valid = self._match_counts[order]
+        possible = tuple(each for each in DATE_ORDERS if self._match_counts[each] >= n_valid)
+        return replace(
+            form,
+            is_unclear=rival is not None,
+            rival_order=rival,
+            is_period=is_period,
+            possible_orders=possible,
+        )
 
     def _fits(self, reading: int) -> bool:
         """Return True if nearly all cells are valid under an interpretation.

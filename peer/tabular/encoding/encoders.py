@@ -29,7 +29,7 @@ from ..dates.date_coverage import (
     list_confirmed_days,
     list_missing_days,
 )
-from ..dates.date_formats import DateFormat, find_stated_order
+from ..dates.date_formats import ORDER_KEY_SUFFIX, ORDER_NAMES, DateFormat, find_stated_order
 from ..dates.time_zones import (
     MAX_SUMMER_SHIFT_S,
     UTC,
@@ -84,12 +84,13 @@ def build_encoders(
 
 
 def collect_conventions(encoders: Iterable[ColumnEncoder]) -> InputConventions:
-    """Return how the cells that the encoders have seen spell their categories, and the time zones
-    and ranges of their dates.
+    """Return how the cells that the encoders have seen spell their categories, and the time zones,
+    ranges and orders of their dates.
     """
     spellings: dict[str, dict[str, str]] = {}
     time_zones: dict[str, str] = {}
     date_ranges: dict[str, str] = {}
+    date_orders: dict[str, str] = {}
     for encoder in encoders:
         source = encoder.columns[0].origin
         if isinstance(encoder, CategoryEncoder):
@@ -100,19 +101,22 @@ def collect_conventions(encoders: Iterable[ColumnEncoder]) -> InputConventions:
             date_range = encoder.day_counts.find_range()
             if date_range is not None:
                 date_ranges[source] = str(date_range)
-    return InputConventions(spellings, time_zones, date_ranges)
+            if encoder.order_name:
+                date_orders[source] = encoder.order_name
+    return InputConventions(spellings, time_zones, date_ranges, date_orders)
 
 
 def add_conventions(
     mapping: Mapping[str, str], conventions: InputConventions | None
 ) -> dict[str, str]:
-    """Return the column mapping for new rows, which also states the time zones and the range of
-    dates of the training rows.
+    """Return the column mapping for new rows, which also states the time zones, and the range and
+    order of the dates of the training rows.
     """
     if conventions is None:
         return dict(mapping)
     ranges = {name + RANGE_KEY_SUFFIX: text for name, text in conventions.date_ranges.items()}
-    return ranges | add_time_zones(mapping, conventions.time_zones)
+    orders = {name + ORDER_KEY_SUFFIX: text for name, text in conventions.date_orders.items()}
+    return ranges | orders | add_time_zones(mapping, conventions.time_zones)
 
 
 def select_overrides(mapping: Mapping[str, str], column: str) -> dict[str, str]:
@@ -249,8 +253,8 @@ class CategoryEncoder:
 class DateEncoder:
     """Encoder for weekday, time-of-day, season and year features.
 
-    `overrides` maps local cell values to ISO dates, and may declare a time zone and the range of
-    the training dates. `form` is the column's date format, or None if none was detected.
+    `overrides` maps local cell values to ISO dates, and may declare a time zone and the range and
+    order of the training dates. `form` is the column's date format, or None if none was detected.
 
     A placeholder such as 2999-12-31 is reported, but is missing only once the owner maps it.
     Otherwise, rows that a task has already released would change, and a task that allows no missing
@@ -264,10 +268,11 @@ class DateEncoder:
         overrides = dict(overrides)
         self._zone = overrides.pop(ZONE_KEY_SUFFIX.removeprefix(":"), "")
         self._training_dates = overrides.pop(RANGE_KEY_SUFFIX.removeprefix(":"), "")
+        training_order = overrides.pop(ORDER_KEY_SUFFIX.removeprefix(":"), "")
         self._missing_days = list_missing_days(overrides)
         self._confirmed_days = list_confirmed_days(overrides)
         self.day_counts = DayCounts()
-        self._form = form and resolve_day_order(form, overrides)
+        self._form = form and resolve_day_order(form.prefer_order(training_order), overrides)
         # An override that only settles the day order must not remove its cell's time of day.
         self._overrides = {
             text: day
@@ -287,6 +292,11 @@ class DateEncoder:
     def time_zone(self) -> str:
         """The time zone of the features encoded so far, or "" if the cells state none."""
         return self._zone or describe_offsets(self._offsets)
+
+    @property
+    def order_name(self) -> str:
+        """The name of the order in which the dates are read, or "" for the default order."""
+        return ORDER_NAMES.get(self._form.order, "") if self._form else ""
 
     def encode(self, cells: Sequence[str]) -> Floats:
         if self._overrides:

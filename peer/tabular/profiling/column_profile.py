@@ -563,6 +563,8 @@ class ColumnProfiler:
             return "only one distinct value", ""
         if self.column_type == DATE:
             return "the dates cover too short a period", ""
+        if self.dates.has_mixed_orders:
+            return "the order of day and month varies; write all dates alike", ""
         if self.column_type in CATEGORICAL_TYPES:
             return f"fewer than two categories with at least {MIN_CATEGORY_ROWS} rows", ""
         if self.is_code:

@@ -7,6 +7,7 @@ import pytest
 
 from peer.tabular.dates.date_formats import DateFormat, DateFormatDetector
 from peer.tabular.dates.time_zones import add_time_zones
+from peer.tabular.encoding.encoders import add_conventions
 from peer.tabular.io.number_formats import parse_formatted_number
 from peer.tabular.loader import read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns
@@ -37,6 +38,15 @@ def test_a_short_year_first_log_is_asked_about(make_file):
         make_file("day,temp\n" + "".join(f"21.04.{day:02},{day % 5}\n" for day in range(8, 20)))
     )
     assert "day: 21.04.08 was read as 2008-04-21. If it is 2021-04-08" in list_messages(report)
+
+
+def test_a_column_that_mixes_date_orders_is_not_taken_for_free_text(make_file):
+    days = [datetime(2025, 1, 1) + timedelta(days=k) for k in range(400)]
+    cells = [day.strftime("%m/%d/%Y" if day.month < 7 else "%d/%m/%Y") for day in days]
+    lines = [f"{cell},{k % 7}\n" for k, cell in enumerate(cells)]
+    messages = list_messages(profile_source(make_file("day,temp\n" + "".join(lines))))
+    assert "the order of day and month varies" in messages
+    assert "--kind day=category" not in messages
 
 
 def test_times_are_converted_to_the_offsets_of_the_training_rows(make_task, make_file):
@@ -223,3 +233,25 @@ def test_annotated_or_full_width_number_keeps_its_value(cell):
 def test_json_lines_may_have_remarks_commas_and_carriage_returns(make_file, template):
     report = profile_source(make_file(template.format('{"temp": 2.5, "rpm": 900}'), "log.jsonl"))
     assert (report.rows, [column.mean for column in report.columns]) == (2, [2.5, 900.0])
+
+
+@pytest.mark.parametrize(
+    ("pattern", "cell", "overrides", "expected"),
+    [
+        ("%m/%d/%Y", "03/04/2026", {}, "2026-03-04"),
+        ("%d/%m/%Y", "03/04/2026", {}, "2026-04-03"),
+        ("%y.%m.%d", "26.03.04", {}, "2026-03-04"),
+        ("%m/%d/%Y", "13/04/2026", {}, "2026-04-13"),
+        ("%m/%d/%Y", "03/04/2026", {"day:01/02/2026": "2026-02-01"}, "2026-04-03"),
+    ],
+)
+def test_new_dates_follow_the_order_of_the_training_file_if_they_can(
+    make_task, make_file, pattern, cell, overrides, expected
+):
+    task = make_task(make_date_columns("day", ["weekday", "season"], (), is_gappy=False))
+    days = [datetime(2026, 1, 1) + timedelta(days=k) for k in range(120)]
+    lines = [f"{day.strftime(pattern)},{'yes' if day.day % 2 else 'no'}\n" for day in days]
+    train = read_rows(task, make_file("day,fault\n" + "".join(lines)), {})
+    mapping = add_conventions(overrides, train.conventions)
+    X, _ = read_to_predict(task, make_file(f"day,id\n{cell},1\n", "new.csv"), mapping)
+    np.testing.assert_array_equal(X[0], train.X[days.index(datetime.fromisoformat(expected))])
