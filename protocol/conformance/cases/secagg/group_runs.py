@@ -32,7 +32,7 @@ from protocol.secagg.group_run_messages import (
     RunOutcome,
     RunStep,
 )
-from protocol.secagg.groups import GROUPS, is_in_group
+from protocol.secagg.groups import GROUPS
 
 from ...case import case
 from ...fixtures import TaskChanges
@@ -42,7 +42,7 @@ from ..dissemination import revoke_by_root, send_revocations
 from ..exchange_fixtures import READY_S
 from ..task_fixtures import OWNER, TaskFixture, accept_task, announce_task
 from .cohort_fixtures import CARD, MIN_ROWS, CohortMember, connect_member, make_distinct_rows
-from .groups import sibling_group, target_group
+from .groups import create_members, sibling_group, target_group
 from .release_ledger import sign_statement
 
 GROUP_SIZE: Final = 3
@@ -63,16 +63,6 @@ def accept_evaluated_task(t: Trial) -> TaskFixture:
         "is_evaluated": True,
     }
     return accept_task(t, rows, **fields)
-
-
-def create_members(t: Trial, group: str, count: int, above: bytes = b"") -> list[Identity]:
-    """Return new members of a group whose ids exceed `above`, in ascending order."""
-    members: list[Identity] = []
-    while len(members) < count:
-        member = t.kit.new_member()
-        if is_in_group(group, member.peer) and member.peer > above:
-            members.append(member)
-    return sorted(members, key=lambda member: member.peer)
 
 
 def expect_call(wire: Wire, fixture: TaskFixture, phase: str) -> RunCall:

@@ -7,9 +7,10 @@ from __future__ import annotations
 import numpy as np
 
 from protocol.exchange import Epoch
+from protocol.membership.identity import Identity
 from protocol.messages import Entry, Fetch, Result, Total
 from protocol.secagg.cohort import MAX_COHORT_SIZE
-from protocol.secagg.groups import GROUPS, ROOT_GROUP, are_in_group, id_prefix_bits, is_in_group
+from protocol.secagg.groups import GROUPS, ROOT_GROUP, id_prefix_bits, is_in_group
 from protocol.tensors import Arrays, decode, encode
 
 from ...case import Level, case
@@ -45,12 +46,18 @@ def sibling_group(t: Trial) -> str:
     return "10"[int(target_group(t))]
 
 
+def create_members(t: Trial, group: str, count: int, above: bytes = b"") -> list[Identity]:
+    """Return new members of a group whose ids exceed `above`, in ascending order."""
+    members: list[Identity] = []
+    while len(members) < count:
+        member = t.kit.new_member()
+        if is_in_group(group, member.peer) and member.peer > above:
+            members.append(member)
+    return sorted(members, key=lambda member: member.peer)
+
+
 def connect_group_members(t: Trial, group: str, count: int = MEMBERS - 1) -> list[CohortMember]:
-    found: list[CohortMember] = []
-    while len(found) < count:
-        if are_in_group(group, [(me := t.kit.new_member()).peer]):
-            found.append(connect_member(t, me, GROUPS))
-    return found
+    return [connect_member(t, member, GROUPS) for member in create_members(t, group, count)]
 
 
 def make_group_cohort(t: Trial, fixture: TaskFixture) -> ScriptedCohort:
@@ -117,8 +124,10 @@ def replicate_aggregate(t: Trial, fixture: TaskFixture, group: str) -> None:
 )
 def group_cohort_started(t: Trial) -> None:
     fixture, wire = accept_secagg_task(t), connect_secagg(t, t.kit.new_member(), GROUPS)
-    for _ in range(MAX_COHORT_SIZE + 8):
-        announce_task(t, wire, t.kit.new_member(), fixture.id)
+    # Random ids could crowd the target's half, which it would then have to split again.
+    for group in "01":
+        for member in create_members(t, group, MAX_COHORT_SIZE // 2 + 4):
+            announce_task(t, wire, member, fixture.id)
     found = connect_group_members(t, target_group(t))
     for cohort in found:
         announce_task(t, cohort.wire, cohort.me, fixture.id)
