@@ -103,8 +103,9 @@ def test_training_survives_killed_daemons_and_counts_each_round_once(group):
             script.stdin.write(b"\n")
 
     assert read_common_mean(scripts["masked"]) == pytest.approx(ROUNDS, abs=0.05)
-    # Under gossip, a device that is behind skips rounds.
-    assert ROUNDS / 2 < read_common_mean(scripts["gossip"]) < ROUNDS + 2
+    # Even without a crash, the progress of a gossip round depends on timing: a device that is
+    # behind skips rounds, and moves three quarters of the way to a partner that is a round ahead.
+    assert read_common_mean(scripts["gossip"]) == pytest.approx(ROUNDS, rel=0.5)
     noisy_mean = read_common_mean(scripts["noise"])
     for device in devices:
         [status] = [task for task in device.status()["tasks"] if task["name"] == "noise"]
