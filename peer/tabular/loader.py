@@ -21,6 +21,7 @@ from ..learning.contradicting_rows import note_contradiction
 from ..learning.differential_privacy.adaptive_clipping import describe_clipped_tail
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows, keep_in_place
 from ..learning.errors import DataError
+from ..text.formatting import plural
 from ..text.user_messages import add_hint
 from .dates.date_formats import detect_date_format
 from .encoding.clipping import clip_to_range
@@ -31,6 +32,7 @@ from .encoding.target_encoding import TargetBuilder
 from .encoding.winsorizing import Winsorizer
 from .io.growing_file_reader import ProgressCallback
 from .io.memory_source import MemorySource
+from .io.non_data_row_filter import IrregularLines
 from .io.source_spec import Source, SourceLike
 from .io.table import Table, process_table, quote_cell, read_table
 from .io.tokenizer import Block
@@ -506,17 +508,21 @@ class PredictionInput:
         self.table = prepared.source
         self._mapped = prepared.mapped
         self._features = FeatureBuilder(prepared.task, self._mapped, words, allow_missing=True)
+        self._irregular = IrregularLines()
 
     def encode_blocks(self) -> Iterator[tuple[Block, NDArray[np.float64]]]:
         """Yield each block of `table` with its features of shape (n, d)."""
-        for block in self._mapped.table.blocks(self._on_progress):
+        for block in self._mapped.table.blocks(self._on_progress, self._irregular):
             self._features.add(block)
             without_derived = Block(block.lines, block.columns[: len(self.table.names)])
             yield without_derived, self._features.matrix()
 
     def list_notes(self) -> tuple[str, ...]:
         """Return the notes on how the blocks so far were read."""
-        return *self._mapped.describe(), *self._features.notes()
+        notes = [*self._mapped.describe(), *self._features.notes()]
+        if self._irregular.n_empty:
+            notes.append(f"The predictions omit {plural(self._irregular.n_empty, 'empty row')}.")
+        return tuple(notes)
 
 
 def encode_for_prediction(

@@ -84,6 +84,10 @@ class IrregularLines:
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
         self._first: dict[str, dict[str, object]] = {}
+        self.n_empty = 0
+        """The number of skipped rows whose cells are all empty. They hold nothing to learn from,
+        so `describe` omits them.
+        """
 
     def add(self, template: str, file: str, line: int, count: int = 1) -> None:
         self._counts[template] += count
@@ -293,6 +297,8 @@ class RowFilter:
             self._follows_header or self._pattern.names == set(filled)
         )
         if not filled:
+            if len(cells) >= self._width:
+                self._irregular.n_empty += 1
             self._follows_blank = True
             return
         if filled == (DAMAGE_MARK,):

@@ -125,7 +125,7 @@ def iter_blocks(
         rows = None
     else:
         rows = RowFilter(source.label, width, dialect.pattern, irregular)
-    for block in _split_blocks(source, dialect, width, on_progress, rows):
+    for block in _split_blocks(source, dialect, width, on_progress, rows, irregular):
         if rows is not None:
             rows.note_text_only_rows(block.lines, block.columns)
         yield block
@@ -137,6 +137,7 @@ def _split_blocks(
     width: int,
     on_progress: ProgressCallback | None,
     rows: RowFilter | None,
+    irregular: IrregularLines,
 ) -> Iterator[Block]:
     """Split a file into blocks, passing the chunks that may hold irregular lines through the filter
     `rows`.
@@ -158,7 +159,7 @@ def _split_blocks(
             lines.push_back(text)
             for at, cells in _parse_records(lines, dialect.separator, at):  # noqa: B020 - The next chunk continues from the last record.
                 if rows is None:
-                    batch += _fit_record(source, at, cells, width)
+                    batch += _fit_record(source, at, cells, width, irregular)
                 elif at != dialect.until:
                     batch += rows.feed(
                         at, cells, is_unterminated=at >= end and lines.is_unterminated
@@ -179,12 +180,16 @@ def _build_block(records: list[Record]) -> Block:
     return Block(lines, columns)
 
 
-def _fit_record(source: Source, line: int, cells: list[str], width: int) -> list[Record]:
+def _fit_record(
+    source: Source, line: int, cells: list[str], width: int, irregular: IrregularLines
+) -> list[Record]:
     """Return a record of a source in which every line is data, or no record for a blank line.
 
     In a table of one column, a blank line is a missing value.
     """
     if not any(cells) and width > 1:
+        if len(cells) >= width:
+            irregular.n_empty += 1
         return []
     if len(cells) != width:
         raise DataError(

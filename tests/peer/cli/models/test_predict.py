@@ -119,6 +119,28 @@ def test_predictions_are_appended_to_input_rows(
     assert "made of 2 peers, 120 rows, epoch 3" in ran.err
 
 
+@pytest.mark.parametrize(
+    ("name", "lines", "expected"),
+    [
+        ("new.csv", ["rpm,Temp", "1500,20", ",", '"",""', "1460,29"], ["2 empty rows"]),
+        ("new.csv", ["rpm,Temp", "1500,20", "", "1460,29", ""], []),
+        (
+            "new.jsonl",
+            ['{"rpm": 1500, "Temp": 20}', '{"rpm": null}', '{"rpm": 1460, "Temp": 29}'],
+            ["1 empty row"],
+        ),
+    ],
+)
+def test_empty_rows_are_reported_but_blank_lines_are_not(
+    chinwag, held, tmp_path, name, lines, expected
+):
+    new = tmp_path / name
+    new.write_text("\n".join(lines) + "\n")
+    ran = chinwag("predict", str(new))
+    assert [row["prediction"] for row in table(ran.out)] == ["no", "yes"]
+    assert re.findall(r"\d+ empty rows?", ran.err) == expected
+
+
 @pytest.mark.parametrize("command", [("init", "--target", "fault", "--data"), ("data", "add")])
 @pytest.mark.parametrize("name", ["rows.csv", "linked/rows.csv"])
 def test_training_file_is_not_overwritten(chinwag, held, file, tmp_path, command, name):
