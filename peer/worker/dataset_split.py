@@ -28,6 +28,7 @@ from ..learning.forecasting.methods import count_training_periods
 from ..learning.local_trees import can_have_trees
 from ..learning.models.forecast import to_keyed_rows, to_rows
 from ..learning.multi_model_tasks.multi_target import select_target
+from ..tabular.encoding.encoders import add_conventions
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.source_spec import SourceLike
 from ..tabular.io.table import Table, read_table
@@ -225,10 +226,11 @@ def load_split(
         folds = holdout.assign_folds(order[~is_test]) if order is not None else None
         groups = columns.groups[is_test] if columns.groups is not None and fraction else None
     if test_source:
+        unweighted = {key: name for key, name in mapping.items() if key != WEIGHT_KEY}
         test = read_rows(
             task,
             test_source,
-            {key: name for key, name in mapping.items() if key != WEIGHT_KEY},
+            add_conventions(unweighted, rows.conventions),
             is_growing=is_growing,
             keep_outliers=True,
             on_progress=on_progress,

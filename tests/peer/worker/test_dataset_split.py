@@ -5,6 +5,7 @@ import pytest
 
 from peer.learning.errors import DataError
 from peer.learning.holdout import split
+from peer.tabular.profiling.column_types import make_date_columns
 from peer.worker.dataset_split import load_split
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
@@ -43,6 +44,25 @@ def test_first_split_has_the_exact_size(load, n, expected):
 def test_other_targets_and_columns_get_the_same_rows(load):
     other = draft_task((Column("x", False),), Target("z", ()), "ridge", 0.0)
     assert get_ids(load(list_visits(100)).test) == get_ids(load(list_visits(100), other).test)
+
+
+@pytest.mark.parametrize(
+    ("template", "test_cell"),
+    [
+        ("03/{day:02}/2026 09:00", "03/04/2026 09:00"),
+        ("{day:02}/03/2026 09:00", "04/03/2026 09:00"),
+        ("03/{day:02}/2026 09:00", "2026-03-04 09:00"),
+        ("2026-03-{day:02}T09:00:00-05:00", "2026-03-04T14:00:00Z"),
+    ],
+)
+def test_dates_of_a_test_file_follow_the_training_file(load, tmp_path, template, test_cell):
+    columns = make_date_columns("seen", ["weekday", "hour"], (), is_gappy=False)
+    task = draft_task(tuple(columns), Target("y", ()), "ridge", 0.0)
+    lines = [f"{template.format(day=day)},{day}" for day in range(1, 29)]
+    test_file = tmp_path / "test.csv"
+    test_file.write_text(f"seen,y\n{test_cell},4\n")
+    result = load(lines, task, header="seen,y", test=str(test_file))
+    np.testing.assert_array_equal(result.test.X, result.train.X[result.train.y == 4])
 
 
 def test_edits_move_no_other_row(load):
