@@ -22,8 +22,8 @@ protocol allows.
 """
 
 UNCONFIRMED_RETRY_S: Final = 5.0
-"""Retry delay in seconds for a member awaiting confirmation. It is short so that learning starts
-soon after the owner confirms.
+"""Retry delay in seconds while a member's confirmation or another owner's agreement is missing.
+It is short so that learning starts soon afterwards.
 """
 
 
@@ -200,6 +200,7 @@ class DenialReason(Enum):
     DAMAGED = "the stored grant is damaged or has been altered"
     PAUSED = "sharing is paused"
     NOT_COMPARED = "this device's owner has not compared the words with it yet"
+    EXPOSES_OTHERS = "sharing would expose an owner who has not agreed"
     OVER = "the grant has expired"
     OTHER_HOURS = "the grant allows sharing only at other hours"
     ON_BATTERY = "this device runs on its battery"
@@ -247,7 +248,7 @@ class DisclosureRequest(NamedTuple):
     `minute` counts from local midnight. `to` is the recipient, and `last` is when the same kind of
     data was last sent; None skips either check. `is_waiting` means that the owner has not yet
     confirmed the recipient. `is_public` means that the message goes to an MQTT broker, where anyone
-    can read it.
+    can read it. `is_held` means that the release rule holds back the open task that it belongs to.
     """
 
     at: float
@@ -258,6 +259,7 @@ class DisclosureRequest(NamedTuple):
     is_waiting: bool = False
     around: DeviceConditions = DeviceConditions()
     is_public: bool = False
+    is_held: bool = False
 
 
 def find_denial_reason(grant: Grant | None, request: DisclosureRequest) -> DenialReason | None:
@@ -274,6 +276,8 @@ def find_denial_reason(grant: Grant | None, request: DisclosureRequest) -> Denia
         return DenialReason.PAUSED
     if request.is_waiting:
         return DenialReason.NOT_COMPARED
+    if request.is_held:
+        return DenialReason.EXPOSES_OTHERS
     if grant.until is not None and not request.at < grant.until:
         return DenialReason.OVER
     if (
@@ -305,7 +309,7 @@ def compute_retry_delay(
     """Return the number of seconds to wait before retrying a disclosure that the owner's consent
     terms denied for `reason`.
     """
-    if reason is DenialReason.NOT_COMPARED:
+    if reason in (DenialReason.NOT_COMPARED, DenialReason.EXPOSES_OTHERS):
         return UNCONFIRMED_RETRY_S
     if grant is not None and reason is DenialReason.OTHER_HOURS and grant.hours is not None:
         return min(60.0 * ((grant.hours[0] - request.minute) % DAY_MIN), MAX_RETRY_DELAY_S)

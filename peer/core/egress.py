@@ -100,6 +100,10 @@ class EgressGate:
         """
         self.waiting = waiting
         """Members awaiting the owner's confirmation. No data is sent to them."""
+        self.is_held: Callable[[bytes], bool] = lambda task: False
+        """Tells whether the release rule holds back an open task. The device still takes part in
+        it, which tells the others that its owner has agreed.
+        """
         self._minute_of = config.minute_of
         self._last: dict[Subject, float] = {}
         self._sums: dict[Subject, tuple[int, float | None]] = {}
@@ -324,9 +328,12 @@ class EgressGate:
         """Return the reason why nothing may be sent to a peer now, or None. `last` is the time of
         the previous disclosure.
         """
-        if self.paused_since is None and to not in self.waiting and consent.grant == NO_TERMS:
+        is_held = self.is_held(consent.id)
+        is_blocked = is_held or self.paused_since is not None or to in self.waiting
+        if not is_blocked and consent.grant == NO_TERMS:
             return None
-        return find_denial_reason(consent.grant, self._build_request(to, now, last))
+        request = self._build_request(to, now, last)._replace(is_held=is_held)
+        return find_denial_reason(consent.grant, request)
 
     def _find_refusal(
         self, consent: Consent, to: PeerId, now: Seconds, last: float | None
@@ -334,11 +341,10 @@ class EgressGate:
         """Return the refusal that tells a peer when to ask again, or None if the disclosure is
         allowed.
         """
-        request = self._build_request(to, now, last)
-        reason = find_denial_reason(consent.grant, request)
+        reason = self.find_denial(consent, to, now, last)
         if reason is None:
             return None
-        delay_s = compute_retry_delay(consent.grant, request, reason)
+        delay_s = compute_retry_delay(consent.grant, self._build_request(to, now, last), reason)
         return Refusal("policy", int(1000 * delay_s))
 
     def _build_request(
@@ -448,7 +454,8 @@ class EgressGate:
         """
         grant = self._terms.get(participation.task_id, NO_TERMS)
         consent = Consent(participation.task_id, participation.task.name, grant)
-        if grant.only is not None or self.find_denial(consent, None, now) is not None:
+        denial = find_denial_reason(grant, self._build_request(None, now))
+        if grant.only is not None or denial is not None:
             return False
         self._log_broadcast(consent, CARD, notice, now)
         return True

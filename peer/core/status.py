@@ -136,6 +136,8 @@ class StatusReporter:
         if task.has_private_sums and state == "listening" and participation.has_rows:
             waits.append(find_legacy_shortage(secagg.ledger.context, participation))
         waits.append(find_removal_wait(participation, self._view, now))
+        if not participation.has_ended(now):
+            waits.append(secagg.ledger.open_revisions.find_wait(participation))
         if state == "ended" and own_wait is not None:
             own_wait = own_wait._replace(is_kept=self._holds_deleted_rows(participation))
         wait = choose_wait([own_wait, *waits])
@@ -148,7 +150,10 @@ class StatusReporter:
         is_stopped = (
             wait is not None and wait.cause in BLOCKED_CAUSES and wait.cause not in ROUTINE_CAUSES
         )
-        if task.uses_ledger and is_contributing and is_stopped:
+        follows_rule = task.uses_ledger or secagg.ledger.open_revisions.is_held(
+            participation.task_id
+        )
+        if follows_rule and is_contributing and is_stopped:
             state = "blocked"
         subject = Subject(task.name, participation.task_id, self._view.name(self._me))
         other_waits: list[Wait] = []
@@ -174,6 +179,7 @@ class StatusReporter:
     ) -> tuple[Wait | None, list[Wait]]:
         """Return a task's wait with an action that can work, and the waits that accompany it."""
         ledger = self._exchanges.secagg.ledger.state
+        open_revisions = self._exchanges.secagg.ledger.open_revisions
         maintainer = self._lifecycle.find_maintainer(participation.task_id)
         shortage = ShortageAdvisor(ledger, participation, maintainer)
         departures = DepartureAdvisor(ledger, participation, self._lifecycle.versions, now)
@@ -183,6 +189,7 @@ class StatusReporter:
             find_file_wait(participation),
             find_label_wait(participation, shortage.name_maintainer()),
             shortage.find_alternative(wait, self._lifecycle.versions, now),
+            open_revisions.find_alternative(participation, wait),
         ]
         return wait, list(filter(None, others))
 

@@ -33,6 +33,7 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.CORRECTIONS
             | WaitCause.OWN_APPROVAL
             | WaitCause.CONSENT
+            | WaitCause.STAYING_OUT
             | WaitCause.PARTY_CONSENT
             | WaitCause.OWN_REVIEW
             | WaitCause.SITE_REVIEW
@@ -95,6 +96,8 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.FEW_EXAMPLES
         ):
             return "there are enough new rows"
+        case WaitCause.OPEN_REVISION:
+            return "those owners agree, or the others do after 30 days of absence"
         case WaitCause.REVOKED_AFTER_WAIVER:
             return "the owners can agree to go on, after 30 days of absence"
         case WaitCause.OUTDATED | WaitCause.UNSUPPORTED:

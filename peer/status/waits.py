@@ -63,6 +63,7 @@ class WaitCause(StrEnum):
     ERROR = "error"
     READING = "reading"
     FEW_ROWS = "few-rows"
+    OPEN_REVISION = "open-revision"
     FEW_PEERS = "few-peers"
     FROZEN = "frozen"
 
@@ -79,6 +80,7 @@ class WaitCause(StrEnum):
     NO_MAINTAINER = "no-maintainer"
     FEWER_DEVICES = "fewer-devices"
     NO_GOSSIP = "no-gossip"
+    STAYING_OUT = "staying-out"
     UNKNOWN_LABELS = "unknown-labels"
     FILE_CHANGED = "file-changed"
 
@@ -152,6 +154,7 @@ BLOCKED_CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.STORAGE: "storage",
     WaitCause.OWN_CORRECTION: "approval",
     WaitCause.APPROVAL: "approval",
+    WaitCause.OPEN_REVISION: "approval",
     WaitCause.CORRECTIONS: "own-approval",
     WaitCause.NO_LINK: "unreachable",
     WaitCause.NO_FORWARDER: "unreachable",

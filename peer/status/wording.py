@@ -131,6 +131,10 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.ERROR: "{detail}[{if_kept} This device keeps its earlier rows in the model until the file can be used.]",
     WaitCause.READING: "reading the rows",
     WaitCause.FEW_ROWS: "{done} training rows here, but the task needs {total}: this device only predicts[{if_kept}; its earlier rows are still in the model]",
+    WaitCause.OPEN_REVISION: (
+        "gossip would let members work out the statistics of {devices} from an earlier total, so this device shares nothing "
+        "until that is agreed there[; after 30 days of absence, the other owners can agree to go on without {offline} (offline)]"
+    ),
     WaitCause.FEW_PEERS: "{done} of {total} peers are here: this device contributes nothing until there are enough",
     WaitCause.FROZEN: "{done} of {total} peers are here: until there are more, the model stays as it is, including departed devices' data",
     WaitCause.REMOVAL: (
@@ -156,8 +160,12 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.FEWER_DEVICES: (
         "[if {offline} is gone for good, ]the {n_devices} present devices can go on by themselves"
         "[{unless_kept} by gossip, in which they see each other's statistics; each owner is asked]"
+        "[. That exposes the earlier statistics of {others}, so it begins only with agreement there, or after 30 days of absence]"
     ),
     WaitCause.NO_GOSSIP: "the present devices cannot go on by gossip instead, because {detail}",
+    WaitCause.STAYING_OUT: (
+        "an owner who does not want to take part can let the others gossip without {devices}, which exposes its totals for good"
+    ),
     WaitCause.UNKNOWN_LABELS: "{detail}",
     WaitCause.FILE_CHANGED: "the data file is being read again, so this status may be about to change",
     WaitCause.TRAINING: "training with {n_devices} devices: [round {done} of at most {total}][{unless_total}step {done}]",

@@ -214,7 +214,7 @@ class Consortium:
         members = list(members)
         author = members[0]
         awaited = tuple(sorted(device.peer for device in expected or members)) if updates else None
-        header = {
+        header: dict[str, Any] = {
             "name": f"task-{len(self.tasks)}",
             "network": author.identity.network,
             "author": author.peer,
@@ -306,10 +306,12 @@ class Consortium:
         self.events.append((self.queue.now, number, kind, facts))
 
 
-def _draft_card(updates: str | None, model: str = "ridge", **fields: Any) -> Task:
+def _draft_card(
+    updates: str | None, model: str = "ridge", min_peers: int = QUORUM, **fields: Any
+) -> Task:
     low, high = (None, None) if updates else (0.0, 1.0)
     columns = tuple(Column(name, False, low=low, high=high) for name in ("u", "v"))
-    thresholds = Thresholds(MIN_ROWS, 3)
+    thresholds = Thresholds(MIN_ROWS, min_peers)
     return draft_task(
         columns,
         Target("y", (), low, high),

@@ -7,7 +7,9 @@ form that their owner approved. The observer also gets the sums of each class, f
 promises a size.
 
 Owners also teach new classes. Such a revision of a task must cost nobody an approval, or the rows
-that they could contribute without one.
+that they could contribute without one. The author may also revise the model, or continue the task
+by gossip. The observer then gets the own sums of every device that shares them, and must not be
+able to derive anything about an owner who has neither accepted that nor approved a waiver.
 
 A form excuses only the next new contribution to each task or study, so an approval of one row does
 not blind the check for the rest of the history. Run it with
@@ -16,7 +18,9 @@ not blind the check for the rest of the history. Run it with
 
 from __future__ import annotations
 
+import sys
 from collections import Counter, defaultdict
+from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
@@ -25,6 +29,7 @@ from types import SimpleNamespace
 from typing import Final
 from unittest.mock import patch
 
+from peer.core.release_rule.open_revisions import find_endangered
 from peer.worker import dataset_split
 from peer.worker.release_rule import history_checkpoints
 from protocol.release_rule.planner import ReleasePlanner
@@ -53,6 +58,8 @@ EVENTS: Final = {
     "sleep": 1,
     "leave": 1,
     "nothing": 1,
+    "revise model": 1,
+    "go open": 2,
 }
 """The relative frequency of each event."""
 
@@ -82,6 +89,17 @@ class Consent:
         return min([MIN_ROWS, *unused])
 
 
+@dataclass(slots=True)
+class Gossip:
+    """The open revision of the first task, and the owners' answers to it."""
+
+    scope: Scope
+    accepted: set[Owner] = field(default_factory=set)
+    approved: set[Owner] = field(default_factory=set)
+    released: set[Owner] = field(default_factory=set)
+    """The owners whose devices share their own sums."""
+
+
 class ApprovalHistory:
     """A random sequence of events on a few devices, each followed by some aggregates."""
 
@@ -104,6 +122,9 @@ class ApprovalHistory:
         self._totals: list[Total] = []
         self._contributions: dict[int, list[Total]] = defaultdict(list)
         self._consents: dict[tuple[int, bytes], Consent] = defaultdict(Consent)
+        self._gossip: Gossip | None = None
+        self._first_scopes = [self._scopes[0].terms.scope]
+        """The ids of all secure revisions of the first task."""
         self.counts = Counter([self._policy, kind.__name__])
         self._aggregate(self._scopes[0])
 
@@ -132,6 +153,8 @@ class ApprovalHistory:
         for scope in random.sample(self._scopes, len(self._scopes)):
             if random.random() < 0.8:
                 self._aggregate(scope)
+        if self._gossip is not None:
+            self._exchange(self._gossip)
 
     def _return_at_random(self, owner: Owner) -> None:
         if self._random.random() < 0.5:
@@ -149,7 +172,11 @@ class ApprovalHistory:
                 owner.delete_rows(count)
             case "relabel":
                 owner.relabel_rows(count)
-            case "teach":
+            case "revise model" if self._gossip is None:
+                self._revise_model()
+            case "go open" if self._gossip is None and not self._is_per_site:
+                self._gossip = Gossip(self._scopes.pop(0), accepted={owner})
+            case "teach" if self._gossip is None:
                 # The revision often meets an edit or an approval that still waits.
                 self._play(self._random.choice(("add", "delete", "nothing")), owner)
                 if self._random.random() < 0.5:
@@ -174,6 +201,7 @@ class ApprovalHistory:
         key = label.encode().ljust(32)
         new = Scope(replace(old.terms, scope=key), old.holdout)
         self._scopes[0] = new
+        self._first_scopes.append(key)
         for owner in self._owners:
             self._consents[owner.number, key] = self._consents[owner.number, old.terms.scope]
             if owner.is_asleep:
@@ -189,13 +217,44 @@ class ApprovalHistory:
                 )
         return label
 
-    def _plan(self, scope: Scope) -> tuple[Decision, int, WaiverGraph]:
-        """Return the planner's decision, the number of the latest aggregate and the waivers."""
+    def _revise_model(self) -> None:
+        """Replace the first task with one that only some owners accept at once."""
+        old = self._scopes[0]
+        key = f"model{len(self._first_scopes)}".encode().ljust(32)
+        self._scopes[0] = Scope(replace(old.terms, scope=key), old.holdout)
+        self._first_scopes.append(key)
+        for owner in self._owners:
+            self._consents[owner.number, key] = self._consents[owner.number, old.terms.scope]
+            owner.replace_model(old, self._scopes[0], accepts=self._random.random() < 0.8)
+
+    def _exchange(self, gossip: Gossip) -> None:
+        """Let some owners answer the open revision, and the devices share what the rule allows."""
+        awake = [owner for owner in self._owners if not owner.is_asleep]
+        for owner in awake:
+            answer = self._random.choice((gossip.accepted, gossip.accepted, gossip.approved, set()))
+            answer.add(owner)
+        graph = self._build_graph(awake, gossip.approved)
+        devices = [owner.peer for owner in self._owners]
+        willing = {owner.peer for owner in gossip.accepted}
+        if not any(find_endangered(graph, key, devices, willing) for key in self._first_scopes):
+            gossip.released |= gossip.accepted
+        self.counts["open totals" if gossip.released else "held revisions"] += 1
+        for owner in filter(gossip.released.__contains__, awake):
+            self._totals.append(owner.reveal(gossip.scope))
+            for other in self._owners:
+                # No sum over this owner's rows may be derived, however many rows it holds.
+                self._observe(other.number, sys.maxsize)
+
+    def _build_graph(self, online: list[Owner], approved: Collection[Owner] = ()) -> WaiverGraph:
         accounts = [
-            (owner.peer, owner.dataset.make_account(owner.peer, (), is_approved=False))
+            (owner.peer, owner.dataset.make_account(owner.peer, (), is_approved=owner in approved))
             for owner in self._owners
         ]
-        graph = WaiverGraph(accounts, {owner.peer for owner in self._list_present(scope)})
+        return WaiverGraph(accounts, {owner.peer for owner in online})
+
+    def _plan(self, scope: Scope) -> tuple[Decision, int, WaiverGraph]:
+        """Return the planner's decision, the number of the latest aggregate and the waivers."""
+        graph = self._build_graph(self._list_present(scope))
         for owner in self._list_present(scope):
             owner.compare(scope)
         offers = {
@@ -270,6 +329,9 @@ class ApprovalHistory:
 
     def _observe(self, owner: int, limit: int) -> None:
         """Let every other member, who can subtract their own rows, attack an owner's rows."""
+        gossip = self._gossip
+        if gossip is not None and self._owners[owner] in gossip.accepted | gossip.approved:
+            return  # Both forms say that the others can read this owner's sums.
         members = [each.number for each in self._owners if each.number != owner]
         for member in members or [None]:
             totals = [

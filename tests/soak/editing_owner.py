@@ -150,6 +150,18 @@ class Owner:
         earlier = [key for key, newest in self._successors.items() if newest == old.terms.scope]
         self._successors |= dict.fromkeys([*earlier, old.terms.scope], new.terms.scope)
 
+    def replace_model(self, old: Scope, new: Scope, *, accepts: bool) -> None:
+        """Replace a task with a revision that has another model, and needs consent again."""
+        self.join(new)
+        del self.states[old.terms.scope]
+        if not accepts:
+            self.states[new.terms.scope].status = Status.LEFT
+
+    def reveal(self, scope: Scope) -> Total:
+        """Return the current training rows, whose sums an open task shows to every member."""
+        values, _ = self._source.open(scope.terms.scope, scope.holdout)
+        return frozenset(SummedRow(self.number, tuple(row)) for row in values.tolist())
+
     def find_standing(self, scope: Scope) -> Standing:
         state = self.compare(scope)
         comparison = state.comparison

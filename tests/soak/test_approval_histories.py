@@ -7,6 +7,7 @@ import pytest
 from peer.core.release_rule.ledger import DatasetLedger
 from peer.worker.release_rule.release_history import ReleaseHistory
 from peer.worker.release_rule.row_comparison import RowComparison
+from tests.soak import approval_histories
 from tests.soak.approval_histories import ApprovalHistory, check_approvals
 from tests.soak.simulated_month import InvariantViolation
 from tests.soak.total_observer import SummedRow, find_isolated_rows
@@ -42,7 +43,15 @@ def test_sample_of_histories_reveals_nothing():
     counts = sum(map(check_approvals, range(12)), Counter())
     kinds = ("batched", "per-site", "MemoryTable", "CsvTable", "TaughtTable")
     events = ("add", "delete", "relabel", "teach", "undo", "sleep", "leave", "approvals")
-    assert all(counts[key] for key in (*kinds, *events))
+    revisions = ("revise model", "held revisions", "open totals")
+    assert all(counts[key] for key in (*kinds, *events, *revisions))
+
+
+@pytest.mark.slow
+def test_gossip_that_waits_for_nobody_is_found(monkeypatch):
+    monkeypatch.setattr(approval_histories, "find_endangered", lambda *arguments: set())
+    with pytest.raises(InvariantViolation, match=r"^safety"):
+        list(map(check_approvals, range(30)))
 
 
 @pytest.mark.slow

@@ -81,7 +81,9 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
             out.next(request.next)
         for request in optional:
             if not match_entries(requests, request.id):
-                out.next(request.next, "to share its waiting rows now")
+                is_correction = request.kind == "correction"
+                purpose = "share its waiting rows now" if is_correction else request.form.request
+                out.next(request.next, f"to {purpose}")
         for _, other in others:
             out.next(other.command)
         return
@@ -227,8 +229,10 @@ def _format_approval(
     lines = format_request(
         out, name_own_columns(form, mapping), dataset=request.dataset, details=details
     )
-    if not is_requested:
+    if not is_requested and request.kind == "correction":
         lines[0] = out.strong(f"You are about to share the waiting rows of {request.name}.")
+    elif not is_requested:
+        lines[0] = out.strong(f"For {request.name}, you are about to {form.request}.")
     return lines
 
 

@@ -57,6 +57,8 @@ def check_and_record(
         if state.terms.may_sit_out and permit.version and permit.version.id not in entered:
             earlier = (key for key in state.record.reserved if key in entered)
             state.record.reserved = (*earlier, permit.version.id)
+            decided = (key for key in state.record.decided if key in state.record.reserved)
+            state.record.decided = (*decided, permit.version.id)
         state.datasets.add_release(
             state.terms.scope,
             permit.view,
@@ -76,7 +78,7 @@ def _build_history(state: ScopeState, graph: WaiverGraph, offers: OffersByScope)
         has_local_rule=dataset.policy.has_local_rule,
         highest=dataset.record.highest,
         entered=dataset.versions.keys(),
-        closed=dataset.list_closed(state.terms.scope),
+        closed=dataset.list_closed(state.terms),
         corrected=dataset.list_corrected(),
         released_views={release.view for release in dataset.releases},
         view=state.view,

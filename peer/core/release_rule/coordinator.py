@@ -49,6 +49,7 @@ from .jobs import CompareRows, DeleteCopies, LoadLegacyRows, RelatedScopes, Rows
 from .ledger import DatasetLedger
 from .ledger_state import LedgerState
 from .ledger_waits import WaitFinder
+from .open_revisions import OpenRevisionGuard
 from .owner_approvals import ApprovalKind, PendingApproval, find_pending_approval
 from .restored_backups import recover_releases
 from .scope_state import ComparisonKey, ScopeState
@@ -104,6 +105,8 @@ class LedgerCoordinator(Extension):
         self._reporter = LedgerReporter(self.state)
         self._notices = ApprovalNotices(self.state)
         self._interrupted = InterruptedVersions(self.state)
+        self.open_revisions = OpenRevisionGuard(self.state)
+        context.gate.is_held = self.open_revisions.is_held
 
     def attach_migration(self, migration: HistoryMigration) -> None:
         """Set the component that imports the history of release 0.2.0. Call this before the first
@@ -321,9 +324,9 @@ class LedgerCoordinator(Extension):
 
     def find_approval(self, scope: bytes) -> PendingApproval | None:
         """Return what the owner can approve for a scope: a pending request, or else whatever would
-        end a wait for more rows.
+        end a wait for more rows or let the others go on by gossip.
         """
-        pending = self.state.pending.get(scope)
+        pending = self.state.pending.get(scope) or self.open_revisions.find_approval(scope)
         if pending is not None and pending.kind is not None:
             return pending
         state = self.state.scopes.get(scope)
@@ -425,6 +428,8 @@ class LedgerCoordinator(Extension):
         conditions = (len(self.context.membership.revocations), self.context.gate.paused_since)
         if self.state.is_dirty or now >= self._due or conditions != self._conditions:
             self._conditions = conditions
+            actions += self._refresh(now)
+        if self.open_revisions.release_agreed():
             actions += self._refresh(now)
         return actions + self.state.statements.save_if_due(now)
 

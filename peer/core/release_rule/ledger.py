@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from protocol.membership.identity import PeerId
+from protocol.release_rule.plans import Terms
 from protocol.release_rule.policies import BATCHED, IMMEDIATE, PER_SITE, Policy
 from protocol.release_rule.statements import MAX_LISTED, MAX_SCOPES, Account, Input, Stage, Version
 from protocol.wire import decode
@@ -94,8 +95,14 @@ class ScopeRecord(msgspec.Struct):
     """The ids of the versions in which this device may have added only zeros. Another scope must
     not repeat them, because the two totals would differ by this device's rows.
     """
+    decided: tuple[bytes, ...] = ()
+    """The reserved versions for which this device is known to have respected the task's minimum of
+    devices when it chose whether to add only zeros. Release 0.9.0 respected only the quorum.
+    """
     is_left_out: bool = False
     """True if this device added only zeros to the last aggregate that it completed."""
+    is_continued_openly: bool = False
+    """True once this device may share its own sums in an open task that continues the scope."""
 
     def approves_correction(self, view: str) -> bool:
         """Return True if the owner accepts that the edits in `view` are exposed, in a version or
@@ -187,19 +194,24 @@ class DatasetLedger:
     def encode(self) -> bytes:
         return msgspec.msgpack.encode(self.record)
 
-    def list_closed(self, scope: bytes) -> set[bytes]:
+    def list_closed(self, terms: Terms) -> set[bytes]:
         """Return the ids of the versions that a scope must not repeat.
 
         Another scope has reserved them, or this dataset's rows in them are not known exactly, as
-        after a restore from a backup.
+        after a restore from a backup. Nor may a version be repeated if this device could now choose
+        otherwise whether to sit out, because the two totals would differ by its rows.
         """
         closed = {
             release.version.id
             for release in self.releases
             if release.version is not None and not release.is_repeatable
         }
-        reserved = (record.reserved for key, record in self.record.scopes.items() if key != scope)
-        return closed.union(self.carried, *reserved)
+        for scope, record in self.record.scopes.items():
+            if scope != terms.scope:
+                closed.update(record.reserved)
+            elif terms.floor > terms.quorum:
+                closed.update(set(record.reserved).difference(record.decided))
+        return closed | self.carried
 
     def list_corrected(self) -> set[bytes]:
         return {

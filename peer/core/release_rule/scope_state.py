@@ -294,7 +294,7 @@ class ScopeState:
     def _describe_rows(self, offer: Offer, view: str, graph: WaiverGraph) -> Offer:
         """Add to a ready offer how the chosen rows `view` relate to the dataset's versions."""
         comparison = self.comparison
-        inexact = self.dataset.list_closed(self.terms.scope)
+        inexact = self.dataset.list_closed(self.terms)
         if self.terms.sums_subsets:
             # A retry could put this device in another subset than before.
             inexact |= self.dataset.list_corrected()

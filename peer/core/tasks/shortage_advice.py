@@ -9,10 +9,12 @@ from typing import Final
 from protocol.cards.open_revisions import MIN_OPEN_PEERS, find_gossip_obstacle
 from protocol.membership.identity import PeerId
 from protocol.release_rule.plans import ACTIVE
+from protocol.release_rule.statements import get_owner
 
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..overlay.peer_versions import MemberVersions
 from ..release_rule.ledger_state import LedgerState
+from ..release_rule.open_revisions import find_endangered
 from .participation import Participation
 
 ANSWER_S: Final = 3600
@@ -77,9 +79,8 @@ class ShortageAdvisor:
             return None
         if wait.cause == WaitCause.QUORUM and wait.cluster is not None:
             return None
-        n_present = sum(
-            offer.status in ACTIVE for peer, offer in self._offers.items() if peer in online
-        )
+        present = {peer for peer, offer in self._offers.items() if offer.status in ACTIVE} & online
+        n_present = len(present)
         is_short = wait.cause in _SHORTAGES and n_present < task.thresholds.min_peers
         if not (is_short or wait.cause == WaitCause.REVOKED_AFTER_WAIVER):
             return None
@@ -99,6 +100,8 @@ class ShortageAdvisor:
         obstacle = find_gossip_obstacle(task)
         if obstacle is not None:
             return Wait(WaitCause.NO_GOSSIP, detail=obstacle)
-        return alternative._replace(
-            action=Remedy(RemedyKind.REVISE_TO_OPEN, self.name_maintainer())
-        )
+        scope = self._participation.task_id
+        endangered = find_endangered(self._ledger.graph, scope, self._offers, present)
+        others = self._view.list_names(set(map(get_owner, endangered)))
+        action = Remedy(RemedyKind.REVISE_TO_OPEN, self.name_maintainer())
+        return alternative._replace(action=action, others=others)

@@ -71,8 +71,8 @@ class OpenApproval(ResponseModel, frozen=True):
 class OpenApprovals(ResponseModel, frozen=True):
     """The aggregations that are blocked until this device's owner accepts their privacy risk.
 
-    `optional` lists the tasks and studies in which added rows wait for more. Nobody is asked about
-    them, but the owner can release them.
+    `optional` lists the approvals that nobody is asked for: of added rows that wait for more, and
+    of an open revision in which this device takes no part.
     """
 
     approvals: list[OpenApproval]
@@ -227,7 +227,8 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[OpenAp
     approvals = []
     # A revision has its own request, which includes the rows that waited in its predecessors.
     replaced = {former for task in daemon.tasks() for former in task.get("former_ids", ())}
-    for scope in ledger.state.pending:
+    revisions = filter(ledger.open_revisions.find_approval, daemon.node.built_in_tasks)
+    for scope in (*ledger.state.pending, *revisions):
         if scope.hex() in replaced:
             continue
         report = reporter.describe(scope, daemon.clock.now())
@@ -296,7 +297,7 @@ def _find_dataset_name(daemon: Daemon, scope: bytes) -> str | None:
     is the one asked to waive.
     """
     scopes = {scope.hex()}
-    if (pending := daemon.node.ledger.state.pending.get(scope)) is not None:
+    if (pending := daemon.node.ledger.find_approval(scope)) is not None:
         waived_ids = {own[32:] for own in pending.waivers}
         for history in daemon.node.ledger.state.datasets.all:
             if waived_ids.intersection(history.record.scopes):

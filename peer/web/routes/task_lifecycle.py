@@ -42,7 +42,11 @@ if TYPE_CHECKING:
     from ...core.tasks.status_fields import TaskStatus
 from ...daemon.process_lifecycle import Daemon
 
-DEPARTED_EXPOSURE: Final = "By subtracting their own statistics from an earlier total, the remaining devices can also work out those of a device that has left."
+OPEN_REVISION_WARNING: Final = (
+    "Gossip lets members work out from an earlier total the statistics of a device that stays out. It therefore begins only when the owner "
+    "of every device in those totals has accepted or approved it. The others can give up a device after 30 days of absence. "
+    "The task cannot return to secure aggregation."
+)
 
 
 class Revised(ResponseModel, frozen=True):
@@ -259,7 +263,7 @@ class LifecycleEndpoints:
             await send_notice(self._daemon, "close", task_id, successor=revision)
         warnings = warn_of_older_members(self._daemon.status(), summary)
         if task.hides_device_totals and not revised.has_private_sums:
-            warnings.append(DEPARTED_EXPOSURE)
+            warnings.append(OPEN_REVISION_WARNING)
         keeps_consent = is_covered_by_consent(task, revised)
         return Revised(revision.hex(), describe(revision, revised), keeps_consent, warnings)
 

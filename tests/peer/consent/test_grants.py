@@ -55,6 +55,7 @@ def evaluate_reference_policy(
         DenialReason.NOT_COMPARED: not request.is_waiting,
         DenialReason.OVER: grant.until is None or request.at < grant.until,
         DenialReason.OTHER_HOURS: request.minute in minutes(grant.hours),
+        DenialReason.EXPOSES_OTHERS: not request.is_held,
         DenialReason.ON_BATTERY: not (grant.not_on_battery and request.around.on_battery is True),
         DenialReason.POWER_UNKNOWN: not (
             grant.not_on_battery and request.around.on_battery is None
@@ -115,6 +116,7 @@ def test_random_requests_match_reference_policy() -> None:
                 random.choice([None, True, False, False]), random.choice([None, True, False, False])
             ),
             random.random() < 0.3,
+            random.random() < 0.05,
         )
         given = None if random.random() < 0.05 else grant
         why = find_denial_reason(given, asked)

@@ -129,10 +129,13 @@ def test_two_devices_go_on_by_gossip_with_new_consent(is_dead):
     assert waits["fewer-devices"]["next"] == "on a: chinwag task revise task-0 --privacy open"
 
     revision = revise(world, task, [a, b], privacy="open")
-    assert list(list_waits(b, task)) == ["consent"]
-    assert list(list_waits(a, task)) == ["few-peers"]
+    assert next(iter(list_waits(b, task))) == "consent"
     b.feed(ev.AcceptTask(revision))
     world.run(20)
+    if not is_dead:
+        assert list_waits(a, task)["staying-out"]["next"] == "on c: chinwag approve task-0"
+        c.feed(ev.Approve(revision))
+        world.run(20)
     assert (list_waits(a, task), a.get_status(task)["rows_total"]) == ({}, 2 * INITIAL_ROWS)
 
 

@@ -48,6 +48,13 @@ export const renderOtherWaits = (task) =>
 		.filter(({ wait }) => wait.cause !== "file-changed")
 		.map(({ wait }) => h("div", { class: "trouble" }, h("p", {}, wait.text), wait.action && renderTaskAction(task, wait.action)));
 
+/** Offer the approval with which the others continue a secure task by gossip, without this device. */
+export function renderStayingOut(task) {
+	const entry = task.other_waits?.find(({ wait }) => wait.cause === "staying-out" && !wait.action.place);
+	if (!entry) return false;
+	return h("section", { class: "stack" }, h("h2", {}, `Staying out of ${task.name}`), h("p", {}, entry.wait.text), renderOptionalApproval(task.id, "Let the others go on"));
+}
+
 export function renderRemedy(task) {
 	const { action, cause, deadline, until } = task.wait;
 	if (task.approval && cause !== "replaced") return h("p", {}, h("a", { href: "#/sharing" }, "See what you are asked to approve"));
@@ -64,7 +71,8 @@ export function renderOptionalApproval(id, label) {
 	const approval = state.optionalApprovals.find((each) => each.id === id);
 	if (!approval) return false;
 	const close = () => openApprovals.delete(id);
-	if (isApprovalOpen(id)) return renderApproval(approval, { title: "Share the waiting rows", onAccepted: close, onDeclined: close });
+	const title = approval.kind === "correction" ? "Share the waiting rows" : toSentence(approval.form.request);
+	if (isApprovalOpen(id)) return renderApproval(approval, { title, onAccepted: close, onDeclined: close });
 	return h("div", { class: "acts" }, actionButton(label, "The form is shown.", () => openApprovals.add(id), { class: "button plain" }));
 }
 

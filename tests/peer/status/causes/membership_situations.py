@@ -158,7 +158,7 @@ def revoke_author():
 @produces(WaitCause.FEWER_DEVICES, RemedyKind.REVISE_TO_OPEN)
 def shrink_to_two_devices():
     world, task, a, b, c = start(3)
-    c.feed(ev.LeaveTask(task, erase=False))
+    c.feed(ev.LeaveTask(task, erase=False, at_once=True))
 
     def go_on_by_gossip(wait):
         assert find_actor(world, b, wait) is a
@@ -166,6 +166,16 @@ def shrink_to_two_devices():
         b.feed(ev.AcceptTask(revision))
 
     return watch_task(world, task, b, go_on_by_gossip)
+
+
+@produces(WaitCause.OPEN_REVISION, RemedyKind.ACCEPT, event=ev.AcceptTask)
+@produces(WaitCause.STAYING_OUT, RemedyKind.APPROVE, event=ev.Approve)
+def go_open_before_the_third_owner_agrees(event):
+    world, task, a, b, _ = start(3)
+    revision = advice.revise(world, task, [a, b], privacy="open")
+    b.feed(ev.AcceptTask(revision))
+    world.run()
+    return watch_task(world, task, a, lambda wait: find_actor(world, a, wait).feed(event(revision)))
 
 
 @produces(WaitCause.NO_GOSSIP)
