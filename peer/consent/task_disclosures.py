@@ -39,6 +39,34 @@ _ROW_VALUE_WARNINGS: Final = {
     "categories": "Everyone in the task sees every text value in these columns.",
 }
 
+_RANDOM_FEATURES: Final = (
+    "The totals often reveal whole rows.",
+    "From one total, a member can recover most rows of a small table, and some of a larger one",
+)
+
+_ROW_RECOVERIES: Final = {
+    # model: (warning, detail)
+    "rff-ridge": _RANDOM_FEATURES,
+    "rff-ridge-classifier": _RANDOM_FEATURES,
+    "qda": (
+        "The totals reveal tiny classes' rows.",
+        "From one total, a member can recover the rows of any class that has only one or two",
+    ),
+}
+"""The models whose sums give away whole rows, as `benchmarks/row_recovery.py` shows."""
+
+_OPEN_TASKS_OF_OTHERS: Final = Disclosure(
+    Kind.SUMS,
+    "An owner who also uses the same rows in an open task reveals that device's sums. If the other contributors do, members can "
+    "subtract them from a total and get this device's. Only an open revision of this task waits for your agreement.",
+    warning="Others' open tasks can expose your totals.",
+)
+
+_OTHER_SECURE_TASKS: Final = (
+    "If these rows are also in a secure task, members can subtract this device's sums from its totals, which can expose "
+    "the other owners in that task."
+)
+
 
 def derive_task_record(task: Task) -> DisclosureRecord:
     """Return the record of everything that a device discloses by taking part in a task."""
@@ -108,6 +136,10 @@ def _list_statistics(task: Task) -> list[Disclosure]:
             f"While the task has fewer than {len(task.columns)} examples, a member can test whether a {noun} that it has was used"
         )
         warning = VECTOR_WARNING
+    elif task.model in _ROW_RECOVERIES:
+        warning, recovery = _ROW_RECOVERIES[task.model]
+        warning = _yield_to_formulas(task, warning)
+        detail += f". {recovery}"
     disclosures = [Disclosure(Kind.SUMS, f"{detail}.", "sums", warning)]
 
     shown_values = kind_of(task).shows(task)
@@ -117,6 +149,11 @@ def _list_statistics(task: Task) -> list[Disclosure]:
         )
         disclosures.append(Disclosure(Kind.ROW_VALUES, shown_values, warning=warning))
     return disclosures
+
+
+def _yield_to_formulas(task: Task, warning: str) -> str:
+    """Leave the form's one warning to the author's formulas, which can aim at a chosen row."""
+    return warning if task.definitions is None else ""
 
 
 def _describe_histograms(task: Task) -> Disclosure:
@@ -167,11 +204,17 @@ def _list_training(task: Task) -> list[Disclosure]:
     if not kind.is_trained:
         return []
     if task.has_private_sums:
-        return [Disclosure(Kind.GRADIENTS, "Every training step adds gradient sums over its rows.")]
+        detail = "Every training step adds gradient sums over its rows. From their totals, a member can recover whole rows of a small table."
+        warning = _yield_to_formulas(task, "The totals for training can reveal whole rows.")
+        return [Disclosure(Kind.GRADIENTS, detail, warning=warning)]
     detail = "Weights trained on its rows."
     if "weights" in task.parts:
         detail = f"{count_values(task, 'weights'):,} weights trained on its rows, and as many gradient sums once per epoch."
-    return [Disclosure(Kind.WEIGHTS, detail, "trained weights")]
+    warning = ""
+    if "hidden" in kind.settings:
+        detail += " A neural network's weights and gradients can reveal whole rows."
+        warning = _yield_to_formulas(task, "A neural network can reveal whole rows.")
+    return [Disclosure(Kind.WEIGHTS, detail, "trained weights", warning)]
 
 
 def _list_scores(task: Task) -> list[Disclosure]:
@@ -269,6 +312,8 @@ def _list_own_sums(task: Task) -> list[Disclosure]:
     """Return how far others can separate this device's sums from the total."""
     if task.epsilon is not None:
         return []
+    if task.updates == "batched":
+        return [*list_policy_disclosures(task.updates), _OPEN_TASKS_OF_OTHERS]
     if task.updates is not None:
         return list_policy_disclosures(task.updates)
     if task.has_private_sums:
@@ -307,7 +352,7 @@ def _list_caveats(task: Task) -> list[str]:
     if task.epsilon is not None:
         return _list_noise_caveats(task)
     if not task.has_private_sums:
-        return []
+        return [_OTHER_SECURE_TASKS]
     return [*_list_masking_caveats(task), *_list_update_caveats(task)]
 
 

@@ -458,3 +458,19 @@ def test_form_says_that_subsets_may_have_fewer_devices_than_the_minimum(has_subs
     caveats = " ".join(derive_task_record(task).caveats)
     assert ("as few as 3" in caveats) == has_subsets
     assert ("With only three devices" in caveats) == has_subsets
+
+
+@pytest.mark.parametrize("model", ["rff-ridge-classifier", "qda", "logistic", "mlp-classifier"])
+def test_form_warns_of_totals_that_give_away_rows(model):
+    warning = derive_task_record(make_task(model, "batched")).find_warning()
+    assert "rows" in warning
+    assert "rows" not in derive_task_record(make_task("lda", "batched")).find_warning()
+
+
+def test_form_of_a_gossiped_network_warns_of_whole_rows():
+    assert "rows" in derive_task_record(make_task("mlp-classifier")).find_warning()
+
+
+def test_both_forms_name_the_subtraction_of_an_open_task():
+    assert "open tasks" in derive_task_record(make_task("lda", "batched")).find_warning()
+    assert "secure task" in " ".join(derive_task_record(make_task("lda")).list_details())
