@@ -191,6 +191,7 @@ class CardSync:
                 participation.request_own_epoch(now)
         actions = self._membership.close_restored_invites(now)
         if verdict is CloneVerdict.PAST or clone is None:
+            self._membership.restored_at = now
             return [*actions, IdentityRestored()]
         actions += self._connections.announce_record(now)
         addresses = " ".join(clone["addresses"])

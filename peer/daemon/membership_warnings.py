@@ -72,6 +72,15 @@ def find_membership_warnings(status: Mapping[str, Any], now: float) -> list[Memb
         )
     if membership["withheld"]:
         warnings.append(warn_of_withheld(membership["withheld"]))
+    restored_at = membership["restored_at"]
+    if restored_at is not None and now - restored_at < DAY_S:
+        message = (
+            "This device was restored from a backup, and catches up by itself. Nothing needs doing, "
+            "unless you have accepted, limited or left a task since the backup: those choices were lost."
+        )
+        warnings.append(
+            MembershipWarning("restored", message, "chinwag grants", "shows what it shares now")
+        )
     closed_at = membership["invites_closed_at"]
     if closed_at is not None and now - closed_at < CLOSED_INVITES_WARNING_S:
         message = "This device was restored from a backup or copied, so its open invites and recovery links were closed."

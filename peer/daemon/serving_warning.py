@@ -69,12 +69,5 @@ def add_stored_model_notices(status: dict[str, Any], models: ServedModels) -> di
         }
     if index.problem is None or index.basis.serving.use == "shared":
         return status
-    words = ["chinwag", "model", "use", status["name"], "shared"]
-    if index.basis.serving.class_weight != "none" or index.basis.serving.threshold != 0.5:
-        words += ["--class-weight", "none", "--threshold", "0.5"]
-    notice = add_hint(
-        f"The stored {index.variant} model is kept for predictions while the file cannot be used. "
-        "Choosing the shared model removes any adaptation to the file's rows.",
-        f"If you have deleted the file for good: {shlex.join(words)}",
-    )
-    return status | {"notice": join_messages(*filter(None, (status["notice"], notice)))}
+    notice = f"the stored {index.variant} model predicts while the file cannot be used"
+    return status | {"notice": "; ".join(filter(None, (status["notice"], notice)))}

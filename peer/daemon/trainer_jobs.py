@@ -41,6 +41,7 @@ from ..home.served_files import RowsVersion, describe_fallback
 from ..home.uploads import is_upload
 from ..learning.embeddings import find_embedding
 from ..local_api.api_client import ControlError
+from ..status.status_fields import WaitExplanation
 from ..status.waits import Wait, WaitCause
 from ..status.wording import Subject, describe_wait
 from ..worker.requests import ComputeForecast, OpenRows, ReadSettings, ReviewModel
@@ -49,6 +50,7 @@ from .data_sources import DataSources, build_open_settings
 from .data_watcher import POLL_S, DataFileWatcher
 from .dataset_catalog import find_budget_aliases
 from .forecast_cache import ForecastCache, ForecastInputs
+from .kept_rows import find_kept_rows
 from .newest_predictions import NewestPredictions
 from .served_models import ServedModels, ServingInputs
 from .software_updater import UpdateAgent
@@ -167,12 +169,25 @@ class TrainerJobs:
             )
             if is_learning and (task in self._reading or self._watch.has_unseen_change(task)):
                 status["other_waits"] = [*status.get("other_waits", ()), FILE_CHANGED]
+            for wait in self._describe_kept_rows(task, now):
+                status["other_waits"] = [*status.get("other_waits", ()), wait]
             if size is not None and size["size_bytes"] > size["limit_bytes"]:
                 del entries["unread"]  # These rows will not be read when they are due.
             completed.append(
                 status | {key: entry for key, entry in entries.items() if entry is not None}
             )
         return completed
+
+    def _describe_kept_rows(self, task: TaskId, now: float) -> list[WaitExplanation]:
+        participation = self._node.ledger.context.table.supported.get(task)
+        if participation is None:
+            return []
+        name = participation.task.name
+        revisions = [task, *self._node.lineage.list_former(task)]
+        has_stored_model = any(self.served.get_file(each).path.exists() for each in revisions)
+        source = self._sources.table(task, name).source
+        wait = find_kept_rows(participation, source, now, has_stored_model=has_stored_model)
+        return [] if wait is None else [describe_wait(wait, Subject(name, task))]
 
     async def try_rows(self, task: TaskId, table: TaskTable) -> RowsOpened | JobFailed:
         """Test-load a task's data in the trainer process and return the job's result, without

@@ -25,6 +25,8 @@ def describe_ending(cause: WaitCause) -> str | None:
             return None
         case WaitCause.STORAGE | WaitCause.ERROR | WaitCause.UNREADABLE | WaitCause.SITE_UNREADABLE:
             return "the problem is repaired"
+        case WaitCause.KEPT_ROWS | WaitCause.KEPT_MODEL:
+            return "the file has its rows again, or the task is erased"
         case WaitCause.UNKNOWN_LABELS:
             return "the labels are added, mapped or corrected"
         case (
@@ -89,6 +91,7 @@ def describe_ending(cause: WaitCause) -> str | None:
         case (
             WaitCause.REVOKED
             | WaitCause.NEW_ROWS
+            | WaitCause.AFTER_RESTORE
             | WaitCause.FEW_ROWS
             | WaitCause.FEW_NEW_ROWS
             | WaitCause.FEW_CHANGES

@@ -49,6 +49,7 @@ class WaitCause(StrEnum):
     FORMING = "forming"
     TURN = "turn"
     NEW_ROWS = "new-rows"
+    AFTER_RESTORE = "after-restore"
     OWN_APPROVAL = "own-approval"
 
     # This device does not contribute.
@@ -83,6 +84,8 @@ class WaitCause(StrEnum):
     STAYING_OUT = "staying-out"
     UNKNOWN_LABELS = "unknown-labels"
     FILE_CHANGED = "file-changed"
+    KEPT_ROWS = "kept-rows"
+    KEPT_MODEL = "kept-model"
 
     # The task is running.
     TRAINING = "training"
@@ -180,6 +183,7 @@ BLOCKED_CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.FAILED: "failed",
     WaitCause.TURN: "new-rows",
     WaitCause.NEW_ROWS: "new-rows",
+    WaitCause.AFTER_RESTORE: "new-rows",
     WaitCause.FEW_CHANGES: "new-rows",
     WaitCause.FEW_FRESH_DEVICES: "new-rows",
     WaitCause.FORMAT: "format",
@@ -188,7 +192,12 @@ BLOCKED_CAUSES: Final[Mapping[WaitCause, str]] = {
 `blocked.cause`.
 """
 
-ROUTINE_CAUSES: Final = (WaitCause.TURN, WaitCause.NEW_ROWS, WaitCause.RESTORED)
+ROUTINE_CAUSES: Final = (
+    WaitCause.TURN,
+    WaitCause.NEW_ROWS,
+    WaitCause.AFTER_RESTORE,
+    WaitCause.RESTORED,
+)
 """The causes among those that clear up as rows arrive, so that the task still counts as running."""
 
 
@@ -204,6 +213,7 @@ class RemedyKind(StrEnum):
     START_DAEMON = "start-daemon"
     RESUME = "resume"
     CLOSE = "close"
+    ERASE = "erase"
     INVITE = "invite"
     REVOKE = "revoke"
     REVOKE_ON_FOUNDER = "revoke-on-founder"

@@ -117,6 +117,10 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.TURN: "the new rows go to {detail} first, which reads the same rows and has missed their last update",
     WaitCause.NEW_ROWS: "the next update waits for {batch}, so that it reveals no device's rows"
     + _EARLY_APPROVAL,
+    WaitCause.AFTER_RESTORE: (
+        "this device was restored from a backup. The model holds its rows as of the last update, so nothing needs doing. "
+        "Any rows that were added, edited or deleted while it was off change the model with the next update[, which needs {batch}]"
+    ),
     WaitCause.OWN_APPROVAL: "the devices in this task are waiting for your approval",
     WaitCause.UNHEARD: "this device has left the task, but no other participant has heard; keep it on until one has",
     WaitCause.LEFT: "this device has left the task",
@@ -164,10 +168,19 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     ),
     WaitCause.NO_GOSSIP: "the present devices cannot go on by gossip instead, because {detail}",
     WaitCause.STAYING_OUT: (
-        "an owner who does not want to take part can let the others gossip without {devices}, which exposes its totals for good"
+        "gossip waits for agreement on {devices}. An owner who does not want to take part can approve it instead, "
+        "which exposes that device's totals for good"
     ),
     WaitCause.UNKNOWN_LABELS: "{detail}",
     WaitCause.FILE_CHANGED: "the data file is being read again, so this status may be about to change",
+    WaitCause.KEPT_ROWS: (
+        "an empty, short or missing file withdraws nothing: the rows that it has contributed are still in the shared model, and in the models and "
+        "copies on this device. If you want them gone, leave the task and erase it here"
+    ),
+    WaitCause.KEPT_MODEL: (
+        "this device still stores models that can reveal the file's earlier rows[{if_kept}, and the others' model keeps them for good]. "
+        "If you want them gone from here, erase the task, which then no longer predicts"
+    ),
     WaitCause.TRAINING: "training with {n_devices} devices: [round {done} of at most {total}][{unless_total}step {done}]",
     WaitCause.TRAINED_ONCE: "the private model was trained once, without this device: this device only uses it",
     WaitCause.GROUPS_FORMING: "the groups of devices are getting ready to train",
@@ -272,6 +285,9 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
     RemedyKind.RESUME: Instruction("chinwag resume", "choose “Resume sharing” under Sharing"),
     RemedyKind.CLOSE: Instruction(
         "chinwag task close {reference}", "choose “Close for everyone” under Sharing"
+    ),
+    RemedyKind.ERASE: Instruction(
+        "chinwag leave {reference} --erase", "choose “Stop and delete it here” under Sharing"
     ),
     RemedyKind.INVITE: Instruction("chinwag invite", "choose “Add a device” under Devices"),
     RemedyKind.REVOKE: Instruction("chinwag revoke {values}", "remove the device under Devices"),

@@ -21,6 +21,7 @@ import msgspec
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..learning.errors import DataError
 from ..tabular.io.source_spec import Source
+from ..tabular.io.text_table import EmptyTable
 from .dataset_snapshots import SnapshotStore, get_store
 from .requests import ReadSettings
 
@@ -114,7 +115,7 @@ class LastReads:
         message = (
             f"{label} has shrunk to {opened.n_rows:,} usable rows, and {min_rows:,} are needed."
         )
-        return self._fall_back(last, settings, open_rows, DataError(message))
+        return self._fall_back(last, settings, open_rows, EmptyTable(message))
 
     def _fall_back(
         self,

@@ -18,9 +18,9 @@ from ...client.sources import resolve_source
 from ...client.task_lookup import find_task, load_saved_task, match_entries
 from ...core.tasks.activity_kinds import decode_task
 from ...local_api.api_client import Control, ControlError, Exit, check_task_supported
-from ...tabular.mapping.column_names import KIND_KEY_SUFFIX
+from ...tabular.mapping.column_names import ABSENCE_COST, ABSENT, KIND_KEY_SUFFIX
 from ...terminal.output import CommandOutput, align_columns, get_output
-from ...text.formatting import plural
+from ...text.formatting import format_list, plural
 from ..activity_handlers import create_handler
 from ..models.daemon_forecast import fetch_summary, print_first_answer
 from ..root_command import Command, Group
@@ -196,6 +196,8 @@ def map_columns(
         out.print_info(*handler.format_card(), "", *format_proposal(task_info, proposal))
         require_consent(out, is_sure, "Take part in this task with these columns?")
         send_proposal(control, task_info, proposal)
+    else:
+        _confirm_absent_columns(out, updates, is_sure=is_sure)
     answer = accept_task(out, control, task_info.id, task_info.name, fields, mapping, updates)
     out.print_result(
         unwrap_response(answer) | {"map": mapping},
@@ -206,6 +208,16 @@ def map_columns(
         print_first_answer(out, control, task_info.id)
     elif out.is_terminal and not is_sure:
         _offer_to_other_tasks(out, control, task_info.id, updates)
+
+
+def _confirm_absent_columns(out: CommandOutput, updates: dict[str, str], *, is_sure: bool) -> None:
+    """Say what it costs to declare whole columns absent, and let an owner at a prompt decline."""
+    absent = [name for name, local in updates.items() if local == ABSENT and ":" not in name]
+    if not absent:
+        return
+    out.print_info(f"This declares {format_list(absent)} absent. {ABSENCE_COST}")
+    if out.is_terminal:
+        require_consent(out, is_sure, "Go on without the column?")
 
 
 def _offer_to_other_tasks(

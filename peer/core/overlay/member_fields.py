@@ -75,3 +75,4 @@ class MembershipFields(TypedDict):
     pending_revocations: list[PendingRevocationFields]
     withheld: list[str]
     invites_closed_at: float | None
+    restored_at: float | None

@@ -134,6 +134,8 @@ class Membership:
         self._sequence = saved.sequence
         self.invites = InviteTable(saved)
         self.invites_closed_at: Seconds | None = None
+        self.restored_at: Seconds | None = None
+        """The time at which this process noticed that its home folder came from a backup."""
         """The time at which a detected restore closed invites, unless the owner has opened one
         since.
         """

@@ -289,6 +289,7 @@ class MembershipCommands(Extension):
             ],
             "withheld": [self.context.view.name(peer) for peer in self._membership.list_withheld()],
             "invites_closed_at": self._membership.invites_closed_at,
+            "restored_at": self._membership.restored_at,
         }
 
     def _find_former_founders(self) -> set[PeerId]:

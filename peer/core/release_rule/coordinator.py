@@ -409,6 +409,7 @@ class LedgerCoordinator(Extension):
             )
         if not recover_releases(self.state.datasets, statement):
             return []
+        self.context.membership.restored_at = now
         return [*self._refresh(now), IdentityRestored()]
 
     def on_job_done(self, result: Trained, now: Seconds) -> list[Action]:
@@ -525,6 +526,7 @@ class LedgerCoordinator(Extension):
                 decision = plan_without(excluded, *inputs) or decision
             state.set_decision(decision, now)
 
+        state.review_rows(self.state.offers[terms.scope])
         state.waits_for_rows = state.can_wait_for_rows(self.state.graph)
         previous_request = state.request
         if state.status in ACTIVE:

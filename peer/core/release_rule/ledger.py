@@ -87,6 +87,10 @@ class ScopeRecord(msgspec.Struct):
     """
     recovered_number: int = 0
     """The number of the last aggregate that was found missing after a restore from a backup."""
+    restored_view: str | None = None
+    """The first rows that were read after that restore, or "" until then. It is None unless the
+    device's last statement said that the aggregate held its current rows.
+    """
     has_lost_rows: bool = False
     """True if the last release holds deleted or edited rows. This is stored because the rows of a
     task that has ended are not compared again.

@@ -52,6 +52,11 @@ class WaitFinder:
             return self._await_own_approval()
         if state.turn is not None:
             return Wait(WaitCause.TURN, deadline=state.turn.until, detail=state.turn.name)
+        is_requested = self._ledger.is_waiver_requested(self._terms.scope)
+        if state.waits_for_rows and state.lacks_no_rows and not is_requested:
+            # An approval would change no model, so none is suggested.
+            wait = self._add_batch(Wait(WaitCause.AFTER_RESTORE))._replace(lacking=())
+            return wait if state.is_unchanged_since_restore else None
         if self._is_waiting_for_rows():
             wait = self._add_batch(Wait(WaitCause.NEW_ROWS))
             return wait._replace(devices=wait.lacking)

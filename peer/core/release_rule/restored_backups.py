@@ -80,6 +80,7 @@ def _recover_offer(datasets: DatasetTable, offer: Offer, lost_view: str) -> bool
     if offer.number <= max(record.number, record.recovered_number):
         return False
     record.recovered_number = offer.number
+    record.restored_view = "" if offer.is_current else None
     datasets.add_release(offer.scope, lost_view, None, is_repeatable=False)
     datasets.get(offer.scope).generation += 1
     return True

@@ -5,6 +5,7 @@ permits that it holds.
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -13,7 +14,16 @@ from msgspec.structs import astuple
 from protocol.membership.identity import PeerId
 from protocol.release_rule.comparison import Comparison
 from protocol.release_rule.log_progress import REGULAR_VERSIONS, LogProgress
-from protocol.release_rule.plans import Cause, Decision, Permit, Plan, Role, Terms
+from protocol.release_rule.plans import (
+    ACTIVE,
+    Cause,
+    Decision,
+    Permit,
+    Plan,
+    Role,
+    Terms,
+    find_latest,
+)
 from protocol.release_rule.statements import (
     MAX_LISTED,
     Offer,
@@ -101,6 +111,8 @@ class ScopeState:
         """True if the decision lacks approvals, but this device does not ask for them because the
         next rows will do.
         """
+        self.lacks_no_rows = False
+        """True if an update is due only because a contributor lacks the latest total."""
         self.turn: Turn | None = None
         self.held_since: tuple[int, float] | None = None
         """The number of the last planned version that had to wait for its turn, and the time at
@@ -141,6 +153,14 @@ class ScopeState:
         return self.record.view == self.view or (
             self.has_compared_view and self.record.view in self.comparison.equal
         )
+
+    @property
+    def is_unchanged_since_restore(self) -> bool:
+        """True if the rows are, as far as this device can tell, those of an aggregate that it has
+        forgotten through a restore from a backup.
+        """
+        is_behind = self.record.recovered_number > self.record.number
+        return is_behind and self.record.restored_view == self.view
 
     @property
     def choice(self) -> RowChoice:
@@ -346,6 +366,19 @@ class ScopeState:
             self.decision = decision
             self.decided_at = now
 
+    def review_rows(self, offers: Mapping[PeerId, Offer]) -> None:
+        """Find out from the members' offers whether an update would add or remove any known row."""
+        if self.record.restored_view == "":
+            self.record.restored_view = self.view
+        number, members = find_latest(offers.values())
+        active = {peer for peer, offer in offers.items() if offer.status in ACTIVE}
+        # A contributor that is behind asks for the update itself if its rows have changed.
+        is_settled = all(
+            offers[peer].is_current or offers[peer].number < number for peer in active - {self._me}
+        )
+        is_current = self.is_current or self.is_unchanged_since_restore
+        self.lacks_no_rows = is_current and is_settled and active == set(members)
+
     def can_wait_for_rows(self, graph: WaiverGraph) -> bool:
         """Return True if a task lacks approvals only through routine, such as a partition, a sleep
         or a log that has moved on.
@@ -360,6 +393,8 @@ class ScopeState:
             self.view
         ):
             return False
+        if self.lacks_no_rows:
+            return True
         if decision.is_pause:
             has_edits = not (self.is_current or self.choice.waiting_rows or self._logged_rows)
             return self.status != Status.READY or not has_edits or self.choice.change is None

@@ -74,6 +74,7 @@ def describe_withdrawal(task: Task) -> str:
         deletion = "Rows that you delete from the file are removed with the next update that the update policy allows."
     return (
         f"You can stop at any time, and {effect} {removal} A pause, an expired grant or a revocation has the same effect. {deletion} "
+        "A file that is emptied, deleted or left with too few rows withdraws nothing, so leave the task instead. "
         "Rows that are still in the model when the task is closed or expires stay in it. "
         f"Copies of the model that others made stay. {describe_absence(task)}"
     )

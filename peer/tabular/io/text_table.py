@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from ...learning.errors import DataError
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import remove_controls, unwrap_cell
+from ...text.user_messages import UserMessage
 from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
 from .number_formats import ColumnFormat
@@ -25,8 +26,16 @@ BLOCK_ROWS: Final = 1024
 """Rows per block for bundled datasets."""
 
 
+TOO_FEW_ROWS: Final = "too-few-rows"
+"""The cause in the message of an `EmptyTable`."""
+
+
 class EmptyTable(DataError):
-    """The source has no data rows."""
+    """The source has no data rows, or too few."""
+
+    def __init__(self, sentence: str) -> None:
+        super().__init__(sentence)
+        self.sentence = UserMessage(self.sentence, cause=TOO_FEW_ROWS)
 
 
 class MissingHeader(DataError):

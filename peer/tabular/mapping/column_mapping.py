@@ -28,7 +28,7 @@ from ...text.user_messages import UserMessage, join_messages
 from ..io.table import Table
 from ..io.tokenizer import Block
 from ..series.series_selection import map_first_series
-from .column_names import ABSENT, resolve_mapping
+from .column_names import ABSENCE_COST, ABSENT, resolve_mapping
 from .column_request import ColumnRequest, RequestedColumn, request_task_columns
 from .unit_conversion import (
     UnitQuestion,
@@ -92,7 +92,7 @@ class ColumnMismatch(DataError):
                 f"{sentence}; {request.noun} accept takes another with --data FILE.", f"{sentence}."
             )
         elif optional:
-            sentence += f" If this device does not record {optional[0]}, map it to NA."
+            sentence += f" If this device does not record {optional[0]}, map it to NA (not available). {ABSENCE_COST}"
         questions = _find_unit_questions(request, table, suggested)
         if questions:
             sentence = join_messages(sentence, f"The file {describe_unit_questions(questions)}")

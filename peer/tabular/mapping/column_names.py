@@ -18,6 +18,12 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 ABSENT: Final = "NA"
+
+ABSENCE_COST: Final = (
+    "The column is then missing in all of this device's rows, which can make the shared model worse for every device. "
+    "If the rows were already shared in batched updates, the change may also need a permanent waiver from every owner."
+)
+"""The consequences of declaring a column absent, which an owner is told beforehand."""
 """The mapping for a column that a device lacks altogether. It is missing in every row."""
 
 UNIT_KEY_SUFFIX: Final = ": unit"

@@ -98,8 +98,7 @@ class MembershipNotice(ResponseModel, frozen=True):
     """A warning about membership. `hint` says when or where to run the command `next`.
 
     `kind` is "expiring", "single-inviter", "recovery-incomplete", "revocation-pending",
-    "revocation-withheld" or
-    "invites-closed".
+    "revocation-withheld", "restored" or "invites-closed".
     """
 
     kind: str
@@ -133,8 +132,8 @@ class MembershipStatus(ResponseModel, frozen=True):
     since the network was recovered. `founder` is the founder's id, if it signed this device's
     certificate. `former_founders` holds the ids of the devices that may have been the founder
     before a recovery. `invites_closed_at` is the Unix time at which a detected restore closed this
-    device's invites. `withheld` were revoked before a recovery, and this device refuses them until
-    the founder has decided.
+    device's invites, and `restored_at` the time of that detection. `withheld` were revoked before a
+    recovery, and this device refuses them until the founder has decided.
     """
 
     is_founder: bool
@@ -143,6 +142,7 @@ class MembershipStatus(ResponseModel, frozen=True):
     pending_revocations: list[PendingRevocation]
     withheld: list[str]
     invites_closed_at: float | None
+    restored_at: float | None
     inviters: list[str]
     awaiting_recovery: list[str]
     warnings: list[MembershipNotice]

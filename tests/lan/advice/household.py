@@ -6,11 +6,13 @@ import json
 import os
 import random
 import re
+import shutil
 import signal
 import tempfile
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -30,8 +32,18 @@ FILE_EVENTS = (
 )  # fmt: skip
 DEVICE_EVENTS = (
     "restart", "kill", "sleep", "pause", "second_task", "join", "leave", "author_leaves", "replace",
-    "reinstall",
+    "reinstall", "restore", "empty",
 )  # fmt: skip
+
+
+UPDATE_S = 60
+"""Seconds for which an event waits for the update that it has caused."""
+
+
+class Model(NamedTuple):
+    task: str
+    n_devices: int | None
+    n_rows: int | None
 
 
 @dataclass(eq=False)
@@ -43,6 +55,7 @@ class Device:
     renamed: dict[str, str] = field(default_factory=dict)
     line_ending: str = "\n"
     has_left: bool = False
+    """True if the owner has left the first task, or wants the rows gone from it."""
 
     def save(self) -> None:
         temporary = self.terminal.folder / "saving"
@@ -92,7 +105,8 @@ class Household:
         assert screen.exit_code == 0
 
     def list_members(self, task: str = TASK) -> list[Device]:
-        return [device for device in self.devices if task != TASK or not device.has_left]
+        devices = [device for device in self.devices if not device.rows.empty]
+        return [device for device in devices if task != TASK or not device.has_left]
 
     def draw_rows(self, count: int, classes: list[str]) -> pd.DataFrame:
         labels = self._generator.choice(classes, count)
@@ -106,9 +120,9 @@ class Household:
         members = self.list_members()
         if event == "join" and len(self.devices) >= 4:
             return []
-        if event not in ("leave", "author_leaves"):
+        if event not in ("leave", "author_leaves", "empty"):
             return members
-        if len(members) <= 2:
+        if len(members) <= 2 or (event == "empty" and len(self.tasks) > 1):
             return []
         return [each for each in members if (each.name == NAMES[0]) == (event == "author_leaves")]
 
@@ -170,6 +184,12 @@ class Household:
             case "leave" | "author_leaves":
                 device.type(f"leave {TASK}")
                 device.has_left = True
+            case "empty":
+                device.rows = device.rows.iloc[:0]
+                device.save()
+                device.has_left = True
+            case "restore":
+                self._restore(device)
             case "replace":
                 self._lose(device)
                 self._set_up(self._invite())
@@ -184,9 +204,43 @@ class Household:
         return self.classes[-1]
 
     def _grow(self, device: Device, count: int, classes: list[str] | None = None) -> None:
+        if device.rows.empty:
+            return  # Its owner has withdrawn all rows.
         classes = classes or sorted(set(device.rows[TARGET]) - set(MISSPELLINGS))
         device.rows = pd.concat([device.rows, self.draw_rows(count, classes)], ignore_index=True)
         device.save()
+
+    def _restore(self, device: Device) -> None:
+        """Back up a home folder, let the model be updated, and then put the backup in its place."""
+        home = device.terminal.folder / "home"
+        backup = home.with_name("backup")
+        device.type("stop")
+        shutil.copytree(home, backup, symlinks=True)
+        device.type("start --background")
+        before = self.list_models()
+        for each in self.devices:
+            self._grow(each, 60)
+        deadline = time.monotonic() + UPDATE_S
+        while not self._has_grown(device, before) and time.monotonic() < deadline:
+            time.sleep(1)
+        device.type("stop")
+        shutil.rmtree(home)
+        backup.rename(home)
+        device.type("start --background")
+
+    def _has_grown(self, device: Device, before: set[Model]) -> bool:
+        tasks = [task for task in device.fetch_status()["tasks"] if task["name"] == TASK]
+        return all(task["is_current"] is not False for task in tasks) and not (
+            self.list_models() & before
+        )
+
+    def list_models(self) -> set[Model]:
+        """Return the distinct shared models that the devices hold."""
+        return {
+            Model(task["name"], task["peers"], task["rows_total"])
+            for device in self.list_members()
+            for task in device.fetch_status().get("tasks", [])
+        }
 
     def _lose(self, device: Device) -> None:
         status = device.fetch_status()

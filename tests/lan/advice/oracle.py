@@ -32,8 +32,11 @@ def compare_counts(household: Household) -> list[Gap]:
         n_rows -= sum(status.get("test_rows") or 0 for status in statuses)
         for device, status in zip(members, statuses, strict=True):
             counts = (status.get("peers"), status.get("rows_total"))
-            is_silent = status.get("state") == "running" and not status["wait"]
-            is_stale = status.get("is_current") is False or status.get("unreadable")
+            cause = (status.get("wait") or {}).get("cause")
+            is_silent = status.get("state") == "running" and cause in (None, "after-restore")
+            # A restored device has forgotten the last total, and cannot know that it is in it.
+            is_behind = status.get("is_current") is False and cause != "after-restore"
+            is_stale = is_behind or status.get("unreadable")
             is_partial = (status.get("coverage") or {}).get("summary")
             if counts != (len(members), n_rows) or is_stale or is_partial or not is_silent:
                 text = f"{name} on {device.name}: {counts} for {len(members), n_rows}"

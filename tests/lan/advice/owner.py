@@ -1,7 +1,8 @@
 """An owner who types what the screens say.
 
 Beyond the screens, the owner knows only what a person would: where each file is, which devices are
-gone for good, which one is the founder, and which task was left on purpose.
+gone for good, which one is the founder, which task was left on purpose, and which file was
+emptied to withdraw its rows.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ MAX_REPEATS = 2
 STEP = re.compile(r"next: (?:on (?P<place>[^:]*): )?chinwag (?P<command>.*?)(?:  (?P<hint>.*))?$")
 ONLY_LOOKS = re.compile(r"watch|status|compare|peers|doctor|grants|invite|task (show|new)")
 PROMISE = re.compile(r"new rows on (each of \d+ devices|every device)")
+WAIVER = re.compile(r"Approved (a waiver|per-site updates)")
 UNREAD_FILE = "being read again"
 
 
@@ -39,6 +41,7 @@ class Outcome:
     commands: list[str] = field(default_factory=list)
     most_commands: int = 0
     needed_rows: bool = False
+    has_waived: bool = False
     gaps: list[str] = field(default_factory=list)
 
 
@@ -60,6 +63,7 @@ class Owner:
         typed: list[Step] = []
         earlier_steps: list[Step] = []
         n_quiet_polls = 0
+        models = self._household.list_models()
         acted_at = time.monotonic()
         while True:
             time.sleep(POLL_S)
@@ -87,6 +91,10 @@ class Owner:
                     acted_at = time.monotonic()
         if gaps:
             outcome.verdict = "wrong model" if all(gap.is_silent for gap in gaps) else "dead end"
+        # An edit changes no count, but the others' waivers then serve that edit.
+        is_unchanged = self._household.list_models() == models and not event.startswith("fix")
+        if outcome.has_waived and is_unchanged and not gaps:
+            outcome.verdict = "needless waiver"
         outcome.gaps = [gap.description for gap in gaps]
         # A second inviter is a precaution, on which no model depends.
         needed = [step for step in typed if not step.command.startswith("promote")]
@@ -97,6 +105,7 @@ class Owner:
         screen = step.device.type(step.command)
         typed.append(step)
         outcome.commands.append(f"{step.device.name}: {step.command[:60]}")
+        outcome.has_waived |= bool(WAIVER.search(screen.text))
         if screen.exit_code:
             outcome.verdict = "failing advice"
         if "This device is the network's founder" in screen.text:
@@ -137,6 +146,8 @@ class Owner:
         """Fill in a command's placeholders, unless the owner knows that it does not apply."""
         if device.has_left and command.startswith((f"task accept {TASK}", "inbox", "allow")):
             return
+        if command.endswith("--erase") and not device.rows.empty:
+            return  # The file was only moved.
         if "revoke" in command and command.split()[-1] not in self._household.lost_ids:
             return
         if command == "start":

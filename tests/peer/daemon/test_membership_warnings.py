@@ -5,7 +5,7 @@ import pytest
 from peer.daemon.membership_warnings import DAY_S, find_membership_warnings
 
 
-def list_kinds(days_left=60, inviters=("pi", "nas"), closed_at=None, **changes):
+def list_kinds(days_left=60, inviters=("pi", "nas"), closed_at=None, restored_at=None, **changes):
     membership = {
         "is_founder": False,
         "inviters": list(inviters),
@@ -14,6 +14,7 @@ def list_kinds(days_left=60, inviters=("pi", "nas"), closed_at=None, **changes):
         "withheld": [],
     }
     membership["invites_closed_at"] = closed_at
+    membership["restored_at"] = restored_at
     status = {
         "is_revoked": False,
         "may_invite": False,
@@ -39,6 +40,11 @@ def test_connected_inviter_ends_the_expiry_warning():
 def test_closed_invites_are_reported_for_a_week():
     assert list_kinds(closed_at=-6 * DAY_S) == ["invites-closed"]
     assert list_kinds(closed_at=-8 * DAY_S) == []
+
+
+def test_restore_is_reported_for_a_day():
+    assert list_kinds(restored_at=-0.9 * DAY_S) == ["restored"]
+    assert list_kinds(restored_at=-1.1 * DAY_S) == []
 
 
 def test_single_inviter_matters_only_with_other_members():

@@ -7,6 +7,10 @@ import { createUnitQuestions, describeUnitQuestions } from "./unit-questions.js"
 
 export const ABSENT = "NA"; // The daemon reads a column with this mapping as missing in every row.
 
+const ABSENCE_COST =
+	"A column that is not in your table is missing in all your rows, which can make the shared model worse for every device. " +
+	"If the rows were already shared in batched updates, the change may also need a permanent waiver from every owner.";
+
 /** Return true if a preview shows a mismatch that the owner can resolve by mapping. */
 export const needsMapping = (result) =>
 	result.missing.length > 0 || result.units?.length > 0 || result.unmatched?.some(({ meaning }) => !meaning) || result.absent_targets?.length > 0;
@@ -68,6 +72,7 @@ export function renderMapping(result, map, loadPreview, renderPreview, target, s
 	return [
 		missing.length > 0 && h("p", {}, `Your table has no ${missing.join(" or ")}. If you use a different name, choose it below:`),
 		missing.map((name) => choose(name, `${name} is`, "Choose one", [...toOptions(result.columns), ...(name === target ? [] : [[ABSENT, "not in my table"]])])),
+		missing.some((name) => name !== target) && h("p", { class: "soft" }, ABSENCE_COST),
 		absentTargets.length > 0 && h("p", {}, "This device also gets a model for targets that it has no labels for, if enough others have them."),
 		absentTargets.map((name) => choose(name, `${name} is`, "not in my table", toOptions(result.columns))),
 		units.element,

@@ -19,6 +19,7 @@ const ADVICE = {
 	"recovery-incomplete": "Give them a recovery link, and remove any device that is lost.",
 	"revocation-pending": "Remove or keep each under Devices.",
 	"revocation-withheld": "On the network’s founder, remove or keep each under Devices.",
+	restored: "Sharing shows what this device shares now.",
 	"invites-closed": "Create a new invitation if devices still have to join.",
 };
 
@@ -31,11 +32,11 @@ function listWarnings() {
 	return status.membership.warnings;
 }
 
-/** Warn on Home when the membership is about to end or a revocation waits. The other warnings are not urgent, and appear under Devices. */
+/** Warn on Home when the membership is about to end, a revocation waits or the device was restored. The other warnings are not urgent, and appear under Devices. */
 export const renderExpiryNotices = () =>
 	listWarnings()
-		.filter(({ kind }) => kind === "expiring" || kind === "revocation-pending")
-		.map(({ kind, message }) => renderNotice(`${message} `, ADVICE[kind], "#/devices", "See devices"));
+		.filter(({ kind }) => ["expiring", "revocation-pending", "restored"].includes(kind))
+		.map(({ kind, message }) => renderNotice(`${message} `, ADVICE[kind], ...(kind === "restored" ? ["#/sharing", "See Sharing"] : ["#/devices", "See devices"])));
 
 export function renderMembershipWarnings() {
 	const { inviters } = state.status.membership;

@@ -2,7 +2,7 @@
 
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
-import { renderFold } from "./controls.js";
+import { renderFold, renderSection } from "./controls.js";
 import { h } from "./dom.js";
 import { formatList, formatTitle } from "./format.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
@@ -52,7 +52,7 @@ export const renderOtherWaits = (task) =>
 export function renderStayingOut(task) {
 	const entry = task.other_waits?.find(({ wait }) => wait.cause === "staying-out" && !wait.action.place);
 	if (!entry) return false;
-	return h("section", { class: "stack" }, h("h2", {}, `Staying out of ${task.name}`), h("p", {}, entry.wait.text), renderOptionalApproval(task.id, "Let the others go on"));
+	return renderSection(`Staying out of ${task.name}`, h("p", {}, entry.wait.text), renderOptionalApproval(task.id, "Let the others go on"));
 }
 
 export function renderRemedy(task) {

@@ -1,82 +1,64 @@
-"""A device that is restored from a backup learns of the releases that it has forgotten."""
+"""After a restore from a backup, an approval is suggested only if it would change the model."""
 
 import pytest
 
 from peer.core import events as ev
-from peer.core.release_rule import coordinator
 from scenarios.upkeep.backups import Backup
-from scenarios.upkeep.row_isolation import count_isolated_rows
-from scenarios.upkeep.secagg_test_network import MIN_ROWS, Consortium
+from scenarios.upkeep.secagg_test_network import INITIAL_ROWS, MIN_ROWS, Consortium
+
+pytestmark = pytest.mark.slow
 
 
-def start(size, updates):
-    world = Consortium(size)
-    task = world.create_task(world.devices, updates)
+def restore_after_an_update(*, remove=0, **fields):
+    """Restore the device c from a backup that predates an update of every device's rows."""
+    world = Consortium(3)
+    c = world.devices[-1]
+    task = world.create_task(world.devices, **fields)
     world.run()
-    return world, task, Backup(world.devices[0])
-
-
-def append(world, devices, rows=2 * MIN_ROWS):
-    for device in devices:
-        world.edit(device, add=rows)
-    world.run()
-
-
-def restore(world, backup, added_rows=0):
-    device = world.devices[0]
-    device.power_off(is_silent=False)
-    world.run(1)
+    backup = Backup(c)
+    for device in world.devices:
+        world.edit(device, add=2 * MIN_ROWS)
+    # Rows from the middle of a file are edits, whereas a log drops its oldest ones.
+    world.set_rows(c, c.rows.take([k for k in range(len(c.rows)) if not 0 < k <= remove]))
+    world.run(20)
+    c.power_off(is_silent=False)
     backup.restore()
-    if added_rows:
-        world.edit(device, add=added_rows)
-    world.wake(device)
-    world.run()
+    world.wake(c)
+    world.run(30)
+    return world, task, c
 
 
-@pytest.mark.parametrize("recovers", [True, False])
-def test_forgotten_rows_do_not_hide_a_single_new_row(monkeypatch, recovers):
-    if not recovers:
-        monkeypatch.setattr(coordinator, "recover_releases", lambda *_: False)
-    world, _, backup = start(3, "per-site")
-    append(world, world.devices[:1])
-    restore(world, backup, added_rows=1)
-    assert count_isolated_rows(world.exposure.site_totals[0], (), MIN_ROWS) == (
-        0 if recovers else 1
-    )
+def list_steps(world, task):
+    return [device.get_status(task)["next"] for device in world.devices]
 
 
-def test_forgotten_rows_do_not_count_towards_a_quorum():
-    world, task, backup = start(3, "batched")
-    append(world, world.devices)
-    restore(world, backup)
-    append(world, world.devices[1:])
-    assert len(world.exposure.sessions) == 2
+@pytest.mark.parametrize(
+    "options", [{}, {"remove": 2}, {"wait_for_absent": 3600}, {"sums_subsets": True}]
+)
+def test_restore_asks_nobody_for_a_waiver(options):
+    world, task, c = restore_after_an_update(**options)
+    statuses = [device.get_status(task) for device in world.devices]
+    n_rows = 3 * (INITIAL_ROWS + 2 * MIN_ROWS) - options.get("remove", 0)
+    assert statuses[0]["rows_total"] == n_rows
+    assert list_steps(world, task) == [None] * 3
+    assert [status["approval"] for status in statuses] == [None] * 3
+    assert [status["wait"] for status in statuses[:2]] == [None] * 2
+    assert statuses[2]["wait"]["cause"] == "after-restore"
 
-    append(world, world.devices[:1])
-    assert world.devices[0].get_status(task)["rows_total"] == sum(
-        len(device.rows) for device in world.devices
-    )
-    assert world.exposure.find_leak() is None
-
-
-@pytest.mark.slow
-def test_forgotten_waiver_and_task_are_taken_into_account():
-    world, _, backup = start(4, "batched")
-    task = world.create_task(world.devices, "immediate")
-    world.run()
-    restore(world, backup)
-    assert [
-        dataset.record.stage for dataset in world.devices[0].node.ledger.state.datasets.all
-    ] == ["waived"]
-    assert world.devices[1].get_status(task)["contributors"] == ["b", "c", "d"]
+    for device in world.devices:
+        world.edit(device, add=2 * MIN_ROWS)
+    world.run(20)
+    assert c.get_status(task)["rows_total"] == n_rows + 6 * MIN_ROWS
+    assert c.get_status(task)["wait"] is None
 
 
-@pytest.mark.slow
-def test_an_ordinary_restart_changes_nothing():
-    world, task, _ = start(4, "batched")
-    device = world.devices[0]
-    append(world, world.devices)
-    device.feed(ev.LeaveTask(task, True, True))
-    world.run()
-    restore(world, Backup(device))
-    assert "identity.restored" not in [kind for _, _, kind, _ in world.events]
+def test_deletion_after_a_restore_still_asks_and_takes_effect():
+    world, task, c = restore_after_an_update()
+    before = world.devices[0].get_status(task)["rows_total"]
+    world.set_rows(c, c.rows.take([0, *range(3, len(c.rows))]))
+    world.run(20)
+    assert list_steps(world, task) == ["chinwag approve task-0"] * 3
+    for device in world.devices:
+        device.feed(ev.Approve(task))
+    world.run(20)
+    assert c.get_status(task)["rows_total"] == before - 2

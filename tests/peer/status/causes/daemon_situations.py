@@ -4,6 +4,7 @@ import asyncio
 import shlex
 
 from peer.cli import main
+from peer.home.served_files import list_served_tasks
 from peer.status.waits import RemedyKind, WaitCause
 from tests.peer.daemon import test_process_lifecycle as daemons
 from tests.peer.status.causes.situation_registry import (
@@ -33,6 +34,11 @@ class RunningDevice:
         arguments = ["--home", str(self._home.path), *words]
         assert self._runner.run(asyncio.to_thread(main, arguments)) == 0
 
+    def follow(self, wait):
+        """Type the command of a wait's action."""
+        _, *words = shlex.split(wait.action.command)
+        self.run_command(*words)
+
     def accept(self):
         self.run_command("task", "accept", "pumps", "--data", str(self.path), "--yes")
         self._runner.run(daemons.until(self._control, lambda status: status["tasks"][0]["peers"]))
@@ -49,6 +55,9 @@ class RunningDevice:
             return task["rows"] is not None and task["rows"] + task["test_rows"] == n_rows
 
         self._runner.run(daemons.until(self._control, has_all_rows))
+
+    def wait_for_stored_model(self):
+        self._runner.run(daemons.until(self._control, lambda _: list_served_tasks(self._home.path)))
 
     def watch(self, end):
         def read_status():
@@ -80,9 +89,24 @@ def misspell_label(device):
     device.accept()
     device.append_row("yess")
 
-    def type_command(wait):
-        _, *words = shlex.split(wait.action.command)
-        device.run_command(*words)
+    def correct_label(wait):
+        device.follow(wait)
         device.wait_for_all_rows()
 
-    return device.watch(type_command)
+    return device.watch(correct_label)
+
+
+@produces(WaitCause.KEPT_ROWS, RemedyKind.ERASE, then=WaitCause.LEFT)
+def empty_file(device):
+    device.accept()
+    device.path.write_text(device.path.read_text().splitlines(keepends=True)[0])
+    return device.watch(device.follow)
+
+
+@produces(WaitCause.KEPT_MODEL, RemedyKind.ERASE, then=WaitCause.LEFT)
+def delete_file_of_left_task(device):
+    device.accept()
+    device.wait_for_stored_model()
+    device.run_command("leave", "pumps")
+    device.path.unlink()
+    return device.watch(device.follow)

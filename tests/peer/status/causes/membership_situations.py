@@ -15,6 +15,7 @@ from scenarios.upkeep.secagg_test_network import (
 from tests.peer.core.forwarding.test_missing_links import restart, start_star
 from tests.peer.core.overlay import membership_network
 from tests.peer.core.release_rule.test_lifecycle import start
+from tests.peer.core.release_rule.test_restored_backups import restore_after_an_update
 from tests.peer.core.secagg import test_absent_devices as fleet
 from tests.peer.status import test_advice as advice
 from tests.peer.status.causes.situation_registry import (
@@ -176,6 +177,12 @@ def go_open_before_the_third_owner_agrees(event):
     b.feed(ev.AcceptTask(revision))
     world.run()
     return watch_task(world, task, a, lambda wait: find_actor(world, a, wait).feed(event(revision)))
+
+
+@produces(WaitCause.AFTER_RESTORE)
+def restore_from_a_backup():
+    world, task, c = restore_after_an_update()
+    return watch_task(world, task, c, lambda wait: advice.add_batches(world))
 
 
 @produces(WaitCause.NO_GOSSIP)
