@@ -71,8 +71,13 @@ def _make_twin(cls: type) -> type:
 
 def _defer_methods(cls: type, *, eq: bool, kw_only: bool) -> type:
     """Return `cls` as a frozen dataclass with slots, whose methods are not generated yet."""
+    # The standard decorator would derive a missing docstring from the signature of `object`, and
+    # loading the tokenizer for that takes 10 ms.
+    cls.__doc__ = cls.__doc__ or f"{cls.__name__}()"
+    # The standard decorator refuses a subclass of a frozen class that is not frozen itself.
+    inherits_fields = dataclasses.is_dataclass(cls)
     deferred: Any = dataclasses.dataclass(
-        init=False, repr=False, eq=False, slots=True, kw_only=kw_only
+        init=False, repr=False, eq=False, frozen=inherits_fields, slots=True, kw_only=kw_only
     )(cls)
     # The standard decorator consults this flag when it processes a subclass.
     deferred.__dataclass_params__.frozen = True
@@ -96,8 +101,7 @@ else:
         """
 
         def decorate(cls):
-            inherits_fields = dataclasses.is_dataclass(cls)
-            if frozen and slots and not inherits_fields:
+            if frozen and slots:
                 return _defer_methods(cls, eq=eq, kw_only=kw_only)
             return dataclasses.dataclass(cls, eq=eq, frozen=frozen, slots=slots, kw_only=kw_only)
 

@@ -8,6 +8,9 @@ finish within 250 ms and importing NumPy alone takes that long.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
+
+from ..daemon.startup import permanent_imports
 
 
 def main(arguments: Sequence[str] | None = None, more: Mapping[str, str] | None = None) -> int:
@@ -16,6 +19,8 @@ def main(arguments: Sequence[str] | None = None, more: Mapping[str, str] | None 
     `more` lets higher-level packages register extra commands. It maps command names to
     "package.module:object".
     """
-    from .root_command import run
+    # A program that passes its own arguments keeps its settings of the garbage collector.
+    with permanent_imports() if arguments is None else nullcontext():
+        from .root_command import run
 
     return run(arguments, more)

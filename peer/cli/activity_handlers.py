@@ -37,7 +37,6 @@ from ..terminal.vertical_tasks import (
 from .consent.grant_display import format_study_grant
 from .consent.own_columns import fetch_mappings
 from .studies.display import format_budget
-from .tasks.custom_models import accept_custom, format_custom_status
 from .tasks.display import describe_at_once, format_custom_card, format_task_card, require_consent
 from .tasks.removal import Removal, describe_removal
 from .tasks.served_scores import fetch_served_scores
@@ -183,12 +182,16 @@ class CustomHandler(TaskHandler):
     """The commands for a task whose model the owner's own script trains."""
 
     def format_status(self) -> list[str]:
+        from .tasks.custom_models import format_custom_status
+
         return format_custom_status(self._status) + format_commands(self._out, [self._status.next])
 
     def format_card(self) -> list[str]:
         return format_custom_card(self._out, self._card)
 
     def accept(self, chosen: AcceptOptions) -> None:
+        from .tasks.custom_models import accept_custom
+
         self._check_acceptable()
         accept_custom(self._out, self._control, self._card, chosen)
 

@@ -12,10 +12,11 @@ import dataclasses
 import os
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Literal
 
 import click
+
+from protocol.light_dataclasses import dataclass
 
 from ..client import routes
 from ..core.tasks.activity import Activity, OpenRequest, RequestKind
@@ -24,7 +25,6 @@ from ..status.references import SHORT_ID_DIGITS, format_reference
 from ..terminal.output import CommandOutput, get_output
 from ..text.formatting import plural
 from .activity_lists import KIND_NAMES
-from .consent.approve import KIND_LABELS
 from .errors import convert_expected_error
 from .root_command import Command
 from .tasks.resolve import decode_activities, fetch_studies
@@ -150,6 +150,8 @@ def _describe_revocation(revocation: PendingRevocation) -> InboxItem:
 
 
 def _describe_approval(approval: OpenApproval, *, is_name_unique: bool) -> InboxItem:
+    from .consent.approve import KIND_LABELS
+
     sentence = f"{approval.name} asks you to approve {KIND_LABELS[approval.kind]}."
     reference = approval.id[:SHORT_ID_DIGITS]
     if is_name_unique:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import difflib
 import json
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
@@ -14,6 +14,7 @@ from typing import Any, Final
 import click
 
 from .. import __version__
+from ..daemon.startup import permanent_imports
 from ..local_api.api_client import ControlError, Exit
 from ..software_updates.command_forwarding import redirect_command
 from ..terminal.output import GlobalOptions
@@ -77,7 +78,7 @@ SECTIONS: Final[dict[str, dict[str, str]]] = {
     },
     "Monitoring": {
         "status": "status:status",
-        "peers": "status:peers",
+        "peers": "peers",
         "watch": "training_dashboard:watch",
         "doctor": "system.doctor:doctor",
     },
@@ -286,11 +287,11 @@ class Root(Group):
         added = _get_extra_commands(ctx)
         if cmd_name not in COMMANDS and cmd_name not in added:
             return None
-        module, _, name = (COMMANDS.get(cmd_name) or added[cmd_name]).partition(":")
-        command = getattr(
-            import_module(module if cmd_name in added else f".{module}", __package__),
-            name or module,
-        )
+        path, _, name = (COMMANDS.get(cmd_name) or added[cmd_name]).partition(":")
+        owns_process = ctx.ensure_object(GlobalOptions).owns_process
+        with permanent_imports() if owns_process else nullcontext():
+            module = import_module(path if cmd_name in added else f".{path}", __package__)
+        command = getattr(module, name or path)
         assert isinstance(command, click.Command)
         return command
 
@@ -303,6 +304,8 @@ class Root(Group):
             args = ["grant list", *args[2:]]
         known = self.list_commands(ctx)
         if args and args[0] not in known and not args[0].startswith("-"):
+            import difflib
+
             near = difflib.get_close_matches(args[0], known, n=1)
             if args[0] in ("accept", "decline", "new", "revise", "show"):
                 near = [f"task {args[0]}"]
@@ -324,12 +327,12 @@ class Root(Group):
             return
         self.format_usage(ctx, formatter)
         self.format_help_text(ctx, formatter)
-        self._write_commands("Everyday commands", short_help.EVERYDAY_COMMANDS, ctx, formatter)
-        others = [
-            name
-            for name in sorted(self.list_commands(ctx))
-            if name not in short_help.EVERYDAY_COMMANDS and " " not in name
-        ]
+        known = self.list_commands(ctx)
+        everyday = short_help.EVERYDAY_COMMANDS
+        rows = [(name, summary) for name, summary in everyday.items() if name in known]
+        with formatter.section("Everyday commands"):
+            formatter.write_dl(rows)
+        others = [name for name in sorted(known) if name not in everyday and " " not in name]
         with formatter.section("Other commands"):
             formatter.write_text(", ".join(others))
         formatter.write_paragraph()
@@ -396,13 +399,13 @@ def run(arguments: Sequence[str] | None = None, more: Mapping[str, str] | None =
     than raised.
     """
     argv = list(sys.argv[1:] if arguments is None else arguments)
-    settings = GlobalOptions(words=tuple(argv), more=more or {})
+    settings = GlobalOptions(words=tuple(argv), more=more or {}, owns_process=arguments is None)
     for stream in (sys.stdout, sys.stderr):
         if hasattr(stream, "reconfigure"):
             # Print "?" if the console cannot encode a character.
             stream.reconfigure(errors="replace")
     try:
-        if arguments is None:  # A program that calls this function must keep its process.
+        if settings.owns_process:
             redirect_command(argv)
         outcome = chinwag.main(argv, prog_name="chinwag", standalone_mode=False, obj=settings)
         sys.stdout.flush()

@@ -12,26 +12,30 @@ from typing import Final
 
 import click
 
-EVERYDAY_COMMANDS: Final = (
-    "demo",
-    "setup",
-    "start",
-    "invite",
-    "open",
-    "status",
-    "peers",
-    "inbox",
-    "task",
-    "forecast",
-    "predict",
-    "study",
-    "ask",
-    "run",
-    "doctor",
-    "scenario",
-    "conformance",
-)
-"""The commands that `chinwag --help` describes. It only names the others."""
+EVERYDAY_COMMANDS: Final = {
+    "demo": "Run a three-peer demo on this computer.",
+    "setup": "Initialize, start and join in one step.",
+    "start": "Start the daemon, which finds peers and trains.",
+    "invite": "Create an invite link for one or more devices.",
+    "open": "Open this peer's page in the browser.",
+    "status": "Show this peer's connections, tasks and scores.",
+    "peers": "List the other peers and how each is reached.",
+    "inbox": "List and decide everything that waits for you.",
+    "task": "Create, accept and manage learning tasks.",
+    "forecast": "Forecast this device's next readings.",
+    "predict": "Make predictions for the rows of a file.",
+    "study": "Create, accept and manage studies.",
+    "ask": "Ask a statistical question over all sites.",
+    "run": "Run a Flower app or scripts without a server.",
+    "doctor": "Diagnose network and system problems.",
+    "scenario": "Run reproducible multi-peer experiments.",
+    "conformance": "Test an implementation against the protocol specification.",
+}
+"""The commands that `chinwag --help` describes. It only names the others.
+
+The summaries repeat those of the commands, so that the page imports none of their modules. A test
+compares the two.
+"""
 
 EVERYDAY_OPTIONS: Final = {
     "allow": (

@@ -1,6 +1,4 @@
-"""The `chinwag status` and `peers` commands, which report the state of this peer and of the other
-members.
-"""
+"""The `chinwag status` command, which reports the state of this peer and of its tasks."""
 
 from __future__ import annotations
 
@@ -13,7 +11,7 @@ from ..client import routes
 from ..client.responses import unwrap_response
 from ..home.phone_files import read_phone_port
 from ..local_api.api_client import Control
-from ..terminal.output import CommandOutput, format_time, get_output, truncate_text
+from ..terminal.output import CommandOutput, format_time, get_output
 from ..terminal.status_blocks import format_block, format_commands
 from ..terminal.vertical_tasks import build_offer_blocks
 from ..text.formatting import format_bytes, format_duration, plural
@@ -22,14 +20,11 @@ from .feed_status import format_feed
 from .inbox import list_waiting
 from .membership.membership_diagnostics import find_membership_problems
 from .root_command import Command
-from .system.relay import format_broker_status as format_relay
-from .system.software_update import format_update_notice
 from .tasks.resolve import decode_activities, fetch_studies
 
 if TYPE_CHECKING:
     from ..web.responses import Status
     from ..web.responses.device_status import ForwardingStatus
-    from ..web.routes.devices import Peer
 
 
 @click.command(cls=Command)
@@ -56,7 +51,7 @@ def status() -> None:
     problems = find_membership_problems(device, now)
     lines = _format_status(out, device, now)
     lines += [line for block in blocks for line in block]
-    lines += format_update_notice(device)
+    lines += _format_update_notice(device)
     lines += [f"  {out.bad('warning')}: {problem.message}" for problem in problems]
     waiting = list_waiting(control, device, studies)
     if waiting:
@@ -94,84 +89,6 @@ def _suggest_standing_consent(out: CommandOutput, control: Control) -> None:
             )
 
 
-@click.command(cls=Command, short_help="List the other peers and how each is reached.")
-def peers() -> None:
-    """List the other peers, how each is reached and when it was last seen."""
-    import msgspec
-
-    from ..doctor.members import MemberTable
-
-    out = get_output()
-    response = routes.PEERS.call(Control.of(out.home))
-    now = time.time()
-    if response.peers:
-        rows = [
-            ["peer", "id", "", "reached", "heard", "exchanges", "tasks", "version", "addresses"]
-        ]
-        table = msgspec.convert(unwrap_response(response), MemberTable)
-        paths = {member.id: table.describe_route(member) for member in table.connected}
-        rows += [
-            _format_peer(out, peer, paths.get(peer.id, "–"), now)
-            for peer in sorted(response.peers, key=_peer_sort_key)
-        ]
-        unreachable = [peer for peer in response.peers if peer.why][:MAX_UNREACHABLE_SHOWN]
-        out.print_result(
-            unwrap_response(response),
-            *out.table(rows),
-            *(
-                f"{' '.join(filter(None, (peer.why, peer.next, peer.command)))}"
-                for peer in unreachable
-            ),
-            *table.describe_links_of_others(),
-        )
-    else:
-        out.print_result(
-            unwrap_response(response),
-            "No other peer is known yet, so this device trains on its own.",
-        )
-        out.next("chinwag invite", "to add a device; run chinwag doctor if one is missing")
-
-
-MAX_UNREACHABLE_SHOWN = 5
-"""Maximum number of unreachable peers to explain. When there are more, they usually share one
-cause.
-"""
-
-STATES = ("live", "quiet", "lost", "revoked")
-
-
-def _peer_sort_key(peer: Peer) -> tuple[int, str]:
-    state = peer.state
-    return (STATES.index(state) if state in STATES else len(STATES), peer.name or "")
-
-
-def _format_peer(out: CommandOutput, peer: Peer, route: str, now: float) -> list[str]:
-    state = peer.state
-    if state == "live":
-        styled_state = out.good(state)
-    elif state in ("lost", "revoked"):
-        styled_state = out.bad(state)
-    else:
-        styled_state = state
-    heard = f"{format_duration(now - peer.last_heard)} ago" if peer.last_heard else "never"
-    tasks = ", ".join(peer.tasks) or "–"
-    name = out.strong(truncate_text(peer.name or "?", 24))
-    if peer.own_name and peer.own_name != peer.name:
-        # The owner has given the device a nickname.
-        name += f" ({truncate_text(peer.own_name, 24)})"
-    return [
-        name,
-        peer.short,
-        styled_state,
-        route,
-        heard,
-        f"{peer.exchanges:,}",
-        tasks,
-        peer.version or "–",
-        " ".join(peer.addresses[:2]),
-    ]
-
-
 def _format_status(out: CommandOutput, response: Status, now: float) -> list[str]:
     header = [
         f"{out.strong(response.name)}  {response.short}",
@@ -189,7 +106,10 @@ def _format_status(out: CommandOutput, response: Status, now: float) -> list[str
         )
     if (phone_port := read_phone_port(out.home)) is not None:
         lines.append(f"  access from phones is on, at port {phone_port}")
-    lines += [f"  broker {format_relay(out, relay)}" for relay in response.relays or []]
+    if response.relays:
+        from .system.relay import format_broker_status
+
+        lines += [f"  broker {format_broker_status(out, relay)}" for relay in response.relays]
     explained = {task.why for task in response.tasks}
     for lost in response.lost_forwarders or []:
         if lost.why not in explained:
@@ -224,3 +144,11 @@ def _format_forwarding(forwarding: ForwardingStatus) -> list[str]:
     connections = plural(forwarding.n_streams, "encrypted connection")
     size = format_bytes(forwarding.forwarded_bytes)
     return [f"  forwards {connections} between other devices, {size} so far"]
+
+
+def _format_update_notice(response: Status) -> list[str]:
+    """Return a line if a software update is available or needs the owner's attention."""
+    updates = response.updates
+    if not updates or updates.state in ("off", "waiting", "current"):
+        return []
+    return [f"  update: {updates.message}" + (f" Next: {updates.next}" if updates.next else "")]

@@ -1,4 +1,4 @@
-"""Interpreter settings that shorten the imports at the start of the daemon and of the trainer."""
+"""Interpreter settings that shorten the imports at the start of a process."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def permanent_imports() -> Iterator[None]:
     """Exempt the modules that the block imports from garbage collection.
 
     They live as long as the process. Scanning them takes a tenth of the import time, and 20 ms in
-    every later full collection.
+    every later full collection, including those at exit.
     """
     gc.disable()
     try:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
+
+from protocol.light_dataclasses import dataclass
 
 WARNING: Final = "warning"
 """The name of a check that passes, but whose advice the owner should follow."""

@@ -12,20 +12,18 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from enum import IntEnum
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, BinaryIO, Final
 from urllib.parse import quote, urlsplit
 
 from protocol.light_dataclasses import dataclass
 
 from ..text.password_redaction import redact_passwords
 from ..text.user_messages import restore_message
-
-if TYPE_CHECKING:
-    import http.client
+from .loopback_http import MalformedMessage, encode_request, read_response
 
 API: Final = "/api/v1"
 
@@ -194,18 +192,21 @@ class Control:
         headers = {"Accept": "text/event-stream"} | (
             {} if last is None else {"Last-Event-ID": str(last)}
         )
-        with self._request("GET", "/events", None, headers, EVENT_TIMEOUT_S) as response:
-            if response.status != 200:
-                raise parse_error_response(response.status, response.read(MAX_RESPONSE_BYTES))
+        # HTTP/1.0 asks for a stream that is not chunked.
+        request_line = f"GET {API}/events HTTP/1.0"
+        with self._request(request_line, None, headers, EVENT_TIMEOUT_S) as (status, response):
+            if status != 200:
+                raise parse_error_response(status, response.read(MAX_RESPONSE_BYTES))
             yield from read_events(response)
 
     def _call(
         self, method: str, path: str, body: dict[str, Any] | None, timeout_s: float
     ) -> dict[str, Any]:
-        with self._request(method, path, body, {}, timeout_s) as response:
+        request_line = f"{method} {API}{path} HTTP/1.1"
+        with self._request(request_line, body, {}, timeout_s) as (status, response):
             raw = response.read(MAX_RESPONSE_BYTES + 1)
-        if response.status >= 400:
-            raise parse_error_response(response.status, raw)
+        if status >= 400:
+            raise parse_error_response(status, raw)
         try:
             value = json.loads(raw) if raw else {}
         except ValueError:
@@ -217,22 +218,28 @@ class Control:
     @contextmanager
     def _request(
         self,
-        method: str,
-        path: str,
+        request_line: str,
         body: dict[str, Any] | None,
         headers: dict[str, str],
         timeout_s: float,
-    ) -> Iterator[http.client.HTTPResponse]:
-        import http.client  # It loads ssl and email, which --help does not need.
+    ) -> Iterator[tuple[int, BinaryIO]]:
+        """Send a request, and provide the status code and the body of its response."""
+        import socket  # --help does not need it.
 
-        connection = http.client.HTTPConnection(self.host, self.port, timeout=timeout_s)
-        request_headers = {"Authorization": f"Bearer {self.token}"} | headers
-        payload = None
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        headers = {"Host": f"{host}:{self.port}", "Authorization": f"Bearer {self.token}"} | headers
+        payload = b""
         if body is not None:
-            payload, request_headers["Content-Type"] = json.dumps(body).encode(), "application/json"
+            payload = json.dumps(body).encode()
+            headers["Content-Type"] = "application/json"
         try:
-            connection.request(method, API + path, payload, request_headers)
-            yield connection.getresponse()
+            request = encode_request(request_line, headers, payload)
+            with (
+                socket.create_connection((self.host, self.port), timeout_s) as connection,
+                connection.makefile("rb") as stream,
+            ):
+                connection.sendall(request)
+                yield read_response(stream, MAX_RESPONSE_BYTES + 1)
         except ConnectionError:
             raise make_not_running_error(self.home) from None
         except TimeoutError:
@@ -241,7 +248,7 @@ class Control:
                 "chinwag doctor",
                 Exit.TIMEOUT,
             ) from None
-        except (http.client.HTTPException, json.JSONDecodeError):
+        except (MalformedMessage, json.JSONDecodeError):
             raise _make_wrong_server_error() from None
         except OSError as error:
             raise ControlError(
@@ -249,8 +256,6 @@ class Control:
                 START_COMMAND,
                 Exit.NOT_RUNNING,
             ) from None
-        finally:
-            connection.close()
 
 
 def reload_daemon(home: Path) -> bool:
@@ -312,7 +317,7 @@ def check_task_supported(task: Mapping[str, Any]) -> None:
         raise ControlError(f"The task {task['name']!r} was {obstacle}.", remedy, Exit.VERSION)
 
 
-def read_events(lines: Iterator[bytes] | http.client.HTTPResponse) -> Iterator[ServerEvent]:
+def read_events(lines: Iterable[bytes]) -> Iterator[ServerEvent]:
     """Parse server-sent events from a stream of lines. Only the subset of the WHATWG format that
     the daemon writes is supported.
     """

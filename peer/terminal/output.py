@@ -10,7 +10,6 @@ import json
 import os
 import re
 import shlex
-import shutil
 import sys
 import time
 import unicodedata
@@ -52,6 +51,8 @@ class GlobalOptions:
     """
     is_unattended: bool = False
     """True if --yes was given to a command that has no such option of its own."""
+    owns_process: bool = False
+    """True if the process ends with the command, and False if another program called it."""
 
     def extend_command(self, *more: str) -> str:
         """Return the original command line with the arguments in `more` appended."""
@@ -185,7 +186,7 @@ class CommandOutput:
     def _print(self, lines: Sequence[str]) -> None:
         escaped = [escape_unprintable(adapt_commands(line)) for line in lines]
         if sys.stdout.isatty():
-            columns = shutil.get_terminal_size().columns
+            columns = _count_terminal_columns()
             escaped = [part for line in escaped for part in wrap_line(line, columns)]
         click.echo("\n".join(escaped), color=self.has_colour)
 
@@ -193,7 +194,7 @@ class CommandOutput:
         """Format rows as aligned lines, dropping the last columns if the terminal is too narrow."""
         lines = align_columns(rows)
         if sys.stdout.isatty():
-            columns = shutil.get_terminal_size().columns
+            columns = _count_terminal_columns()
             while max(map(measure_width, lines)) > columns and len(rows[0]) > 1:
                 rows = [row[:-1] for row in rows]
                 lines = align_columns(rows)
@@ -213,6 +214,12 @@ class CommandOutput:
 
     def _styled(self, text: str, **style: Any) -> str:
         return click.style(escape_unprintable(text), **style) if self.has_colour else text
+
+
+def _count_terminal_columns() -> int:
+    import shutil  # It loads three compression libraries.
+
+    return shutil.get_terminal_size().columns
 
 
 def get_output() -> CommandOutput:

@@ -7,8 +7,9 @@ its own suggested commands.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from protocol.light_dataclasses import dataclass
 
 from .output import CommandOutput
 

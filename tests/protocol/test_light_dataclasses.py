@@ -74,6 +74,14 @@ def test_frozen_subclass_adds_fields(dataclass):
         day: int = 0
 
     assert dataclasses.astuple(Dated(1, day=3)) == (1, "K", [], 3)
+    assert Dated(1, day=3) == copy.deepcopy(Dated(1, day=3))
+    assert Dated(1, day=3) != Dated(1, day=4)
+    assert hash(Dated(1, day=3)) == hash((1, "K", 3))
+    assert repr(Dated(1)).endswith("Dated(value=1, unit='K', day=0)")
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        Dated(1).day = 2
+    with pytest.raises(ValueError, match="negative"):
+        Dated(-1)
 
 
 def test_declared_methods_are_kept():

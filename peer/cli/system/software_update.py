@@ -192,16 +192,6 @@ def reset_clock() -> None:
     _print_status(out)
 
 
-def format_update_notice(response: Status) -> list[str]:
-    """Return a line for `chinwag status` if a software update is available or needs the owner's
-    attention.
-    """
-    updates = response.updates
-    if not updates or updates.state in ("off", "waiting", "current"):
-        return []
-    return [f"  update: {updates.message}" + (f" Next: {updates.next}" if updates.next else "")]
-
-
 def _print_status(out: CommandOutput) -> None:
     from ...software_updates.status import describe_updates
 

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from protocol.cards.forecasts import format_span
 from protocol.model_registry import KINDS
 
 from ...client.responses import has_field, unwrap_response
@@ -24,7 +23,6 @@ from ...reports.task_descriptions import (
     get_model_title,
 )
 from ...terminal.output import CommandOutput
-from ...terminal.short_form import format_request
 from ...text.formatting import format_list, format_score, plural
 
 if TYPE_CHECKING:
@@ -60,6 +58,7 @@ def format_consent_request(
     """Format the short form on which an owner decides, or the whole definition if the daemon is too
     old to provide that form.
     """
+    from ...terminal.short_form import format_request
     from ..consent.own_columns import name_own_columns
 
     if not task.form:
@@ -178,6 +177,8 @@ def _describe_model(task: Task) -> str:
 
 
 def _describe_forecast(task: Task, settings: ForecastSettings) -> str:
+    from protocol.cards.forecasts import format_span  # It loads the wire format.
+
     subject = task.columns[1].name
     if settings.is_counter:
         subject = f"the increase of {subject}"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from protocol.light_dataclasses import dataclass
 from protocol.versions import parse_version
 
 from ...client import routes

@@ -11,9 +11,6 @@ from ...reports.metric_display import describe_serving, list_advice
 from ...terminal.output import CommandOutput
 from ...terminal.status_blocks import StatusBlock, format_commands
 from ...text.formatting import format_bytes, format_count, format_list, format_score, plural
-from ..models.daemon_forecast import has_answer
-from ..models.forecast_answer import MAX_STATUS_SERIES, format_answers, format_warnings
-from ..models.forecast_display import format_errors, offer_mixture
 from .served_scores import describe_served_model, format_served_score, serves_shared_model
 
 if TYPE_CHECKING:
@@ -57,6 +54,8 @@ def build_task_block(
     if task.submodels:
         details += task.submodels.summary
     if task.forecast:
+        from ..models.forecast_display import offer_mixture
+
         result, score_details = _describe_forecast(out, task.name, task.forecast)
         score_details += offer_mixture(task.name, task.forecast)
     else:
@@ -113,6 +112,10 @@ def _describe_forecast(
     out: CommandOutput, name: str, summary: ForecastSummary
 ) -> tuple[str, list[str]]:
     """Return a forecast's answer as the headline, and the lines that qualify it."""
+    from ..models.daemon_forecast import has_answer
+    from ..models.forecast_answer import MAX_STATUS_SERIES, format_answers, format_warnings
+    from ..models.forecast_display import format_errors
+
     if not has_answer(summary):
         return format_errors(summary), []
     lines = format_answers(summary, MAX_STATUS_SERIES) + format_warnings(out, name, summary)
@@ -143,6 +146,8 @@ def _describe_scores(task: TaskStatus, served: ModelReport | None) -> tuple[str,
 def format_task_scores(task: TaskStatus) -> str:
     """Format the federated model's score next to the local baseline."""
     if task.model == "forecast":
+        from ..models.forecast_display import format_errors
+
         return format_errors(task.forecast) if task.forecast else "no score yet"
     metric = task.metric
     if task.now is None and task.alone is None:

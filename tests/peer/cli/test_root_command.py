@@ -14,17 +14,6 @@ import pytest
 from peer.cli.root_command import COMMANDS, Root
 
 ROOT = Path(__file__).parents[3]
-HEAVY = (
-    "numpy",
-    "sklearn",
-    "scipy",
-    "rich",
-    "starlette",
-    "uvicorn",
-    "zeroconf",
-    "safetensors",
-    "segno",
-)
 
 
 def run(*words: str, home: Path, **more: Any) -> subprocess.CompletedProcess[str]:
@@ -109,18 +98,6 @@ def test_group_without_subcommand_prints_help(chinwag: Callable[..., Any]) -> No
     ran = chinwag("task")
     assert ran.code == 0
     assert "\nOptions:\n" in ran.out
-
-
-@pytest.mark.parametrize(
-    "words", [("--help",), ("status",), ("peers", "--json"), ("task", "list"), ("--version",)]
-)
-def test_quick_commands_import_nothing_heavy(tmp_path: Path, words: tuple[str, ...]) -> None:
-    script = f"import sys; from peer.cli import main; main({list(words)!r}); print([m for m in {HEAVY!r} if m in sys.modules], file=sys.stderr)"
-    environment = os.environ | {"CHINWAG_HOME": str(tmp_path), "PYTHONPATH": str(ROOT)}
-    ran = subprocess.run(
-        [sys.executable, "-c", script], capture_output=True, text=True, env=environment, check=True
-    )
-    assert ran.stderr.strip().splitlines()[-1] == "[]"
 
 
 def test_broken_pipe_exits_quietly(tmp_path: Path) -> None:

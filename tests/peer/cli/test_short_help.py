@@ -77,6 +77,11 @@ def test_everyday_lists_name_existing_commands_and_options(commands):
         ), name
 
 
+def test_everyday_summaries_are_those_of_the_commands(commands):
+    summaries = {name: commands[name,].get_short_help_str(limit=80) for name in EVERYDAY_COMMANDS}
+    assert summaries == EVERYDAY_COMMANDS
+
+
 def test_short_help_names_every_command(commands, show):
     named = show("--help").replace(",", " ").split()
     assert [words[0] for words in commands if len(words) == 1 and words[0] not in named] == []

@@ -117,6 +117,33 @@ def test_non_json_error_response_is_a_generic_failure(tmp_path: Path) -> None:
     assert expect_error(tmp_path).exit == Exit.FAILED
 
 
+@pytest.mark.parametrize("header", [b"Content-Length: 8", b"content-length:8"])
+def test_body_ends_at_its_declared_length(tmp_path: Path, header: bytes) -> None:
+    answer = b"HTTP/1.1 200 OK\r\n" + header + b'\r\nDate: today\r\n\r\n{"a": 1}and more'
+    write(tmp_path, url=f"http://127.0.0.1:{serve_responses(answer)}")
+    assert Control.of(tmp_path).get("/status") == {"a": 1}
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [b'Content-Length: 9\r\n\r\n{"a"', b"Header: value\r\n" * 200 + b"\r\n{}"],
+    ids=["cut-off", "endless-headers"],
+)
+def test_malformed_response_means_not_running(tmp_path: Path, rest: bytes) -> None:
+    answer = b"HTTP/1.1 200 OK\r\n" + rest
+    write(tmp_path, url=f"http://127.0.0.1:{serve_responses(answer)}")
+    assert expect_error(tmp_path).exit == Exit.NOT_RUNNING
+
+
+def test_path_cannot_add_a_header(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        write(tmp_path, url=f"http://127.0.0.1:{listener.getsockname()[1]}")
+        assert expect_error(tmp_path, "/status\r\nHost: other", timeout_s=1).exit != Exit.TIMEOUT
+        listener.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            listener.accept()
+
+
 def test_unresponsive_daemon_times_out(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         write(tmp_path, url=f"http://127.0.0.1:{silent.getsockname()[1]}")
