@@ -6,7 +6,6 @@ quick to start. `config.py` declares the tables.
 
 from __future__ import annotations
 
-import difflib
 import json
 import re
 import tomllib
@@ -80,6 +79,8 @@ def suggest_spelling(word: str, known: Collection[str]) -> str:
     """Return a sentence that suggests the closest known word, or lists all of them if none is
     close.
     """
+    import difflib
+
     close = difflib.get_close_matches(word, known, 1, 0.6)
     return f" Did you mean {close[0]!r}?" if close else f" Known are: {', '.join(known)}."
 
@@ -101,6 +102,8 @@ def _rephrase_error(error: str, value: Any, kind: Any) -> str:
     value = value[int(index[1])] if index else value
     message = re.sub(r" - at `.*`$", "", error)
     if word := re.fullmatch(r"Invalid enum value '(.*)'", message):
+        import difflib
+
         known = _literals(kind)
         close = difflib.get_close_matches(word[1], known, 1, 0.5) or known
         return f"{where}{word[1]!r} is not known; {' or '.join(map(repr, close))} is"

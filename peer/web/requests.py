@@ -6,7 +6,6 @@ never silently ignored.
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal, TypeVar
@@ -139,6 +138,8 @@ def parse_body(schema: type[B], data: bytes) -> B:
 
 
 def _format_validation_error(schema: type[RequestModel], text: str) -> str:
+    import difflib
+
     if not (unknown := re.search(r"unknown field `(.*?)`", text)):
         return text.replace("`", "'") + "."
     name, known = unknown[1][:64], sorted(_collect_field_names(schema))

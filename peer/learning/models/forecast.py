@@ -29,7 +29,6 @@ from ..errors import DataError
 from ..fitted_models import Model
 from ..forecasting.features import N_FEATURES
 from ..forecasting.methods import Method
-from ..forecasting.outlook import build_mixture_predictor, build_predictor, score_series
 from ..forecasting.regression import FleetModel, count_memories, solve_model, sum_products
 from ..forecasting.series import Series
 from ..stats.pooled_moments import mean_row_count
@@ -77,6 +76,9 @@ class ForecastModel(Model):
         )
 
     def _score_series(self, series: Series) -> float:
+        # Every daemon imports this module, but only its trainer scores.
+        from ..forecasting.outlook import build_mixture_predictor, build_predictor, score_series
+
         settings = get_settings(self.task)
         if settings.is_mixed:
             method: Method = "mixture"

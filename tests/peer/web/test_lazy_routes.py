@@ -20,6 +20,7 @@ FEATURE_MODULES = (
     "peer.discovery.mdns",
     "peer.drafting.builder",
     "peer.drafting.options",
+    "peer.learning.forecasting.outlook",
     "peer.reports",
     "peer.tabular.io.file_formats",
     "peer.web.openapi",
