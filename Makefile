@@ -4,7 +4,7 @@
 # make docs         Build the manual into build/site. A broken link or an unlisted page is an error.
 # make typing       Check the types for Windows and macOS.
 # make eslint       Lint the JavaScript of the web page. This needs Node and npm.
-# make slow         Run the tests that are marked slow.
+# make slow         Run the tests that are marked slow, and the files in tests/slow_files.txt.
 # make versions     Run the unit tests on the other installed Python versions.
 # make lan          Test real daemons in network namespaces.
 # make page         Test the web page in Chromium. Screenshots go to build/page.
@@ -21,10 +21,10 @@
 
 SHELL := /bin/bash
 MAKEFLAGS += --no-print-directory
-PIP := -m pip install --quiet --disable-pip-version-check
-# Install the test tools into the environment $(1). uv, if it is present, is much faster than pip.
+PIP := -m pip install --disable-pip-version-check
+# Install the test tools into the environment $(1), and show the progress. uv, if it is present, is much faster than pip.
 # Most modules of the tools are never imported, so they are compiled on demand.
-tools = $(if $(shell command -v uv),uv pip install --quiet --python $(1)/bin/python,$(1)/bin/python $(PIP) --no-compile) \
+tools = $(if $(shell command -v uv),uv pip install --python $(1)/bin/python,$(1)/bin/python $(PIP) --no-compile) \
 	--constraint constraints.txt
 VERSIONS := 3.11 3.12 3.13 3.14
 # GATE=1 restricts a suite to its part of the gate, as in `make lan GATE=1`.
@@ -43,7 +43,7 @@ IDLE := nice -n 19
 export PYTHONDONTWRITEBYTECODE :=
 
 # The matrices are small, so BLAS threads would only compete with other tests.
-quick slow lan page unit-% same-bytes soak scenarios conformance mutants fuzz: export OPENBLAS_NUM_THREADS := 1
+quick slow slow-% lan page unit-% same-bytes soak scenarios conformance mutants fuzz: export OPENBLAS_NUM_THREADS := 1
 
 # The oldest Python other than that of .venv is tested with the lowest library versions that setup.cfg allows.
 LOWEST = $(firstword $(filter-out $(shell .venv/bin/python -c 'import sys; print("%d.%d" % sys.version_info[:2])'),$(VERSIONS)))
@@ -58,9 +58,12 @@ working = $(shell for p in $$(type -ap $(1)); do \
 UNITS := tests/protocol $(if $(GATE),tests/peer/learning tests/peer/tabular tests/peer/links,tests/peer --ignore=tests/peer/core)
 CONFORMANCE := tests/conformance/test_daemon.py tests/interop
 WITHOUT_SUITES := $(addprefix --ignore=,tests/lan tests/page $(CONFORMANCE))
+SLOW_FILES := $(shell grep '^tests/' tests/slow_files.txt)
+# The tests in these folders only compute. They start no daemon, and have no deadline in real time.
+UNTIMED := tests/benchmarks tests/fuzz tests/soak $(addprefix tests/peer/,analytics consent core drafting learning privacy tabular vertical worker)
 
 .PHONY: help demo examples test gate check docs typing eslint quick slow lan page picture versions same-bytes soak scenarios conformance mutants fuzz platforms bench clean
-.PHONY: $(VERSIONS:%=unit-%)
+.PHONY: slow-timed slow-untimed $(VERSIONS:%=unit-%)
 
 help:
 	@sed -n 's/^# make/make/p' Makefile
@@ -69,17 +72,18 @@ help:
 demo: .venv/installed
 	@.venv/bin/chinwag demo $(ARGS)
 
-# The sequences on both sides of "+" run side by side.
-GATE_SUITES := eslint slow lan+typing,scenarios,soak,docs page,mutants+examples,versions conformance
+# The sequences on both sides of "+" run side by side. The idle suites use the time that real daemons spend waiting.
+# They end with a suite that has two workers, so that both cores stay busy.
+GATE_SUITES := eslint slow-timed,lan,conformance+typing,scenarios,soak,docs,slow-untimed page,mutants+examples,versions
 # At full size, the scenarios need both cores.
 LONG_SUITES := eslint typing slow lan platforms+fuzz page,versions,docs+examples scenarios soak conformance mutants
 
 ifdef LONG
 test: .venv/fuzz .venv/docs
-	@$(SUITES) check+quick $(LONG_SUITES)
+	@$(SUITES) quick+check $(LONG_SUITES)
 else
 test: .venv/tools
-	@$(SUITES) check+quick
+	@$(SUITES) quick+check
 	@echo "Slow tests and the other suites were not run. Add their most valuable part with make gate, or all with make test LONG=1."
 endif
 
@@ -109,10 +113,21 @@ eslint:
 JOBS ?= 2
 
 quick: .venv/tools
-	@$(PYTEST) $(WORKERS) $(JOBS) -m 'not slow' $(WITHOUT_SUITES)
+	@$(PYTEST) $(WORKERS) $(JOBS) -m 'not slow' $(WITHOUT_SUITES) $(addprefix --ignore=,$(SLOW_FILES))
+
+# Everything that `quick` leaves out, except that the gate omits the slow tests of the full run.
+SLOW = $(PYTEST) $(WORKERS) $(JOBS) -m '(slow$(if $(GATE), and not full_run)) or (slow_file and not slow)'
 
 slow: .venv/tools
-	@$(PYTEST) $(WORKERS) $(JOBS) -m 'slow$(if $(GATE), and not full_run)' $(WITHOUT_SUITES)
+	@$(SLOW) $(WITHOUT_SUITES)
+
+# The gate runs `slow` in two parts.
+slow-timed: .venv/tools
+	@$(SLOW) $(WITHOUT_SUITES) $(addprefix --ignore=,$(UNTIMED))
+
+# An idle test can get almost no processor time for minutes, so it needs a longer limit.
+slow-untimed: .venv/tools
+	@$(IDLE) $(SLOW) --timeout 1800 $(UNTIMED)
 
 lan: .venv/tools
 	@.venv/bin/python $(RERUN) $(WORKERS) 2 tests/lan
@@ -198,7 +213,7 @@ clean:
 
 .venv/installed: setup.cfg pyproject.toml | .venv/bin/python
 	@echo "Installing into .venv" >&2
-	@.venv/bin/python $(PIP) --editable .
+	@.venv/bin/python $(PIP) --quiet --editable .
 	@touch $@
 
 .venv/tools: constraints.txt setup.cfg pyproject.toml | .venv/bin/python

@@ -1,5 +1,5 @@
-"""Shared test configuration: Hypothesis profiles, the tests that CI leaves to the full run, and the
-rule that CI skips nothing.
+"""Shared test configuration: Hypothesis profiles, the markers that come from lists of tests, and
+the rule that CI skips nothing.
 """
 
 from __future__ import annotations
@@ -47,22 +47,23 @@ settings.register_profile(
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 
 
-def load_full_run_tests() -> set[str]:
-    """Return the files, test functions and single cases that only the full run includes, as node
-    ids.
-    """
-    lines = Path(__file__).with_name("full_run.txt").read_text(encoding="utf-8").splitlines()
+def load_node_ids(name: str) -> set[str]:
+    """Return the files, test functions and single cases in the list `name`, as node ids."""
+    lines = Path(__file__).with_name(name).read_text(encoding="utf-8").splitlines()
     return {line for line in lines if line and not line.startswith("#")}
 
 
 @pytest.hookimpl(tryfirst=True)  # The marker must be in place before `-m` selects tests.
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    listed = load_full_run_tests()
+    full_run_tests = load_node_ids("full_run.txt")
+    slow_files = load_node_ids("slow_files.txt")
     for item in items:
         function = item.nodeid.partition("[")[0]
         file = function.partition("::")[0]
-        if not listed.isdisjoint((file, function, item.nodeid)):
+        if not full_run_tests.isdisjoint((file, function, item.nodeid)):
             item.add_marker(pytest.mark.full_run)
+        if file in slow_files:
+            item.add_marker(pytest.mark.slow_file)
 
 
 def pytest_collection_finish() -> None:

@@ -2,8 +2,8 @@
 `python -m tests.run_suites TARGET ...`.
 
 "a,b+c,d" runs a and then b, beside c and then d. Combine only suites that leave a core idle or
-have a low priority, because real daemons miss their deadlines on a busy machine. A failure does not
-stop the later suites.
+have a low priority, because real daemons miss their deadlines on a busy machine. The output of a
+and b appears at once, and that of c and d at the end. A failure does not stop the later suites.
 """
 
 import os

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from . import rerun, run_suites
-from .conftest import load_full_run_tests
+from .conftest import load_node_ids
 
 ROOT = Path(__file__).parents[1]
 
@@ -52,7 +52,11 @@ def is_defined(node_id):
 
 
 def test_lists_name_existing_tests():
-    listed = [*load_full_run_tests(), *rerun.load_reasons()]
+    listed = [
+        *load_node_ids("full_run.txt"),
+        *load_node_ids("slow_files.txt"),
+        *rerun.load_reasons(),
+    ]
     assert listed
     assert [node_id for node_id in listed if not is_defined(node_id)] == []
 
