@@ -2,8 +2,8 @@
 
 The standard decorator compiles six methods for every frozen class, which is nine tenths of its
 time. A daemon imports about 400 such classes and uses few of them. Here the standard decorator only
-collects the fields at first. The methods are later taken from a twin class that it processes in
-full, so they are the standard ones. Type checkers see the standard decorator.
+collects the fields at first. Each method is later taken from a twin class that it processes, so the
+methods are the standard ones. Type checkers see the standard decorator.
 
 Use this decorator in the modules that every daemon imports.
 """
@@ -13,7 +13,6 @@ from __future__ import annotations
 import copy
 import dataclasses
 import sys
-from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 __all__ = ["dataclass"]
@@ -50,23 +49,32 @@ class _DeferredMethod:
         self._name = name
 
     def __get__(self, instance: object, kind: type | None = None) -> Any:
-        method = vars(_make_twin(self._owner))[self._name]
+        method = _generate_method(self._owner, self._name)
         setattr(self._owner, self._name, method)
         return method.__get__(instance, kind)
 
 
-@cache
-def _make_twin(cls: type) -> type:
-    """Return a standard frozen dataclass with the fields of `cls`. Its methods use fields by name
-    only, so they work on `cls` too.
+def _generate_method(cls: type, name: str) -> Any:
+    """Return the method `name` of a standard frozen dataclass with the fields of `cls`. It uses
+    fields by name only, so it works on `cls` too.
+
+    The twin class is not kept, because it takes ten times the memory of the method.
     """
     fields = [(field.name, field.type, copy.copy(field)) for field in dataclasses.fields(cls)]
     namespace: dict[str, Any] = {"__doc__": cls.__doc__, "__module__": cls.__module__}
     if hasattr(cls, "__post_init__"):
         namespace["__post_init__"] = cls.__post_init__
-    return dataclasses.make_dataclass(
-        cls.__name__, fields, namespace=namespace, frozen=True, slots=True
+    twin = dataclasses.make_dataclass(
+        cls.__name__,
+        fields,
+        namespace=namespace,
+        init=name == "__init__",
+        repr=name == "__repr__",
+        eq=name in COMPARISON_METHODS,
+        frozen=True,
+        slots=True,
     )
+    return vars(twin)[name]
 
 
 def _defer_methods(cls: type, *, eq: bool, kw_only: bool) -> type:

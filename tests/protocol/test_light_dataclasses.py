@@ -15,6 +15,14 @@ DECORATORS = pytest.mark.parametrize(
     "dataclass", [dataclasses.dataclass, light_dataclasses.dataclass], ids=["standard", "light"]
 )
 
+COUNT_GENERATED_METHODS = """
+from unittest import mock
+import protocol.light_dataclasses as light
+with mock.patch.object(light, "_generate_method", wraps=light._generate_method) as generate:
+    import protocol.messages
+print(generate.call_count)
+"""
+
 
 def declare_reading(dataclass, **options):
     @dataclass(frozen=True, slots=True, **options)
@@ -96,9 +104,8 @@ def test_declared_methods_are_kept():
 
 
 def test_importing_the_messages_generates_few_methods():
-    code = "import protocol.messages, protocol.light_dataclasses as light; print(light._make_twin.cache_info().currsize)"
     generated = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, check=True
+        [sys.executable, "-c", COUNT_GENERATED_METHODS], capture_output=True, text=True, check=True
     ).stdout
     assert int(generated) < 10  # Only the field types are instantiated.
 
