@@ -15,6 +15,14 @@ DECORATORS = pytest.mark.parametrize(
     "dataclass", [dataclasses.dataclass, light_dataclasses.dataclass], ids=["standard", "light"]
 )
 
+COUNT_GENERATED_METHODS = """
+from unittest import mock
+import protocol.light_dataclasses as light
+with mock.patch.object(light, "_generate_method", wraps=light._generate_method) as generate:
+    import protocol.messages
+print(generate.call_count)
+"""
+
 
 def declare_reading(dataclass, **options):
     @dataclass(frozen=True, slots=True, **options)
@@ -74,6 +82,14 @@ def test_frozen_subclass_adds_fields(dataclass):
         day: int = 0
 
     assert dataclasses.astuple(Dated(1, day=3)) == (1, "K", [], 3)
+    assert Dated(1, day=3) == copy.deepcopy(Dated(1, day=3))
+    assert Dated(1, day=3) != Dated(1, day=4)
+    assert hash(Dated(1, day=3)) == hash((1, "K", 3))
+    assert repr(Dated(1)).endswith("Dated(value=1, unit='K', day=0)")
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        Dated(1).day = 2
+    with pytest.raises(ValueError, match="negative"):
+        Dated(-1)
 
 
 def test_declared_methods_are_kept():
@@ -88,9 +104,8 @@ def test_declared_methods_are_kept():
 
 
 def test_importing_the_messages_generates_few_methods():
-    code = "import protocol.messages, protocol.light_dataclasses as light; print(light._make_twin.cache_info().currsize)"
     generated = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, check=True
+        [sys.executable, "-c", COUNT_GENERATED_METHODS], capture_output=True, text=True, check=True
     ).stdout
     assert int(generated) < 10  # Only the field types are instantiated.
 
