@@ -9,6 +9,8 @@ services:
     init: true
     # This policy survives a reboot, unlike on-failure. It also undoes `chinwag stop`, so stop the peer with `docker compose stop`.
     restart: unless-stopped
+    # The daemon writes the checkpoints of custom models before it exits.
+    stop_grace_period: 5m
     volumes:
       - home:/var/lib/chinwag
       - ./data:/data:ro

@@ -17,6 +17,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, TextIO
 
+from ..home.atomic_files import inherit_owner
 from ..text.formatting import escape_unprintable
 from ..text.shell_quoting import adapt_commands, adapt_message_fields
 
@@ -181,6 +182,7 @@ class _CopyTruncateHandler(logging.StreamHandler[TextIO]):
                 self._file.open("rb") as full,
                 self._file.with_suffix(".log.1").open("wb") as backup,
             ):
+                inherit_owner(Path(backup.name), self._file)
                 full.seek(size - MAX_LOG_BYTES)
                 full.readline()  # Skip the partial first line.
                 shutil.copyfileobj(full, backup)

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from ..home.atomic_files import TEMPORARY_SUFFIX
+from ..home.atomic_files import TEMPORARY_SUFFIX, make_private_file
 from ..learning.embeddings import NOUNS, VECTOR_UNITS
 from ..learning.errors import DataError, describe_os_error
 from ..media.examples import Example, Listing, Skipped, find_subfolder
@@ -177,7 +177,7 @@ class MediaTable:
         """Open the database. The work that was done is committed even after an interruption."""
         path = self._feed.folder / DATABASE_FILE
         try:
-            path.touch(mode=0o600)
+            make_private_file(path)
             with closing(sqlite3.connect(path, timeout=60.0)) as database:
                 database.executescript(SCHEMA)
                 try:

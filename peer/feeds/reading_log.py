@@ -13,7 +13,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from ..home.atomic_files import TEMPORARY_SUFFIX, replace_file, sync_file
+from ..home.atomic_files import (
+    TEMPORARY_SUFFIX,
+    inherit_owner,
+    make_private_file,
+    replace_file,
+    sync_file,
+)
 from .mqtt_columns import TIME_COLUMN
 
 KEPT_FRACTION: Final = 0.75
@@ -44,6 +50,7 @@ class ReadingLog:
         with open(
             os.open(self._path, os.O_RDWR | os.O_CREAT | getattr(os, "O_BINARY", 0), 0o600), "r+b"
         ) as file:
+            inherit_owner(self._path, self._path.parent)
             header = file.readline()
             if not header.endswith(b"\n"):
                 header = _format_lines([self.columns])
@@ -89,7 +96,7 @@ class ReadingLog:
         temporary = self._path.with_suffix(TEMPORARY_SUFFIX)
         rows = 0
         try:
-            temporary.touch(mode=0o600)
+            make_private_file(temporary)
             with self._path.open("rb") as source, temporary.open("wb") as target:
                 source.readline()
                 target.write(_format_lines([columns]))

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from ..home.atomic_files import replace_file, sync_file, sync_folder
+from ..home.atomic_files import make_private_file, replace_file, sync_file, sync_folder
 
 MAX_APPENDED_BYTES: Final = 2**20
 """Most bytes that are held in memory, and then appended in a single write."""
@@ -103,7 +103,7 @@ class TableUpdate:
             raise
 
     def _start_new_file(self) -> BinaryIO:
-        self._temporary.touch(mode=0o600)
+        make_private_file(self._temporary)
         self._new = self._temporary.open("wb")
         self._old.seek(0)
         for start in range(0, self._n_equal_bytes, MAX_APPENDED_BYTES):

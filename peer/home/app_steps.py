@@ -18,7 +18,7 @@ from protocol.custom_models.messages import Progress
 from protocol.wire import WireError
 
 from ..core.custom_models.checkpoints import Checkpoint, StoreStep
-from .atomic_files import TEMPORARY_SUFFIX, make_private_folder, replace_file
+from .atomic_files import TEMPORARY_SUFFIX, make_private_file, make_private_folder, replace_file
 
 FOLDER: Final = "checkpoints"
 
@@ -45,7 +45,7 @@ def write_step(home: Path, record: StoreStep) -> None:
             locate_step(home, record.task, number).unlink(missing_ok=True)
     path = locate_step(home, record.task, record.number)
     temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
-    temporary.touch(0o600)
+    make_private_file(temporary)
     with temporary.open("wb") as file:
         file.writelines(record.pieces)
     replace_file(temporary, path)

@@ -2,7 +2,7 @@
 
 All private files outside the database (keys, settings, tensors, the control token) are written this
 way. A reader sees either the old or the new content, and the permissions are never wider than
-requested.
+requested. What root creates in another account's folder belongs to that account.
 """
 
 from __future__ import annotations
@@ -12,7 +12,12 @@ import os
 import secrets
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from itertools import takewhile
 from pathlib import Path
+from typing import IO
 
 TEMPORARY_SUFFIX = ".tmp"
 """Suffix of a file that is still being written. One left by a crash can be deleted."""
@@ -23,12 +28,43 @@ short because the caller is blocked.
 """
 
 
+def make_folder(path: Path, mode: int = 0o777) -> None:
+    """Create a folder with `mode` and any missing parents, so that they survive a power cut."""
+    missing = list(takewhile(lambda folder: not folder.is_dir(), (path, *path.parents)))
+    for folder in reversed(missing):
+        folder.mkdir(mode if folder == path else 0o777, exist_ok=True)
+        # Root keeps a new home folder in a public place, whoever owns that place.
+        if any(not parent.stat().st_mode & 0o077 for parent in folder.parents):
+            inherit_owner(folder, folder.parent)
+        with suppress(OSError):  # Not every folder can be opened or flushed.
+            sync_folder(folder)
+            sync_folder(folder.parent)
+
+
 def make_private_folder(path: Path) -> None:
     """Create an owner-only folder and any missing parents, or restrict an existing folder where the
     file system allows it.
     """
-    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(path, 0o700)
     restrict_permissions(path, 0o700)
+
+
+def make_private_file(path: Path) -> None:
+    """Create an empty, owner-only file unless it exists."""
+    path.touch(0o600)
+    inherit_owner(path, path.parent)
+
+
+def inherit_owner(path: Path, *references: Path) -> None:
+    """If root runs this process, give `path` to the first other account that owns a reference."""
+    if sys.platform == "win32" or os.geteuid() != 0:
+        return
+    for reference in references:
+        with suppress(OSError):  # The reference is missing, or the file system has no owners.
+            status = reference.stat()
+            if status.st_uid != 0:
+                os.lchown(path, status.st_uid, status.st_gid)
+                return
 
 
 def restrict_permissions(path: Path, mode: int) -> None:
@@ -47,25 +83,35 @@ def write_atomic(path: Path, data: bytes | list[bytes | memoryview], mode: int =
     """Replace a file atomically and durably. If writing raises OSError, the old file is intact and
     no temporary file remains.
     """
-    temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}{TEMPORARY_SUFFIX}")
-    try:
-        with open(
-            os.open(
-                temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_BINARY", 0), mode
-            ),
-            "wb",
-        ) as file:
-            for piece in data if isinstance(data, list) else [data]:
-                file.write(piece)
-            file.flush()
-            sync_file(file.fileno())
-        replace_file(temporary, path)
-    except BaseException as error:
-        temporary.unlink(missing_ok=True)
-        if isinstance(error, OSError) and str(error.filename) == str(temporary):
-            error.filename = str(path)  # The temporary name would mean nothing to the user.
-        raise
+    with open_temporary(path, path.parent, mode) as file:
+        for piece in data if isinstance(data, list) else [data]:
+            file.write(piece)
+        inherit_owner(Path(file.name), path.parent, path)
+        flush_file(file)
+        file.close()
+        replace_file(Path(file.name), path)
     sync_folder(path.parent)
+
+
+@contextmanager
+def open_temporary(path: Path, folder: Path, mode: int) -> Iterator[IO[bytes]]:
+    """Yield a new file in `folder` for the next content of `path`, and delete it unless the block
+    renames it.
+    """
+    # Most file systems allow 255 bytes in a name, and `path` itself may use all of them.
+    name = os.fsencode(path.name)[:200].decode(errors="ignore")
+    temporary = folder / f"{name}.{secrets.token_hex(4)}{TEMPORARY_SUFFIX}"
+    try:
+        with open(temporary, "xb", opener=partial(os.open, mode=mode)) as file:
+            yield file
+    except OSError as error:
+        # A failed write names no file, and the temporary name would mean nothing to the user.
+        if error.errno and str(error.filename or temporary) == str(temporary):
+            error.filename = str(path)
+        raise
+    finally:
+        with suppress(OSError):
+            temporary.unlink()
 
 
 def replace_file(source: Path, target: Path | str) -> None:
@@ -91,6 +137,12 @@ def sync_folder(path: Path) -> None:
         sync_file(folder)
     finally:
         os.close(folder)
+
+
+def flush_file(file: IO[bytes]) -> None:
+    """Flush a buffered file to stable storage."""
+    file.flush()
+    sync_file(file.fileno())
 
 
 def sync_file(file: int) -> None:

@@ -307,7 +307,9 @@ def save_config(home: Home, config: Config) -> None:
         round_trips = _parse_config(tomllib.loads(text)) == config
     except (OSError, ValueError, KeyError, toml.SettingError):
         round_trips = False
-    write_atomic(home.config, (text if round_trips else toml.render_document(tables)).encode())
+    # The owner may keep the file elsewhere, behind a symbolic link.
+    path = home.config.resolve()
+    write_atomic(path, (text if round_trips else toml.render_document(tables)).encode())
 
 
 def _parse_config(document: Mapping[str, Any]) -> Config:

@@ -15,6 +15,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
+from .atomic_files import inherit_owner
+
 DATABASE: Final = "state.db"
 LOCK: Final = "state.lock"
 
@@ -172,6 +174,7 @@ def connect(path: Path, wait_s: float = 30.0) -> sqlite3.Connection:
     """
     try:
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600))
+        inherit_owner(path, path.parent)  # SQLite gives its other files the same owner.
     except FileExistsError:
         pass
     return sqlite3.connect(path, timeout=wait_s, isolation_level=None, check_same_thread=False)

@@ -20,7 +20,7 @@ import msgspec
 
 from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
-from .atomic_files import make_private_folder, write_atomic
+from .atomic_files import make_private_file, make_private_folder, write_atomic
 from .dataset_mappings import SavedMapping
 
 FILE: Final = "datasets.json"
@@ -148,7 +148,7 @@ class DatasetRegistry:
         try:
             make_private_folder(self._home)
             lock_path = self._home / LOCK_FILE
-            lock_path.touch(mode=0o600)
+            make_private_file(lock_path)
             # SQLite provides a lock that works on every platform and is released when its process
             # is killed.
             with closing(

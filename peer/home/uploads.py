@@ -22,6 +22,7 @@ from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
 from .atomic_files import (
     TEMPORARY_SUFFIX,
+    inherit_owner,
     make_private_folder,
     replace_file,
     sync_file,
@@ -80,6 +81,7 @@ class PendingUpload:
                 self.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_BINARY", 0), 0o600
             )
             self._file = os.fdopen(descriptor, "wb")
+            inherit_owner(self.path, self._staging)
         except OSError as error:
             self.discard()
             raise _storage_error(error) from None

@@ -21,9 +21,9 @@ It is shorter than the 60 s after which other peers consider this one lost, but 
 crash loop (a full disk, for example) does not overload a small device.
 """
 
-STOP_TIMEOUT_S: Final = 10
+STOP_TIMEOUT_S: Final = 300
 """Time allowed for a graceful shutdown before the process is killed. Shutdown normally takes under
-2 s.
+2 s, but ends with the checkpoints of custom models. This covers 3 GB on an SD card at 10 MB/s.
 """
 
 WINDOWS_SERVICE_FILE: Final = "service.xml"

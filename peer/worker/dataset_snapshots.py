@@ -23,7 +23,7 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from ..home.atomic_files import make_private_folder, write_atomic
+from ..home.atomic_files import make_private_file, make_private_folder, write_atomic
 from ..learning.errors import DataError
 from ..learning.secagg.compressed_columns import (
     COMPRESSION_LEVEL,
@@ -513,7 +513,7 @@ class SnapshotFolder(SnapshotStore):
         shutil.rmtree(staging, ignore_errors=True)
         make_private_folder(staging)
         for name, file in originals.items():
-            (staging / name).touch(0o600)
+            make_private_file(staging / name)
             shutil.copyfile(file, staging / name)
         _copy_times(originals, staging)
         snapshot = _hash_snapshot(staging, own)

@@ -32,6 +32,7 @@ from ...feeds.storage import (
     describe_feed,
     find_feed,
 )
+from ...home.atomic_files import make_private_file
 from ...home.config import Home
 from ...home.datasets import Dataset, DatasetRegistry, find_by_source
 from ...home.mqtt_settings import BadUrl, parse_broker_url
@@ -373,7 +374,7 @@ def _register_log(home: Path, feed: Feed, name: str) -> None:
     rows.
     """
     source = str(feed.table)
-    feed.table.touch(mode=0o600)
+    make_private_file(feed.table)
     with DatasetRegistry(home).edit() as datasets:
         dataset = find_by_source(datasets, source)
         if dataset is None:

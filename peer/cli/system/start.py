@@ -230,6 +230,7 @@ def launch(out: CommandOutput, home: Home) -> Status:
     import subprocess
 
     from ...client import subprocesses
+    from ...home.atomic_files import inherit_owner
 
     log = home.log
     argv = subprocesses.command_line(
@@ -244,6 +245,7 @@ def launch(out: CommandOutput, home: Home) -> Status:
     launch_id = secrets.token_hex(8)
     environment = subprocesses.environment(**{LAUNCH_ID_VARIABLE: launch_id})
     with log.open("ab") as file:
+        inherit_owner(log, home.path)
         log_offset = file.tell()
         process = subprocess.Popen(
             argv,
