@@ -68,6 +68,9 @@ def measure_own_models(trees: Sequence[Path]) -> None:
     name = "a day of training a 4 MB model in rounds of 5 s, extrapolated"
     report(f"{name}: written", [each.masked.total_gb for each in writes], "GB")
     report("the same by gossip", [each.gossip.total_gb for each in writes], "GB")
+    writes = [measure_daily_writes(tree, is_monitored=True) for tree in trees]
+    report("the same with `monitor`, masked", [each.masked.total_gb for each in writes], "GB")
+    report("the same with `monitor`, by gossip", [each.gossip.total_gb for each in writes], "GB")
     resting_mb = [measure_resting_memory_mb(tree) for tree in trees]
     report("the daemon after three finished tasks of 44 MB", resting_mb, "MB")
 

@@ -25,6 +25,7 @@ N_DEVICES: Final = 3
 ROUND_S: Final = 5.0
 DAY_S: Final = 86_400
 SMALL_MODEL_VALUES: Final = 1_000_000
+SMALL_MODEL_BYTES: Final = 4 * SMALL_MODEL_VALUES
 LARGE_MODEL_VALUES: Final = 11_000_000
 
 WARM_UP_ROUNDS: Final = 2
@@ -44,6 +45,8 @@ import chinwag
 name, protocol = sys.argv[1:3]
 size, rounds, round_s = int(sys.argv[3]), int(sys.argv[4]), float(sys.argv[5])
 options = {"protocol": protocol, "home": sys.argv[6], "verbose": False}
+if name.endswith("monitored"):
+    options["monitor"] = "loss"  # It falls in every round, so the best model always changes.
 if protocol == "synchronous":
     options["optimizer"] = "damped-momentum"  # PyTorch modules get this one.
 model = {"weights": np.zeros(size, np.float32)}
@@ -94,16 +97,17 @@ class DailyWrites:
     gossip: DayOfWrites
 
 
-def measure_daily_writes(tree: Path) -> DailyWrites:
+def measure_daily_writes(tree: Path, *, is_monitored: bool = False) -> DailyWrites:
     """Estimate a daemon's writes in a day of training a 4 MB model in rounds of 5 s.
 
     The kernel counts the bytes that the daemon writes during some rounds at that pace. The
     checkpoints among them are replaced by those that the tree's schedule gives for a whole day, and
     the rest grows in proportion to the rounds. The file system's own journal is not counted.
+    With `is_monitored`, every checkpoint comes with a new best model.
     """
     with _start_network(tree) as devices:
-        masked = _measure_day(tree, devices, "synchronous")
-        gossip = _measure_day(tree, devices, "gossip")
+        masked = _measure_day(tree, devices, "synchronous", is_monitored)
+        gossip = _measure_day(tree, devices, "gossip", is_monitored)
     return DailyWrites(masked, gossip)
 
 
@@ -122,12 +126,15 @@ def measure_resting_memory_mb(tree: Path) -> float:
     return sum(map(int, sizes_kib)) * 1024 / 1e6
 
 
-def _measure_day(tree: Path, devices: Sequence[Device], protocol: str) -> DayOfWrites:
+def _measure_day(
+    tree: Path, devices: Sequence[Device], protocol: str, is_monitored: bool
+) -> DayOfWrites:
     device = devices[0]
     earlier_files = set(device.home.glob("checkpoints/*.latest"))
     # The final model is written after the measurement.
     rounds = WARM_UP_ROUNDS + MEASURED_ROUNDS + 2
-    arguments = [protocol, protocol, str(SMALL_MODEL_VALUES), str(rounds), str(ROUND_S)]
+    name = f"{protocol}-monitored" if is_monitored else protocol
+    arguments = [name, protocol, str(SMALL_MODEL_VALUES), str(rounds), str(ROUND_S)]
     scripts = _start_scripts(devices, arguments)
     _wait_for_rounds(scripts[0], WARM_UP_ROUNDS + 1)
     first_bytes = _read_written_bytes(device.pid)
@@ -135,13 +142,15 @@ def _measure_day(tree: Path, devices: Sequence[Device], protocol: str) -> DayOfW
     written_bytes = _read_written_bytes(device.pid) - first_bytes
     [path] = set(device.home.glob("checkpoints/*.latest")) - earlier_files
     size_bytes = path.stat().st_size
+    if is_monitored:
+        size_bytes += path.with_suffix(".best").stat().st_size
     _wait_for_scripts(scripts)
 
-    # All other writes together are far smaller than one checkpoint.
-    saves, other_bytes = divmod(written_bytes, size_bytes)
-    assert other_bytes < size_bytes / 4, "a checkpoint overlapped an end of the measurement"
+    # Each file holds whole copies of the model, and all other writes together are far smaller.
+    other_bytes = written_bytes % SMALL_MODEL_BYTES
+    assert other_bytes < SMALL_MODEL_BYTES / 2, "a checkpoint overlapped an end of the measurement"
     # No release saves more than once in 5 s, but a busy computer makes the rounds longer.
-    saves = min(saves, MEASURED_ROUNDS)
+    saves = min((written_bytes - other_bytes) / size_bytes, MEASURED_ROUNDS)
     factor = DAY_S / ROUND_S / MEASURED_ROUNDS
     daily_saves = _count_scheduled_saves(tree, size_bytes) or saves * factor
     return DayOfWrites(daily_saves * size_bytes / 1e9, other_bytes * factor / 1e9)

@@ -19,7 +19,7 @@ from peer.client.frozen_checksums import encode_buffer_checksums, encode_checksu
 from peer.client.model_adapters import ModelAdapter, ModelError, initialize_estimator
 from peer.core.tasks.activity_kinds import group_tasks
 from peer.home.config import Home
-from peer.home.model_checkpoints import read_checkpoint
+from peer.home.model_checkpoints import describe_missing_best, read_checkpoint
 from peer.learning.custom_models.weight_updates import Delta, Layout, encode_delta
 from peer.local_api.api_client import Control, ControlError, Exit
 from peer.local_api.script_instructions import Instruction
@@ -356,14 +356,19 @@ class TrainingRun:
         """Load this device's best checkpoint of the global model and return its round number.
 
         Checkpoints are ranked by the metric in the task's `monitor` setting. Raises ModelError if
-        there is none.
+        there is none, and warns if the task had a better one that this device could not fetch.
         """
         request_checkpoint(self._home, self._task_id)
-        checkpoint = read_checkpoint(self._home, bytes.fromhex(self._task_id), "best")
+        task_id = bytes.fromhex(self._task_id)
+        checkpoint = read_checkpoint(self._home, task_id, "best")
         if checkpoint is None:
             raise ModelError(
-                "There is no best checkpoint. It needs a task with monitor=NAME and a completed round."
+                "There is no best checkpoint. It needs a task with monitor=NAME, and a round that this "
+                "device has completed or a neighbour that holds the best weights."
             )
+        warning = describe_missing_best(self._home, task_id, checkpoint, self._earlier_rounds)
+        if warning is not None:
+            self._reporter.warn(warning)
         self._adapter.write(self._layout.split(checkpoint.state[0]))
         self._version = ""
         return self._earlier_rounds + checkpoint.progress.round

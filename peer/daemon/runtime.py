@@ -29,6 +29,7 @@ from protocol.wire import WireError
 from ..background_loops import start_loop
 from ..consent.audit_log import AuditEntry
 from ..consent.signed_grant import SignedGrant
+from ..core.custom_models.checkpoints import collect_arrays
 from ..core.events import (
     Address,
     AddressesChanged,
@@ -358,10 +359,10 @@ class PeerRuntime:
             return await self.jobs.run(request)
         # The writer reads the file, because Windows cannot replace or delete one that is open.
         loop = asyncio.get_running_loop()
-        stored = await loop.run_in_executor(writer, read_checkpoint, self._home.path, request.task)
-        if stored is None:
-            return request.answer(JobDone())
-        return request.answer(JobDone(), cast(Arrays, {"state": stored.state}))
+        read = partial(read_checkpoint, self._home.path, request.task)
+        latest = await loop.run_in_executor(writer, read, "latest")
+        best = await loop.run_in_executor(writer, read, "best")
+        return request.answer(JobDone(), cast(Arrays, collect_arrays(latest, best)))
 
     def _on_notification(self, notice: Notify) -> None:
         """Forward a notification from the peer's state machine to the log and the event streams."""

@@ -17,7 +17,7 @@ import numpy as np
 from protocol.custom_models.messages import Progress
 from protocol.wire import WireError, decode
 
-from ..core.custom_models.checkpoints import Checkpoint, StoreCheckpoint
+from ..core.custom_models.checkpoints import Checkpoint, StoreCheckpoint, is_best_of
 from .app_steps import FOLDER, load_last_step
 from .atomic_files import TEMPORARY_SUFFIX, make_private_folder, write_atomic
 
@@ -67,6 +67,20 @@ def read_checkpoint(
         return Checkpoint(decode(Progress, progress), state.reshape(rows, -1))
     except (FileNotFoundError, struct.error, WireError):
         return None
+
+
+def describe_missing_best(home: Path, task: bytes, model: Checkpoint, offset: int) -> str | None:
+    """Return a warning unless `model` is the best one of the task's stored history. `offset` is
+    the number of rounds of the tasks that this one extends.
+    """
+    latest = read_checkpoint(home, task, with_values=False)
+    if latest is None or latest.progress.best is None or is_best_of(model, latest.progress):
+        return None
+    return (
+        f"this device has missed the best weights, those after round {offset + latest.progress.best.round - 1}, "
+        f"so these are its own best, after round {offset + model.progress.round}; "
+        "get them on another device with: chinwag model export TASK --best -o FILE"
+    )
 
 
 def load_checkpoints(home: Path, tasks: Collection[bytes]) -> dict[bytes, Checkpoint]:

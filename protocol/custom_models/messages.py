@@ -197,7 +197,7 @@ class ModelRequest(Message):
     """A message that requests the next block of a peer's model weights, starting at index `offset`.
 
     `part` selects the last completed round's weights ("checkpoint"), the peer's locally trained
-    ones ("update") or, under asynchronous gossip, those with the best monitored metric ("best").
+    ones ("update") or those with the best monitored metric ("best").
     """
 
     TYPE: ClassVar[int] = 0xD2

@@ -14,6 +14,7 @@ from random import Random
 from typing import Any, Final, Protocol, cast
 
 from peer.core import events as ev
+from peer.core.custom_models.checkpoints import collect_arrays
 from peer.core.events import Action, Address, Notify, Seconds, TaskId
 from peer.core.jobs import (
     ComputeStatistics,
@@ -300,10 +301,9 @@ class SimulatedHost:
             return request.answer(JobDone())
         if not isinstance(request.job, ReadCheckpoint):
             return self.trainer.run(request, self.context.queue.now)
-        stored = self.disk.checkpoints.get((request.task, "latest"))
-        if stored is None:
-            return request.answer(JobDone())
-        return request.answer(JobDone(), cast(Arrays, {"state": stored.state.copy()}))
+        files = [self.disk.checkpoints.get((request.task, slot)) for slot in ("latest", "best")]
+        arrays = {name: array.copy() for name, array in collect_arrays(*files).items()}
+        return request.answer(JobDone(), cast(Arrays, arrays))
 
     # Disk
 

@@ -2,6 +2,8 @@
 
 Every script adds one to each weight in every round. A round that counted twice, or weights that
 did not go back together with their round number, would therefore show in the final model.
+The progress of gossip depends on timing, so tests/peer/core/custom_models/test_crashes.py checks
+its rounds exactly, in the simulator.
 """
 
 import json
@@ -33,14 +35,19 @@ with chinwag.participate(name, model, min_devices=3, deadline=10, timeout=200, *
             print(pauses.pop(0), flush=True)
             sys.stdin.readline()
         if not round.is_retry:
+            loss = abs(float(model["weights"].mean()) - 5)
             model["weights"] += 1
-        round.submit(examples=10)
+        round.submit(examples=10, metrics={"loss": loss} if "monitor" in settings else {})
     digest = hashlib.sha256(model["weights"]).hexdigest()
-    print(json.dumps({"digest": digest, "mean": float(model["weights"].mean())}))
+    mean = float(model["weights"].mean())
+    if "monitor" in settings:
+        assert run.load_best() == 5
+        assert np.allclose(model["weights"], 5, atol=0.05)
+    print(json.dumps({"digest": digest, "mean": mean}))
 """
 
 SETTINGS = {
-    "masked": {},
+    "masked": {"monitor": "loss"},
     "gossip": {"protocol": "gossip"},
     "noise": {"clip_norm": 20.0, "noise_multiplier": 0.01},
 }
@@ -103,9 +110,7 @@ def test_training_survives_killed_daemons_and_counts_each_round_once(group):
             script.stdin.write(b"\n")
 
     assert read_common_mean(scripts["masked"]) == pytest.approx(ROUNDS, abs=0.05)
-    # Even without a crash, the progress of a gossip round depends on timing: a device that is
-    # behind skips rounds, and moves three quarters of the way to a partner that is a round ahead.
-    assert read_common_mean(scripts["gossip"]) == pytest.approx(ROUNDS, rel=0.5)
+    read_common_mean(scripts["gossip"])
     noisy_mean = read_common_mean(scripts["noise"])
     for device in devices:
         [status] = [task for task in device.status()["tasks"] if task["name"] == "noise"]

@@ -201,7 +201,6 @@ class Aggregation:
             progress = record_contributors(progress, self.roster)
         self._has_total = True
         self.result = (progress, Delta(self._total, units / weight))
-        owner.keep_if_best(progress)
         return self._start_reduction(owner.layout, units, now)
 
     def _compute_units(

@@ -103,10 +103,6 @@ class AsynchronousGossip(RoundProtocol):
             self._begin(self.run.checkpoint)
 
     @property
-    def has_results(self) -> bool:
-        return not self._models.list_best_holders(self._list_available())
-
-    @property
     def turn(self) -> Turn:
         turn = super().turn
         if self._models.training is None or self.script != "training":
@@ -510,14 +506,16 @@ class AsynchronousGossip(RoundProtocol):
     def _fetch_checkpoint(self, now: Seconds) -> list[Action]:
         if self.transfers.downloads:
             return []
-        part = "checkpoint"
         sources = self._list_sources()
         if not sources:
-            part = "best"
-            sources = self._models.list_best_holders(self._list_available())
-        if not sources:
             return []
-        return self.transfers.request(self.random.choice(sources), part, now)
+        return self.transfers.request(self.random.choice(sources), "checkpoint", now)
+
+    def _list_best_sources(self) -> list[PeerId]:
+        return self._models.list_best_holders(self._list_available())
+
+    def _accept_best(self, peer: PeerId, model: Checkpoint) -> bool:
+        return self._models.accept_best(model)
 
     def _list_sources(self) -> list[PeerId]:
         """Return the peers with a final model or initial weights that this device must adopt."""
@@ -534,11 +532,6 @@ class AsynchronousGossip(RoundProtocol):
 
     def _on_model(self, peer: PeerId, part: str, model: Checkpoint) -> bool:
         progress = model.progress
-        if part == "best":
-            is_accepted = self._models.accept_best(model)
-            if is_accepted:
-                self._is_saved = False
-            return is_accepted
         if not self._models.accept_final(progress):
             if progress.round > 0 or self._is_finished or progress.digest == self._digest:
                 return False

@@ -24,6 +24,7 @@ import numpy as np
 from protocol.custom_models.app_steps import StepRequest
 from protocol.custom_models.gossip_messages import PayloadRequest
 from protocol.custom_models.messages import (
+    CONTROL_VARIATES,
     CUSTOM,
     ModelRefusal,
     ModelRequest,
@@ -44,7 +45,7 @@ from ..jobs import ReadCheckpoint, ReleaseMemory
 from ..notifications import RoundCompleted, RoundsFinished, RoundStarted
 from ..overlay.connection_table import Link
 from ..persisted_records import StoreValue
-from .checkpoints import Checkpoint, SaveSchedule, StoreCheckpoint
+from .checkpoints import Checkpoint, SaveSchedule, StoreCheckpoint, is_best_of, make_best_checkpoint
 from .model_transfers import Transfers
 from .peer_messaging import Channel
 from .training_run import CustomRun, DeviceShare
@@ -102,7 +103,11 @@ class RoundProtocol(ABC):
         """This device's examples in the last round, if that was an exact weighted mean of all."""
         self._not_before = 0.0
         self._saves = SaveSchedule()
-        self._unsaved_best: Checkpoint | None = None
+        self._best: Checkpoint | None = None
+        self._is_best_saved = True
+        self._best_answers: dict[PeerId, Weights | None] = {}
+        """The peers that were asked for the current checkpoint's best model, with their answers."""
+        self._has_completed_round = False
         self._is_saved = True
         self._is_stopping = False
         self._unload_at = math.inf
@@ -169,7 +174,8 @@ class RoundProtocol(ABC):
         private rows from that checkpoint. All earlier arrays are dropped.
         """
         self.published = None
-        self._unsaved_best = None
+        self._best = None
+        self._best_answers.clear()
 
     def _list_private_rows(self) -> list[Weights]:
         """Return the arrays that are stored with the latest checkpoint and never sent."""
@@ -181,9 +187,47 @@ class RoundProtocol(ABC):
 
     def _take_unsaved_best(self) -> Checkpoint | None:
         """Return the best model if it has changed since the last call."""
-        best = self._unsaved_best
-        self._unsaved_best = None
+        best = None if self._is_best_saved else self._best
+        self._is_best_saved = True
         return best
+
+    def _list_best_sources(self) -> list[PeerId]:
+        """Return the peers to ask for the best model, if this device has missed it (SPEC 14.4.3).
+
+        It asks after a restart and at the end. In between, a slow device would double its
+        downloads for models that are soon surpassed.
+        """
+        checkpoint = self.run.checkpoint
+        if checkpoint is None or checkpoint.progress.best is None or not self.run.is_active:
+            return []
+        is_due = self._is_finished or not self._has_completed_round
+        if not is_due or is_best_of(self._best, checkpoint.progress):
+            return []
+        return [
+            peer
+            for peer, link in self.channel.links.items()
+            if peer not in self._best_answers
+            and self.transfers.is_available(peer)
+            and link.supports(CONTROL_VARIATES)
+        ]
+
+    def _accept_best(self, peer: PeerId, model: Checkpoint) -> bool:
+        """Keep a downloaded best model, or return False if it is not the one that is missing."""
+        checkpoint = self.run.checkpoint
+        if checkpoint is None or not is_best_of(model, checkpoint.progress):
+            return False
+        weights = model.state[0]
+        self._best_answers[peer] = weights
+        answers = [each for each in self._best_answers.values() if each is not None]
+        # One of the peers that agree must be honest. Their weights may differ by rounding.
+        agreeing = [
+            each for each in answers if each is weights or np.allclose(each, weights, atol=1e-6)
+        ]
+        if len(agreeing) <= self.settings.attackers:
+            return False
+        self._best = model
+        self._is_best_saved = False
+        return True
 
     def _list_omitted(self, participants: set[PeerId]) -> set[PeerId]:
         """Return those of the `participants` whose updates the checkpoint is known to lack."""
@@ -199,7 +243,8 @@ class RoundProtocol(ABC):
     @property
     def has_results(self) -> bool:
         """False while a finished task still fetches a model that the script may want to load."""
-        return True
+        is_fetching = any(each.part == "best" for each in self.transfers.downloads.values())
+        return not self._is_finished or not (is_fetching or self._list_best_sources())
 
     def list_devices(self) -> list[DeviceShare]:
         """Describe this device and the connected participants. Only its own share is known."""
@@ -332,7 +377,8 @@ class RoundProtocol(ABC):
 
     def _get_model(self, part: str) -> Checkpoint | None:
         """Return the model that a neighbour's request for `part` downloads, if there is one."""
-        return {"checkpoint": self.run.checkpoint, "update": self.published}.get(part)
+        models = {"checkpoint": self.run.checkpoint, "update": self.published, "best": self._best}
+        return models.get(part)
 
     def on_chunk(self, peer: PeerId, xid: bytes, data: bytes, now: Seconds) -> list[Action] | None:
         """Handle a received chunk of model data, or return None if it does not belong to this
@@ -344,7 +390,12 @@ class RoundProtocol(ABC):
         return actions
 
     def _on_download(self, peer: PeerId, part: str, model: Checkpoint) -> bool:
-        if model.progress.round == 0 and part != "best":
+        if part == "best":
+            is_accepted = self._accept_best(peer, model)
+            if is_accepted:
+                self._is_saved = False
+            return is_accepted
+        if model.progress.round == 0:
             digest = hashlib.sha256(model.state[0].data).digest()
             expected = [Progress(0, digest, ())]
             if self.settings.is_private:
@@ -369,7 +420,7 @@ class RoundProtocol(ABC):
         self.channel.refresh(now)
         self.transfers.expire(now)
         if run.is_active and not run.is_unloaded:
-            actions = self._advance_round(now) + self._start_turn(now)
+            actions = self._advance_round(now) + self._fetch_best(now) + self._start_turn(now)
         else:
             actions = self._cancel_round(now)
         if not run.is_active:
@@ -377,6 +428,14 @@ class RoundProtocol(ABC):
         self.due = min(self.due, self.transfers.next_deadline)
         # The status goes first, because a peer serves only the participants that it knows.
         return self._announce(now) + self._save(now) + actions + self._load_or_unload(now)
+
+    def _fetch_best(self, now: Seconds) -> list[Action]:
+        sources = [] if self.transfers.downloads else self._list_best_sources()
+        if not sources:
+            return []
+        peer = self.random.choice(sources)
+        self._best_answers[peer] = None
+        return self.transfers.request(peer, "best", now)
 
     def _announce(self, now: Seconds) -> list[Action]:
         is_training = (
@@ -572,10 +631,11 @@ class RoundProtocol(ABC):
         self._load_at = now + RETRY_LOAD_S
         self.due = now
 
-    def on_loaded(self, state: Weights | None, now: Seconds) -> list[Action]:
+    def on_loaded(self, state: Weights | None, best: Weights | None, now: Seconds) -> list[Action]:
         """Resume from the rows of the checkpoint file, and answer the deferred requests.
 
-        `state` is None if the file is lost. The model is then fetched from a neighbour.
+        `state` is None if the file is lost. The model is then fetched from a neighbour. `best` is
+        the stored best model, unless it is missing or outdated.
         """
         self.run.notice = None
         self._load_at = now
@@ -584,8 +644,12 @@ class RoundProtocol(ABC):
         checkpoint = self.run.checkpoint
         # The owner may have erased the model in the meantime.
         if checkpoint is not None and self.run.is_unloaded:
-            self.run.checkpoint = None if state is None else Checkpoint(checkpoint.progress, state)
+            progress = checkpoint.progress
+            self.run.checkpoint = None if state is None else Checkpoint(progress, state)
             self._resume()
+            # Asynchronous gossip names its best model, and stores it among the private rows.
+            if best is not None and progress.best is not None and progress.best_digest is None:
+                self._best = make_best_checkpoint(progress.best, progress.digest, best)
         actions = []
         for link, request in self._deferred.values():
             if link.id in self.channel.extension.links:
@@ -620,7 +684,8 @@ class RoundProtocol(ABC):
     def _set_checkpoint(self, checkpoint: Checkpoint) -> None:
         if self.run.checkpoint is None:
             # The owner may have erased the model from which it came.
-            self._unsaved_best = None
+            self._best = None
+        self._best_answers.clear()
         self.run.checkpoint, self._is_saved, self._deadline = checkpoint, False, None
         self._turn += 1
         if self._is_finished:
@@ -666,15 +731,16 @@ class RoundProtocol(ABC):
         key = f"missing/{self.run.task_id.hex()}"
         return [StoreValue(CUSTOM, key, "\n".join(missing).encode())]
 
-    def keep_if_best(self, progress: Progress) -> None:
+    def _keep_if_best(self, progress: Progress) -> None:
         """Keep the current weights as the best model if the training history `progress` reports a
         new best metric. They are stored with the next checkpoint.
         """
         checkpoint = self.run.checkpoint
-        if checkpoint is None or progress.best is checkpoint.progress.best:
+        if checkpoint is None or progress.best is None or progress.best is checkpoint.progress.best:
             return
-        # The round changes the weights in place.
-        self._unsaved_best = Checkpoint(checkpoint.progress, checkpoint.state[:1].copy())
+        weights = checkpoint.state[0].copy()  # The round changes them in place.
+        self._best = make_best_checkpoint(progress.best, checkpoint.progress.digest, weights)
+        self._is_best_saved = False
 
     def _complete_round(self, checkpoint: Checkpoint, punctual: Iterable[PeerId]) -> list[Action]:
         for peer in punctual:
@@ -682,6 +748,7 @@ class RoundProtocol(ABC):
         if self._round == 0:
             # The wait for the other devices does not count as time trained.
             self._saves = SaveSchedule()
+        self._has_completed_round = True
         self._set_checkpoint(checkpoint)
         summary = checkpoint.progress.history[-1]
         return [RoundCompleted(self.task.name, summary.round, summary.devices, summary.metrics)]

@@ -1,8 +1,8 @@
 """Checkpoints, training history and early stopping for user-defined models.
 
 A checkpoint need not be written before every round. Keys and updates live only in memory, so a
-restart cannot reuse either, and a neighbour has the lost rounds. Only a crash of all devices loses
-rounds, and `SaveSchedule` limits how many.
+restart cannot reuse either, and a neighbour has the lost rounds and the best model. Only a crash of
+all devices loses rounds, and `SaveSchedule` limits how many.
 """
 
 from __future__ import annotations
@@ -88,6 +88,29 @@ class StoreStep:
     task: bytes
     number: int
     pieces: Sequence[Buffer]
+
+
+def make_best_checkpoint(best: RoundSummary, digest: bytes, weights: Weights) -> Checkpoint:
+    """Return the checkpoint of the weights from which the round `best` started."""
+    return Checkpoint(Progress(best.round - 1, digest, (), best), weights[None])
+
+
+def is_best_of(model: Checkpoint | None, progress: Progress) -> bool:
+    """Return True if `model` holds the weights from which the best round of a history started."""
+    if model is None or progress.best is None or model.progress.round != progress.best.round - 1:
+        return False
+    # A round that is trained again has another summary. Files up to release 0.10.0 name the best
+    # round before their own.
+    named = model.progress.best
+    return named is None or named.round < progress.best.round or named == progress.best
+
+
+def collect_arrays(latest: Checkpoint | None, best: Checkpoint | None) -> dict[str, Weights]:
+    """Return the result of the job `ReadCheckpoint`, given a task's two files."""
+    arrays = {} if latest is None else {"state": latest.state}
+    if latest is not None and best is not None and is_best_of(best, latest.progress):
+        arrays["best"] = best.state[0]
+    return arrays
 
 
 def record_round(

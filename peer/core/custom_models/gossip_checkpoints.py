@@ -19,7 +19,7 @@ from protocol.wire import decode
 
 from ...learning.custom_models.weight_updates import Layout, Weights
 from ..persisted_records import StoreValue
-from .checkpoints import Checkpoint
+from .checkpoints import Checkpoint, make_best_checkpoint
 from .common_models import CommonModel, CommonModels
 from .contributor_table import ContributorTable
 from .gossip_replica import GossipRecord, Replica
@@ -112,8 +112,7 @@ class GossipCheckpoints:
     def _keep_best(self, progress: Progress, weights: Weights) -> None:
         assert progress.best is not None
         assert progress.best_digest is not None
-        own = Progress(progress.best.round - 1, progress.best_digest, (), progress.best)
-        self._best = Checkpoint(own, weights[None])
+        self._best = make_best_checkpoint(progress.best, progress.best_digest, weights)
         self.is_best_saved = False
 
     # Exact transfers

@@ -60,8 +60,8 @@ class Transfer:
 class Transfers:
     """Uploads and downloads the model weights of one custom task.
 
-    After each download, `on_model` receives the sender, the kind of model ("checkpoint" or
-    "update") and the model.
+    After each download, `on_model` receives the sender, the kind of model ("checkpoint",
+    "update" or "best") and the model.
     """
 
     def __init__(
@@ -110,8 +110,8 @@ class Transfers:
         """Start downloading model weights from a peer, and return the action that sends the
         request.
 
-        `part` is "checkpoint" for the model of the peer's last completed round, or "update" for its
-        locally trained model.
+        `part` is "checkpoint" for the model of the peer's last completed round, "update" for its
+        locally trained model, or "best".
         """
         xid = self._channel.context.random.randbytes(16)
         download = self.downloads[peer] = Transfer(
@@ -160,7 +160,9 @@ class Transfers:
                 > self._run.definition.training.rounds
             ):
                 raise WireError("the model is beyond the last round")
-            download.model = Checkpoint(progress, np.zeros(self._shape, np.float32))
+            n_rows, n_columns = self._shape
+            shape = (1 if download.part == "best" else n_rows, n_columns)
+            download.model = Checkpoint(progress, np.zeros(shape, np.float32))
             return download.model
         count = min(CHUNK_VALUES, _count_values(download.model) - download.offset)
         if (

@@ -166,7 +166,7 @@ class MixingProtocol(RoundProtocol):
         for peer in pull.progress:
             self.channel.context.view.record_exchange(peer)
         checkpoint = Checkpoint(progress, self._combine(pull.models, before.state[0]))
-        self.keep_if_best(progress)
+        self._keep_if_best(progress)
         return self._complete_round(checkpoint, pull.progress.keys() & self._list_awaited())
 
     def _combine(self, models: list[Weights], centre: Weights) -> Weights:

@@ -165,6 +165,7 @@ class SynchronousProtocol(RosterProtocol):
         assert attempt.result is not None
         assert self.run.checkpoint is not None
         (progress, mean), before = attempt.result, self.run.checkpoint
+        self._keep_if_best(progress)
         state = before.state.copy() if before.readers else before.state
         apply_outer_step(self.layout, self.settings, state, mean, before.progress.round)
         self._mark_stragglers(self._list_outstanding(self._find_ready_peers()))

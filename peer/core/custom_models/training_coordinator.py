@@ -116,7 +116,8 @@ class CustomModels(Extension):
                 return self._get_app(run).step_transfers.on_job_done(result, now)
             case ReadCheckpoint() if result.error is None:
                 state = cast("Weights | None", result.arrays.get("state"))
-                return self.get_protocol(run).on_loaded(state, now)
+                best = cast("Weights | None", result.arrays.get("best"))
+                return self.get_protocol(run).on_loaded(state, best, now)
             case ReadCheckpoint():
                 self.get_protocol(run).on_load_failed(now)
         return []

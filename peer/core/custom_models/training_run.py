@@ -329,7 +329,7 @@ def estimate_memory(task: CustomTask) -> int:
     if settings.control_variates:
         n_copies += CONTROL_VARIATE_COPIES[task.protocol]
     if settings.monitor is not None:
-        # The best model waits in memory for the next checkpoint.
+        # The best model stays in memory, for the next checkpoint and for the neighbours.
         n_copies += 1
     transfer_bytes = min(TRANSFER_COPIES * 4 * task.size, MAX_TRANSFER_BYTES)
     return round(task.size * (4 * n_copies + settings.update_bits // 8)) + transfer_bytes
