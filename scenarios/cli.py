@@ -13,11 +13,14 @@ from typing import TYPE_CHECKING
 
 import click
 
+from peer.cli.output_option import OUTPUT_FILE
 from peer.cli.root_command import Command, Group
 from peer.terminal.output import CommandOutput, get_output
 from peer.text.formatting import plural
 
 if TYPE_CHECKING:
+    from peer.client.output_files import OutputWriter
+
     from .cells import ScenarioFile
     from .results import CellResult, Results
     from .runner import RunBackend
@@ -141,6 +144,7 @@ def run(
                 is_resumed=is_resumed,
                 watcher=progress,
                 cache=cache,
+                home=out.home,
             )
             if chosen.baselines is None:
                 progress.advise_on_baselines()
@@ -176,7 +180,7 @@ def run(
 @click.option(
     "--csv",
     "target",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=OUTPUT_FILE,
     help="Write the table as CSV too.",
 )
 def compare(folders: Sequence[Path], against: str | None, target: Path | None) -> None:
@@ -209,7 +213,7 @@ def compare(folders: Sequence[Path], against: str | None, target: Path | None) -
     "-o",
     "--out",
     "target",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=OUTPUT_FILE,
     help="Output file (default: DIR/report.html).",
 )
 def report(folder: Path, target: Path | None) -> None:
@@ -217,7 +221,8 @@ def report(folder: Path, target: Path | None) -> None:
     from . import report, results
 
     path = target or folder / "report.html"
-    report.write(results.load(folder), path)
+    page = report.render_report(results.load(folder))
+    _create_writer(folder).write({path: page.encode()})
     get_output().print_result({"report": str(path)}, str(path))
 
 
@@ -247,11 +252,9 @@ def new(name: str, source: str, churn: str | None) -> None:
         if file.exists():
             advice = f"repeat the command in another folder, or copy your own scenario to {path}"
             raise ControlError(f"{file} already exists.", advice, Exit.USAGE)
-    for file, text in files.items():
-        if file != path:
-            file.parent.mkdir(exist_ok=True)
-        with file.open("x", encoding="utf-8") as target:
-            target.write(text)
+    for file in files.keys() - {path}:
+        file.parent.mkdir(exist_ok=True)
+    _create_writer().write({file: text.encode() for file, text in files.items()})
     out = get_output()
     out.print_result({"file": str(path), "files": [str(file) for file in files]}, *map(str, files))
     out.next(f"chinwag scenario run {shlex.quote(str(path))}", "after editing the file")
@@ -312,6 +315,16 @@ def replay(what: str, seed: int | None, cell: str | None, last: int) -> int | No
     return 1 if result.faults_found or rerun.is_same is False else None
 
 
+def _create_writer(*folders: Path) -> OutputWriter:
+    """Return the writer of a command that reads the results in `folders`."""
+    from peer.client.output_files import OutputWriter
+
+    from .results import CELL_FILES
+
+    inputs = [folder / name for folder in folders for name in (*CELL_FILES, "scenario.toml")]
+    return OutputWriter(get_output().home, inputs)
+
+
 def _announce_code(out: CommandOutput, chosen: ScenarioFile) -> None:
     """Name the user's files that a scenario is about to execute."""
     from .scenario import BUILTIN_DIRECTORY, expand_cells
@@ -342,13 +355,11 @@ def _encode_media(out: CommandOutput, chosen: ScenarioFile) -> None:
 def _print_comparison(
     out: CommandOutput, runs: dict[str, Results], against: str | None, target: Path | None = None
 ) -> None:
-    from peer.home.atomic_files import write_atomic
-
     from . import result_comparison as compare
 
     lines = compare.compare(runs, (next(iter(runs)), against) if against else None)
     if target is not None:
-        write_atomic(target, compare.as_csv(lines).encode(), 0o644)
+        _create_writer(*map(Path, runs)).write({target: compare.as_csv(lines).encode()})
     if out.is_json:
         for record in compare.to_records(lines):
             out.print_result(dict(record))

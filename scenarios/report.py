@@ -17,7 +17,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, Final
 
-from peer.home.atomic_files import write_atomic
+from peer.client.file_replacement import replace_files
 from peer.reports import charts, html_layout
 from peer.reports.charts import ChartLine, ChartSpan
 from peer.text.formatting import format_bytes
@@ -32,7 +32,7 @@ from .result_comparison import (
     group_by_cell,
     list_notes,
 )
-from .results import HOLDS, INVARIANTS, MODE, QUARTERS, CellResult, Results, Sample, is_failure
+from .results import HOLDS, INVARIANTS, QUARTERS, CellResult, Results, Sample, is_failure
 
 POINTS: Final = 60
 """The number of points per curve. More would not be visible at this chart size."""
@@ -91,7 +91,7 @@ STYLE: Final = """
 
 def write(results: Results, path: Path) -> None:
     """Write the HTML report to `path` atomically. Raise `OSError` on failure."""
-    write_atomic(path, render_report(results).encode(), MODE)
+    replace_files({path: render_report(results).encode()})
 
 
 def render_report(results: Results) -> str:

@@ -23,7 +23,8 @@ from typing import TYPE_CHECKING, Any, Final, TypedDict
 import msgpack
 import msgspec
 
-from peer.home.atomic_files import write_atomic
+from peer.client.file_replacement import replace_files
+from peer.home.atomic_files import make_folder
 
 from .sim.trace import TraceEvent
 
@@ -34,9 +35,6 @@ METRICS: Final = ("cell", "seed", "at", "peer", "exchanges", "bytes_sent", "scor
 """The columns of metrics.csv. `peer` indexes the list in result.json, `at` is seconds since the
 start, and a missing score is empty.
 """
-
-MODE: Final = 0o644
-"""The file mode of results. They are world-readable because they contain no raw data."""
 
 QUARTERS: Final = 4
 """The number of equal time intervals in which exchanges between pairs of peers are counted."""
@@ -245,9 +243,8 @@ def store_cell(folder: Path, result: CellResult, trace: bytes) -> None:
     last and marks the files as complete.
     """
     directory = _cell_directory(folder, result.key)
-    directory.mkdir(parents=True, exist_ok=True)
-    for name, content in cell_files(result, trace).items():
-        write_atomic(directory / name, content, MODE)
+    make_folder(directory)
+    replace_files({directory / name: data for name, data in cell_files(result, trace).items()})
 
 
 def cell_files(result: CellResult, trace: bytes) -> dict[str, bytes]:
@@ -291,13 +288,14 @@ def load_cell(folder: Path, key: tuple[str, int]) -> CellResult | None:
 def write(folder: Path, results: Results) -> None:
     """Write the result, metrics and trace files that combine all experiments of a scenario."""
     bare = msgspec.structs.replace(results, cells=tuple(map(_without_samples, results.cells)))
-    write_atomic(folder / "metrics.csv", encode_metrics(results.cells), MODE)
-    write_atomic(
-        folder / "trace.msgpack",
-        b"".join(_read_labeled_trace(folder, result.key) for result in results.cells),
-        MODE,
+    traces = b"".join(_read_labeled_trace(folder, result.key) for result in results.cells)
+    replace_files(
+        {
+            folder / "metrics.csv": encode_metrics(results.cells),
+            folder / "trace.msgpack": traces,
+            folder / "result.json": _encode_json(bare),
+        }
     )
-    write_atomic(folder / "result.json", _encode_json(bare), MODE)
 
 
 def load(folder: Path) -> Results:

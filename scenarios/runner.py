@@ -20,15 +20,17 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 import msgspec
 
 import peer
+from peer.client.file_replacement import replace_files
+from peer.client.output_files import OutputWriter
 from peer.core.overlay.partial_view import MAX_NEIGHBOURS
-from peer.home.atomic_files import write_atomic
+from peer.home.atomic_files import make_folder
 from peer.local_api.api_client import ControlError, Exit
 from protocol.cards.forecasts import FORECAST_MODEL
 
 from . import results, sweep_executors, tidy_results, user_code
 from .baseline_cache import WHOLE_RUN, BaselineCache, open_cache
 from .cells import Functions
-from .results import MODE, QUARTERS, CellResult, PeerScore, Results
+from .results import QUARTERS, CellResult, PeerScore, Results
 from .scenario import Cell, ScenarioError, ScenarioFile, build_world, expand_cells, parse
 from .sim.trace import TraceEvent
 
@@ -84,6 +86,7 @@ def run(
     is_resumed: bool = False,
     watcher: ProgressObserver | None = None,
     cache: BaselineCache | None = None,
+    home: Path | None = None,
 ) -> Results:
     """Run every parameter combination of a scenario with every seed, write the results to `folder`
     and return them.
@@ -95,7 +98,7 @@ def run(
     chosen = tuple(dict.fromkeys(scenario.seeds if seeds is None else seeds))
     planned = expand_cells(scenario)
     _check_cells(planned, chosen[0], on)
-    _prepare_output_folder(folder, scenario, is_resumed)
+    _prepare_output_folder(folder, scenario, is_resumed, home)
     functions = sweep_executors.PortableFunctions(scenario.functions)
     completed: dict[tuple[str, int], CellResult] = {}
     missing = []
@@ -417,11 +420,13 @@ def _execute_jobs(
     return sweep_executors.run_serially(run_cell_job, jobs)
 
 
-def _prepare_output_folder(folder: Path, scenario: ScenarioFile, is_resumed: bool) -> None:
+def _prepare_output_folder(
+    folder: Path, scenario: ScenarioFile, is_resumed: bool, home: Path | None
+) -> None:
     """Copy the scenario into `folder`.
 
     If the folder already has results, raise `ControlError` unless the same scenario is being
-    resumed.
+    resumed. Raise `OutputRefused` if any file of the results may not be written.
     """
     path = folder / "scenario.toml"
     digest = user_code.hash_inputs(expand_cells(scenario))
@@ -436,11 +441,23 @@ def _prepare_output_folder(folder: Path, scenario: ScenarioFile, is_resumed: boo
         if digest and digest_path.exists() and digest_path.read_text("utf-8") != digest:
             message = f"{folder} holds results of another version of your functions or graphs; they are not comparable."
             raise ControlError(message, "rerun with a different --out", Exit.USAGE)
-    folder.mkdir(parents=True, exist_ok=True)
+    files = {path: scenario.text.encode(), folder / ORIGIN: scenario.folder.encode()}
     if digest:
-        write_atomic(digest_path, digest.encode(), MODE)
-    write_atomic(path, scenario.text.encode(), MODE)
-    write_atomic(folder / ORIGIN, scenario.folder.encode(), MODE)
+        files[digest_path] = digest.encode()
+    paths = [*files, *(folder / name for name in (*results.CELL_FILES, "tidy.csv", "report.html"))]
+    is_own = path.exists() and (
+        (folder / ORIGIN).exists() or any(folder.glob("cells/*/*/result.json"))
+    )
+    if path.is_file() and path.read_text("utf-8", "replace") == scenario.text:
+        # The scenario may be run from this very file.
+        paths.remove(path)
+        del files[path]
+    sources = {
+        Path(cell.folder, Path(cell.data.source).expanduser()) for cell in expand_cells(scenario)
+    }
+    OutputWriter(home, datasets=list(sources)).check_unnamed(*paths, is_own=is_own)
+    make_folder(folder)
+    replace_files(files)
 
 
 def load_saved_scenario(folder: Path) -> ScenarioFile:

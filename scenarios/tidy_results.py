@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from peer.home.atomic_files import write_atomic
+from peer.client.file_replacement import replace_files
 
-from .results import MODE, Results
+from .results import Results
 
 
 def list_columns(results: Results) -> list[str]:
@@ -62,4 +62,4 @@ def write(results: Results, path: Path) -> None:
     writer = csv.writer(text, lineterminator="\n")
     writer.writerow(list_columns(results))
     writer.writerows(iterate_rows(results))
-    write_atomic(path, text.getvalue().encode(), MODE)
+    replace_files({path: text.getvalue().encode()})

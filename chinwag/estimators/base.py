@@ -26,8 +26,14 @@ from sklearn.base import BaseEstimator
 from sklearn.utils import estimator_html_repr
 from sklearn.utils.validation import check_is_fitted, check_non_negative
 
+from peer.client.output_files import OutputWriter
 from peer.learning.encoded_dataset import Rows
-from peer.learning.export.formats import EXPORT_FORMATS, list_encoded_inputs, serialize_model
+from peer.learning.export.formats import (
+    EXPORT_FORMATS,
+    can_reveal_rows,
+    list_encoded_inputs,
+    serialize_model,
+)
 from peer.learning.export.to_sklearn import UNLISTED_CATEGORY
 from peer.learning.fitted_models import Model
 from peer.learning.local_statistics import converge_locally, layout
@@ -206,9 +212,9 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             # These ranges are only the extremes of the training rows. `chinwag predict` would
             # refuse values beyond them.
             card["columns"] = [column | {"low": None, "high": None} for column in card["columns"]]
-        Path(path).write_bytes(
-            serialize_model(model, form, card, None if reader is None else reader.conventions)
-        )
+        content = serialize_model(model, form, card, None if reader is None else reader.conventions)
+        writer = OutputWriter(getattr(self.network, "home", None))
+        writer.write({Path(path): content}, is_private=can_reveal_rows(model))
         encoded = [
             *list_encoded_inputs(model.task, form),
             *(reader.number_forms or () if reader and form in FOREIGN_FORMATS else ()),

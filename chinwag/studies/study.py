@@ -24,6 +24,7 @@ from peer.analytics.queries.query_results import Answer
 from peer.analytics.queries.request_schemas import QuestionRequest, StudyOptions
 from peer.analytics.study_api_client import StudyClient
 from peer.analytics.titles import format_title
+from peer.client.output_files import OutputWriter
 from peer.expressions.errors import StudyError
 from peer.expressions.query_text import format_query
 from peer.home.config import Home
@@ -69,12 +70,14 @@ class Study:
 
     _backend: StudyClient | LocalStudy
     _filters: tuple[str, ...] = ()
+    _writer = OutputWriter()
 
     def __init__(
         self, name: str | None = None, *, home: str | Path | None = None, timeout: float = 600.0
     ) -> None:
         control = Control.of(Home.find(Path(home) if home is not None else None).path)
         self._backend = StudyClient(control, StudyClient.find(control, name).get()["id"])
+        self._writer = OutputWriter(Home.find(home).path)
         self.timeout = timeout
 
     @classmethod
@@ -133,6 +136,8 @@ class Study:
                     for site, name in zip(backend.sites, names, strict=True)
                 ]
         study._backend = backend
+        files = [os.path.abspath(site) for site in sites if isinstance(site, str | Path)]
+        study._writer = OutputWriter(datasets=files)
         return study
 
     @property
@@ -321,7 +326,7 @@ class Study:
             page = render_report(backend.describe(), entries, is_rounded=rounded)
         else:
             page = render_report(backend.get(), backend.fetch_answers(), is_rounded=rounded)
-        Path(path).write_text(page, encoding="utf-8")
+        self._writer.write({Path(path): page.encode()})
 
     def run(self, plan: str | Path, *, partial: bool = False) -> PlanResults:
         """Answer the analysis plan in a TOML file from one snapshot, and return its results by
@@ -331,13 +336,14 @@ class Study:
         that the disclosure rules refuse is listed in the result's `refused`.
         """
         backend = self._backend
+        writer = replace(self._writer, inputs=[os.path.abspath(plan)])
         if isinstance(backend, LocalStudy):
-            return PlanResults(run_plan(read_plan(plan), Rehearsal(backend)))
+            return PlanResults(run_plan(read_plan(plan), Rehearsal(backend)), writer)
         target = RunningStudy(
             backend, lambda entry: backend.wait(entry, self.timeout, _print_reason), partial
         )
         with _convert_control_errors():
-            return PlanResults(run_plan(read_plan(plan), target))
+            return PlanResults(run_plan(read_plan(plan), target), writer)
 
     def _ask(
         self,
@@ -364,12 +370,14 @@ class Study:
                 answer = backend.answer(question)
             text = format_query(question.query)
             title = format_title(question.query, answer.event)
-            return result_type(text, answer, question.share, title)
+            return result_type(text, answer, question.share, title, self._writer)
         with _convert_control_errors():
             entry = backend.submit(request, dry_run=dry_run)
             entry = backend.wait(entry, self.timeout, _print_reason)
         answer = msgspec.convert(entry["answer"], Answer)
-        return result_type(entry["text"], answer, entry["share"], entry.get("title", ""))
+        return result_type(
+            entry["text"], answer, entry["share"], entry.get("title", ""), self._writer
+        )
 
 
 def _print_reason(reason: str) -> None:

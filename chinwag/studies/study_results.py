@@ -22,7 +22,9 @@ from peer.analytics.labels import Labels, label_plot
 from peer.analytics.plans.plan_run import PlanRun
 from peer.analytics.queries.query_results import Answer, Section, is_drawable
 from peer.analytics.statistics.tail_probabilities import compute_chi2_p, compute_wald_statistic
-from peer.reports.manuscript import render_manuscript, save_items
+from peer.client.output_files import OutputWriter
+from peer.client.plan_items import save_items
+from peer.reports.manuscript import render_manuscript
 from peer.reports.plots import render_svg
 from peer.reports.study_report import render_table, render_warnings
 from peer.text.formatting import escape_unprintable
@@ -74,7 +76,17 @@ class StudyResult:
         The fraction of the study's privacy budget that the question costs.
     """
 
-    def __init__(self, question: str, answer: Answer, share: float | None, title: str = "") -> None:
+    _writer = OutputWriter()  # A result that an earlier release pickled has no writer of its own.
+
+    def __init__(
+        self,
+        question: str,
+        answer: Answer,
+        share: float | None,
+        title: str = "",
+        writer: OutputWriter = _writer,
+    ) -> None:
+        self._writer = writer
         self.title = title
         self.question = question
         self.answer = answer
@@ -108,7 +120,7 @@ class StudyResult:
 
     def to_csv(self, path: str | Path) -> None:
         """Write the query's result table to a CSV file."""
-        Path(path).write_bytes(format_csv(self.answer).encode("utf-8-sig"))
+        self._writer.write({Path(path): format_csv(self.answer).encode("utf-8-sig")})
 
     def to_svg(self) -> str | None:
         """Return a plot of the query result as SVG text, or None if this result has no plot."""
@@ -232,7 +244,8 @@ class PlanResults(Mapping[str, StudyResult]):
         The reason for each item that has no answer, by its title.
     """
 
-    def __init__(self, run: PlanRun) -> None:
+    def __init__(self, run: PlanRun, writer: OutputWriter) -> None:
+        self._writer = writer
         self._run = run
         self.refused = {item.title: error for item, _, error in run.outcomes if error is not None}
         self._results: dict[str, StudyResult] = {}
@@ -240,7 +253,9 @@ class PlanResults(Mapping[str, StudyResult]):
             if entry is not None and item.request is not None:
                 answer = msgspec.convert(entry["answer"], Answer)
                 kind = RegressionResult if answer.kind in ("glm", "cox") else StudyResult
-                self._results[item.title] = kind(entry["text"], answer, entry["share"], item.title)
+                self._results[item.title] = kind(
+                    entry["text"], answer, entry["share"], item.title, writer
+                )
 
     def __getitem__(self, title: str) -> StudyResult:
         if title in self.refused:
@@ -257,10 +272,11 @@ class PlanResults(Mapping[str, StudyResult]):
         """Write the plan's tables, figures and methods to one HTML file. `rounded` rounds the
         counts for publication.
         """
-        Path(path).write_text(render_manuscript(self._run, is_rounded=rounded), encoding="utf-8")
+        page = render_manuscript(self._run, is_rounded=rounded)
+        self._writer.write({Path(path): page.encode()})
 
     def save_items(self, folder: str | Path, *, rounded: bool = False) -> list[Path]:
         """Write each item to a folder as HTML, its table as CSV and its figure as SVG, and return
         the paths.
         """
-        return save_items(self._run, Path(folder), is_rounded=rounded)
+        return save_items(self._writer, self._run, Path(folder), is_rounded=rounded)

@@ -11,6 +11,7 @@ import subprocess
 import time
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -30,7 +31,8 @@ from .conformance_options import (
     print_outcome,
     write_reports,
 )
-from .root_command import FILE_PATH, Command, Group
+from .output_option import OUTPUT_FILE
+from .root_command import Command, Group, is_given
 
 if TYPE_CHECKING:
     from protocol.conformance.case import Role
@@ -84,20 +86,32 @@ conformance.add_command(check)
 def prepare(folder: Path) -> None:
     """Create a test network for a target.
 
-    This writes the target's key, its certificates, one task and four rows to DIR.
+    This writes the target's key, its certificates, one task and four rows to DIR. If DIR holds
+    an earlier test network, its keys are kept.
     """
     from protocol.conformance.fixtures import Kit
 
-    from ..home.atomic_files import write_atomic
+    from ..client.output_files import OutputWriter, has_signature
+    from ..home.atomic_files import make_folder
 
     out = get_output()
-    folder.mkdir(parents=True, exist_ok=True)
     now = int(time.time())
-    seed = secrets.token_hex(16)
-    secret = {"now": now, "seed": seed}
-    kit = Kit(now, bytes.fromhex(seed))
-    for name, content in {SEED_FILE: json.dumps(secret).encode() + b"\n", **kit.files()}.items():
-        write_atomic(folder / name, content)
+    seed = secrets.token_bytes(16)
+    with suppress(OSError, ValueError, KeyError, TypeError):
+        seed = bytes.fromhex(json.loads((folder / SEED_FILE).read_bytes())["seed"])
+    secret = {"now": now, "seed": seed.hex()}
+    kit = Kit(now, seed)
+    contents = {SEED_FILE: json.dumps(secret).encode() + b"\n", **kit.files()}
+    # The keys of an earlier kit come from the same seed, so they are among the unchanged files.
+    files = {
+        folder / name: content
+        for name, content in contents.items()
+        if not (folder / name).is_file() or (folder / name).read_bytes() != content
+    }
+    writer = OutputWriter(out.home)
+    writer.check_unnamed(*files, is_own=has_signature(folder / SEED_FILE, seed.hex()))
+    make_folder(folder)
+    writer.write(files, is_private=True)
     out.print_result(
         {
             "folder": str(folder.absolute()),
@@ -207,8 +221,8 @@ def run(folder: Path | None, **values: Any) -> int:
             "chinwag conformance prepare DIR",
             Exit.USAGE,
         )
-    check_report_paths(options)
     kit = _load_kit(folder)
+    check_report_paths(options, [folder / name for name in (SEED_FILE, *kit.files())])
     kit.invites = _make_invite_source(options.links, options.invite_command)
     if options.owner:
         kit.owner = OwnerCommand(parse_command(options.owner), str(folder.absolute()))
@@ -263,7 +277,7 @@ def run(folder: Path | None, **values: Any) -> int:
 @click.option(
     "--html",
     "page",
-    type=FILE_PATH,
+    type=OUTPUT_FILE,
     default=Path("matrix.html"),
     show_default=True,
     help="Output file.",
@@ -276,7 +290,7 @@ def matrix(runs: tuple[Path, ...], page: Path) -> int:
     """
     from protocol.conformance.report import load_run
 
-    from ..home.atomic_files import write_atomic
+    from ..client.output_files import OutputWriter, has_signature
     from ..reports.conformance_html import render_conformance_page as render_page
 
     out = get_output()
@@ -291,7 +305,10 @@ def matrix(runs: tuple[Path, ...], page: Path) -> int:
                 Exit.USAGE,
             ) from None
         columns.setdefault(name, []).extend(outcomes)
-    write_atomic(page, render_page(columns).encode())
+    writer = OutputWriter(out.home, runs)
+    if not is_given("page"):
+        writer.check_unnamed(page, is_own=has_signature(page, "· Chinwag</title>"))
+    writer.write({page: render_page(columns).encode()})
     counts = {name: sum(o.is_failed for o in outcomes) for name, outcomes in columns.items()}
     lines = [
         f"{name}: {plural(len(columns[name]), 'case')}, {f'{count} failed' if count else 'none failed'}"
@@ -317,13 +334,16 @@ def export(folder: Path) -> None:
     """
     from protocol.conformance.vectors import generate_vectors
 
-    from ..home.atomic_files import write_atomic
+    from ..client.output_files import OutputWriter, has_signature
+    from ..home.atomic_files import make_folder
 
     out = get_output()
-    folder.mkdir(parents=True, exist_ok=True)
     files = generate_vectors()
-    for name, content in files.items():
-        write_atomic(folder / name, content)
+    paths = {folder / name: content for name, content in files.items()}
+    writer = OutputWriter(out.home)
+    writer.check_unnamed(*paths, is_own=has_signature(folder / "index.json", '"made_at"'))
+    make_folder(folder)
+    writer.write(paths)
     out.print_result(
         {"folder": str(folder.absolute()), "files": sorted(files)},
         f"{folder}: {plural(len(files), 'file')}, begin with index.json",

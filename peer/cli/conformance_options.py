@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from ..local_api.api_client import ControlError, Exit
-from ..terminal.output import CommandOutput
-from .root_command import FILE_PATH, combine_options
+from ..terminal.output import CommandOutput, get_output
+from .output_option import OUTPUT_FILE
+from .root_command import combine_options
 
 if TYPE_CHECKING:
     from protocol.conformance.runner import CaseOutcome
@@ -41,9 +42,11 @@ add_shared_options: Final = combine_options(
         help="Print the frames that the kit sends and receives in each case.",
     ),
     click.option("--name", help="Name of the target in reports (default: its address or command)."),
-    click.option("--out", type=FILE_PATH, help="Write the results as JSON for the matrix command."),
-    click.option("--junit", type=FILE_PATH, help="Write the results as JUnit XML."),
-    click.option("--html", "page", type=FILE_PATH, help="Write the results as an HTML page."),
+    click.option(
+        "--out", type=OUTPUT_FILE, help="Write the results as JSON for the matrix command."
+    ),
+    click.option("--junit", type=OUTPUT_FILE, help="Write the results as JUnit XML."),
+    click.option("--html", "page", type=OUTPUT_FILE, help="Write the results as an HTML page."),
 )
 
 
@@ -90,27 +93,31 @@ def print_outcome(out: CommandOutput, outcome: CaseOutcome) -> None:
     )
 
 
-def check_report_paths(options: SharedOptions) -> None:
-    """Raise ControlError before a long run if one of its reports could not be written."""
-    for path in (options.out, options.junit, options.page):
-        if path and not path.absolute().parent.is_dir():
+def check_report_paths(options: SharedOptions, inputs: Sequence[Path] = ()) -> None:
+    """Raise an error before a long run if one of its reports could not be written."""
+    from ..client.output_files import OutputWriter
+
+    for path in filter(None, (options.out, options.junit, options.page)):
+        if not path.absolute().parent.is_dir():
             raise ControlError(
                 f"There is no folder {path.parent} to write {path.name} into.", None, Exit.USAGE
             )
+        OutputWriter(get_output().home, inputs).check(path)
 
 
 def write_reports(outcomes: Sequence[CaseOutcome], name: str, options: SharedOptions) -> None:
     from protocol.conformance.report import dump_run, format_junit
 
-    from ..home.atomic_files import write_atomic
+    from ..client.output_files import OutputWriter
     from ..reports.conformance_html import render_conformance_page
 
+    writer = OutputWriter(get_output().home)
     if options.junit:
-        write_atomic(options.junit, format_junit(outcomes, name).encode())
+        writer.write({options.junit: format_junit(outcomes, name).encode()})
     if options.page:
-        write_atomic(options.page, render_conformance_page({name: outcomes}).encode())
+        writer.write({options.page: render_conformance_page({name: outcomes}).encode()})
     if options.out:
-        write_atomic(options.out, dump_run(outcomes, name).encode())
+        writer.write({options.out: dump_run(outcomes, name).encode()})
 
 
 def find_exit_code(outcomes: Sequence[CaseOutcome]) -> int:

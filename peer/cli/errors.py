@@ -7,6 +7,7 @@ its traceback.
 
 from __future__ import annotations
 
+import errno
 import os
 import sys
 from typing import Final
@@ -52,6 +53,8 @@ def convert_expected_error(error: BaseException) -> ControlError | None:
     for kind in type(error).__mro__:
         if defaults := EXITS.get(kind.__name__):
             exit, remedy = defaults
+            if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+                remedy = "free some disk space, then run the command again"
             if sys.platform == "win32" and isinstance(error, PermissionError) and error.filename:
                 remedy = "close any program that has the file open, then run the command again"
             return ControlError(

@@ -9,9 +9,8 @@ from __future__ import annotations
 import csv
 import io
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -296,23 +295,17 @@ def _describe_question(outcome: Outcome) -> list[str]:
     return [outcome.item.title, outcome.entry["text"], str(outcome.entry["number"])]
 
 
-def save_items(run: PlanRun, folder: Path, *, is_rounded: bool = False) -> list[Path]:
-    """Write each item as a page, with its table as CSV and its figure as SVG, and return the paths.
-    Raises OSError.
-    """
-    files = {}
+def render_item_files(run: PlanRun, *, is_rounded: bool = False) -> Iterator[dict[str, str]]:
+    """Yield the files of each item by name: its page first, then its CSV table and SVG figure."""
     for number, item in enumerate(list_items(run, is_rounded=is_rounded), 1):
         words = re.findall(r"[^\W_]+", item.title.lower())
         stem = "-".join([f"{number:02}", *words])[:60].rstrip("-")
-        files[f"{stem}.html"] = render_page(item.title, [_render_item(item)], STYLE)
+        files = {f"{stem}.html": render_page(item.title, [_render_item(item)], STYLE)}
         if item.table:
             files[f"{stem}.csv"] = _format_csv(item)
         if item.figure is not None:
             files[f"{stem}.svg"] = item.figure
-    folder.mkdir(parents=True, exist_ok=True)
-    for name, text in files.items():
-        (folder / name).write_bytes(text.encode())
-    return [folder / name for name in files]
+        yield files
 
 
 def _format_csv(item: Item) -> str:

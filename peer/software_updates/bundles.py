@@ -17,11 +17,14 @@ from .installation import UpdateError, is_externally_managed
 
 CARDS: Final = "cards"
 
+SIGNATURE: Final = rf"(?s)\APK.{{28}}{CARDS}"
+"""The start of a bundle, which is the zip header of its first member."""
+
 BLOCK_BYTES: Final = 2**20
 """Size of one read. It bounds the memory use and exceeds the size of any valid cards."""
 
 
-def write_bundle(path: Path, cards: ReleaseCards, wheels: Mapping[bytes, Path]) -> None:
+def write_bundle(path: Path | IO[bytes], cards: ReleaseCards, wheels: Mapping[bytes, Path]) -> None:
     """Write a software release to a zip file. `cards` is its signed metadata, and `wheels` maps
     each wheel's hash to its file.
     """

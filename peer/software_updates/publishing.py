@@ -4,7 +4,6 @@ for each platform.
 
 from __future__ import annotations
 
-import os
 import re
 import sys
 import zipfile
@@ -28,15 +27,9 @@ from .platforms import WHEEL_TAGS
 from .subprocesses import run_checked
 
 
-def create_key(path: Path) -> Ed25519PrivateKey:
-    """Generate an Ed25519 release signing key, save it to an owner-only PEM file and return it.
-
-    Raises FileExistsError if the file exists.
-    """
-    key = Ed25519PrivateKey.generate()
-    with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-        file.write(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
-    return key
+def encode_key(key: Ed25519PrivateKey) -> bytes:
+    """Return the content of a key file, which is unencrypted PEM."""
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
 def load_key(path: Path) -> Ed25519PrivateKey:

@@ -147,7 +147,8 @@ def _write_predictions(job: WritePredictions) -> PredictionsWritten:
     """Write a table in its own format, with the predictions from a JSON file appended."""
     predictions = msgspec.json.decode(Path(job.predictions).read_bytes())
     table = append_predictions(job.source, job.join_on, predictions, job.out, "file")
-    return PredictionsWritten(write_table(job.out, *table))
+    with open(job.out, "wb") as file:
+        return PredictionsWritten(write_table(file, job.out, *table))
 
 
 def _identify_table(job: InspectTable | CheckTable, home: str) -> tuple[TableSettings, JoinRule]:

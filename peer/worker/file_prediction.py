@@ -5,29 +5,23 @@ Only one block of rows is in memory at a time.
 
 from __future__ import annotations
 
-import io
 import os
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from itertools import chain, islice
-from typing import Final, NamedTuple
+from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 
-from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier, Model, Transformer
 from ..learning.learned_ranges import UnlearnedValues
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.dates.time_zones import add_time_zones
-from ..tabular.io.file_listing import list_files
-from ..tabular.io.growing_file_reader import ProgressCallback, open_prefix
+from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
-from ..tabular.io.source_spec import Source
-from ..tabular.io.text_table import Table
-from ..tabular.io.workbooks import has_one_sheet
 from ..tabular.loader import PredictionInput, open_to_predict
-from ..text.formatting import plural
-
-OTHER_OUTPUT_ADVICE: Final = "choose another file with --out"
+from .in_place_prediction import check_rewritable, require_every_line
 
 
 class PredictedTable(NamedTuple):
@@ -41,6 +35,8 @@ class PredictedTable(NamedTuple):
     rows: Iterator[Sequence[str]]
     style: OutputFormat
     notes: list[str]
+    is_in_place: bool = False
+    """True if the target is the table's own file, and the rows repeat all of its content."""
 
 
 def predict_table(
@@ -87,50 +83,11 @@ def predict_table(
     blocks = predict_blocks()
     first = list(islice(blocks, 1))  # A short file then fails before anything is written.
     rows: Iterator[Sequence[str]] = chain.from_iterable(chain(first, blocks))
-    if is_file_of(target, table.source):
-        rows = _require_every_line(rows, table)
-    return PredictedTable(list(style.texts(header)), rows, style, notes)
-
-
-def is_file_of(target: str, source: Source) -> bool:
-    """Return True if an output path is a source's file under any name, or one in its folder."""
-    if target == "-" or not os.path.isfile(target):
-        return False
-    files = list_files(source.path) or [source.path]
-    return any(os.path.isfile(file) and file.samefile(target) for file in files)
-
-
-def _require_every_line(rows: Iterator[Sequence[str]], table: Table) -> Iterator[Sequence[str]]:
-    """Yield the rows that are to replace a table's own file, and raise DataError unless they and
-    the header account for all its lines. A file is written atomically, so it then stays as it was.
-    """
-    dialect = table.dialect
-    label = table.source.label
-    path = table.source.path
-    is_converted = dialect is not None and dialect.converted is not None
-    if dialect is None or not path.is_file() or (is_converted and not has_one_sheet(path)):
-        raise DataError(
-            f"Only a CSV file or a workbook with one sheet can be replaced by its predictions, and {label} is neither.",
-            OTHER_OUTPUT_ADVICE,
-        )
-    n_kept = min(dialect.above, 1)  # Of the lines above the rows, only the header is written.
-    for row in rows:
-        n_kept += _count_lines(",".join(row))
-        yield row
-    content = open_prefix(path, dialect.end, converted=dialect.converted)
-    with io.TextIOWrapper(content, dialect.encoding, errors="replace") as file:
-        n_lost = sum(map(_count_lines, file)) - n_kept
-    if n_lost > 0:
-        raise DataError(
-            f"{label} was not overwritten, because it would lose {plural(n_lost, 'line')} "
-            "without a prediction, such as damaged rows, comments or totals.",
-            OTHER_OUTPUT_ADVICE,
-        )
-
-
-def _count_lines(text: str) -> int:
-    """Count the lines that are not blank."""
-    return sum(1 for line in text.splitlines() if line.strip())
+    is_in_place = target != "-" and os.path.isfile(target) and table.source.includes(Path(target))
+    if is_in_place:
+        rows = require_every_line(rows, table)
+        style = replace(style, sheet=check_rewritable(table))
+    return PredictedTable(list(style.texts(header)), rows, style, notes, is_in_place)
 
 
 def list_output_names(model: Model, with_probabilities: bool) -> list[str]:

@@ -140,7 +140,8 @@ def _predict_file(served: ServedModel, query: PredictFile) -> FilePredicted:
     table = predict_table(
         models[0], query.source, mapping, query.out, "file", per_target, with_probabilities=True
     )
-    count = write_table(query.out, table.header, table.rows, table.style)
+    with open(query.out, "wb") as file:
+        count = write_table(file, query.out, table.header, table.rows, table.style)
     return FilePredicted(served.first.variant, count, table.notes)
 
 

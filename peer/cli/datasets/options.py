@@ -19,6 +19,7 @@ from ...client.sources import resolve_dataset_name, resolve_storable_source
 from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ...tabular.io.source_spec import format_selector
 from ...terminal.output import CommandOutput
+from ..output_option import OutputPath
 from ..root_command import combine_options, yes_option
 from ..tasks.evaluation_options import add_evaluation_options, get_evaluation_fields
 from .profile_cache import is_large
@@ -100,6 +101,7 @@ out_option: Final = click.option(
     "--out",
     "target",
     metavar="OUT",
+    type=OutputPath(dir_okay=False, readable=False, allow_dash=True),
     default="-",
     help="Output file, CSV or .xlsx (default: standard output).",
 )

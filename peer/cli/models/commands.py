@@ -5,7 +5,6 @@ programs.
 from __future__ import annotations
 
 import json
-import os
 import shlex
 import time
 from collections.abc import Mapping
@@ -31,7 +30,8 @@ from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import describe_serving
 from ...terminal.output import get_output
 from ...text.formatting import format_bytes, plural
-from ..root_command import FILE_PATH, Command, Group
+from ..output_option import OUTPUT_FILE
+from ..root_command import Command, Group
 from ..tasks.evaluation_options import OPTIONS, add_variant_options, resolve_variant
 from .compare import compare
 from .predict import evaluate
@@ -152,7 +152,7 @@ def _describe_choices(
 @model.command(cls=Command)
 @click.argument("task")
 @click.option(
-    "-o", "--out", "target", required=True, metavar="FILE", type=FILE_PATH, help="Output file."
+    "-o", "--out", "target", required=True, metavar="FILE", type=OUTPUT_FILE, help="Output file."
 )
 @click.option(
     "--format",
@@ -195,11 +195,16 @@ def export(
 
     None of these files contains executable code, so they are safe to open.
     """
-    from ...home.atomic_files import write_atomic
-    from ...learning.export.formats import list_derived_inputs, list_encoded_inputs, serialize_model
+    from ...client.file_replacement import is_stream
+    from ...client.output_files import OutputWriter, has_signature
+    from ...learning.export.formats import (
+        can_reveal_rows,
+        list_derived_inputs,
+        list_encoded_inputs,
+        serialize_model,
+    )
     from ...reports.card_html import render_model_card
     from ..tasks.custom_models import export_custom
-    from .output_file import reject_training_file
 
     out = get_output()
     extension = target.suffix.removeprefix(".")
@@ -210,7 +215,8 @@ def export(
             Exit.USAGE,
         )
     form = form or extension or "safetensors"
-    reject_training_file(out.home, str(target))
+    writer = OutputWriter(out.home)
+    writer.check(target)
     if export_custom(out, task, target, form, is_best=is_best):
         return
     card_path, page_path = target.with_suffix(".json"), target.with_suffix(".html")
@@ -220,45 +226,41 @@ def export(
             f"-o FILE.{form}",
             Exit.USAGE,
         )
-    reject_training_file(out.home, str(card_path))
     stored = select_target_model(
         load_served_model(out.home, task, resolve_variant(use, personalized)), column
     )
     card = _build_model_card(stored, out.home)
     content = serialize_model(stored.model, form, card, stored.conventions)
-    readable_by_others = 0o666 & ~_read_umask()
-    write_atomic(target, content, readable_by_others)
-    write_atomic(
-        card_path,
-        (json.dumps(card, indent=2, ensure_ascii=False) + "\n").encode(),
-        readable_by_others,
-    )
-    write_atomic(page_path, render_model_card(card).encode(), readable_by_others)
+    files = {target: content}
+    arrays = plural(len(stored.model.arrays()), "array")
+    summary = f"{target}: {form}, {arrays}, {format_bytes(len(content))}"
+    if not is_stream(target):
+        writer.check_unnamed(card_path, is_own=has_signature(card_path, '"took_part": '))
+        writer.check_unnamed(page_path, is_own=has_signature(page_path, ">Chinwag model</p>"))
+        files[card_path] = (json.dumps(card, indent=2, ensure_ascii=False) + "\n").encode()
+        files[page_path] = render_model_card(card).encode()
+        summary += f"; {card_path} and {page_path}: model card"
+    is_private = can_reveal_rows(stored.model)
+    writer.write(files, is_private=is_private)
     result = {
         "task": stored.task.name,
         "format": form,
         "out": str(target.absolute()),
-        "card": str(card_path.absolute()),
-        "page": str(page_path.absolute()),
+        "card": str(card_path.absolute()) if card_path in files else None,
+        "page": str(page_path.absolute()) if page_path in files else None,
         "bytes": len(content),
         "variant": card["variant"],
     }
-    arrays = plural(len(stored.model.arrays()), "array")
-    out.print_result(
-        result,
-        f"{target}: {form}, {arrays}, {format_bytes(len(content))}; {card_path} and {page_path}: model card",
-    )
+    out.print_result(result, summary)
     if not out.is_json:
         out.note(f"model: {stored.about()}")
         if stored.fallback_note:
             out.note(stored.fallback_note)
-        if card["variant"] == "shared":
-            warning = ""
-        else:
-            warning = (
-                " It is fitted to this device's rows, so it may reveal them to whoever receives it."
+        out.note(f"This is the {card['variant']} model.")
+        if is_private:
+            out.note(
+                "It is fitted to this device's rows, so it may reveal them to whoever receives it."
             )
-        out.note(f"This is the {card['variant']} model.{warning}")
         if encoded := list_encoded_inputs(stored.task, form):
             out.note(
                 f"Outside Chinwag, the file takes the features of {', '.join(encoded)} that {card_path} lists, not the columns themselves."
@@ -340,9 +342,3 @@ def _describe_site_validation(stored: StoredModel, names: Mapping[bytes, str]) -
     if report is None:
         return {}
     return {"site_validation": msgspec.to_builtins(report)}
-
-
-def _read_umask() -> int:
-    mask = os.umask(0)
-    os.umask(mask)
-    return mask

@@ -75,11 +75,15 @@ def forecast(
     The command needs neither a daemon nor a network. It warns if the readings are stale, or the
     latest ones unusual. Create such a task with `chinwag task new NAME --forecast COLUMN`.
     """
+    from .input_source import check_output
+
     out = get_output()
     if sheet is not None and file is None:
         raise click.UsageError("The options that select a table need --data.")
     if exported is not None and (task is not None or file is None):
         raise click.UsageError("--model needs --data, and takes the place of TASK.")
+
+    check_output(out, target, file, exported)
 
     report = None
     if exported is not None:
@@ -170,7 +174,8 @@ def _print_report(report: ForecastReport, target: str) -> None:
 
 
 def _write_steps(steps: list[dict[str, Any]], target: str) -> None:
-    from ...tabular.io.output_format import OutputFormat, write_table
+    from ...tabular.io.output_format import OutputFormat
+    from .input_stream import write_rows
 
     labels = [name for name in ("series", "time") if name in steps[0]]
     form = OutputFormat(is_safe=True)  # The names of series can come from a feed.
@@ -181,7 +186,7 @@ def _write_steps(steps: list[dict[str, Any]], target: str) -> None:
     for step in steps:
         cells = [_format_cell(step[name]) for name in numbers]
         rows.append([*(form.text(step[name]) for name in labels), *cells])
-    write_table(target, (*labels, *numbers), rows, OutputFormat())
+    write_rows(get_output(), target, (*labels, *numbers), rows, OutputFormat())
 
 
 def _format_cell(value: float | None) -> str:

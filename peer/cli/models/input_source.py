@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
+from ...client.output_files import OutputWriter
 from ...tabular.io.source_spec import Source
 from ...terminal.output import CommandOutput
 
@@ -35,6 +37,23 @@ def open_source(source: str, sheet: str | None = None) -> Iterator[str]:
         with path.open("wb") as file:
             shutil.copyfileobj(sys.stdin.buffer, file)
         yield join_sheet_source(str(path), sheet)
+
+
+def check_output(out: CommandOutput, target: str, *inputs: str | Path | None) -> None:
+    """Raise OutputRefused if the value of --out is a protected file or one of the `inputs`."""
+    if target != "-":
+        files = [name_input(str(each), target) for each in inputs if each is not None]
+        # Whether an added dataset loses rows is decided when the output is opened.
+        OutputWriter(out.home, files, is_in_place=True).check(Path(target))
+
+
+def name_input(source: str, target: str) -> str:
+    """Return `target` if standard input is the source and comes from that file, else `source`."""
+    if source == "-" and os.path.isfile(target):
+        with suppress(OSError, ValueError):
+            if os.path.samestat(os.fstat(sys.stdin.fileno()), os.stat(target)):
+                return target
+    return source
 
 
 def show_progress(

@@ -23,9 +23,10 @@ from typing import Final
 
 import click
 
+from ...client.output_files import OutputWriter
 from ...learning.errors import DataError
 from ...tabular.io.file_validation import join_sheet_source
-from ...tabular.io.output_format import OutputFormat, write_table
+from ...tabular.io.output_format import OutputFormat, print_table, write_table
 from ...tabular.mapping.column_mapping import ColumnMismatch
 from ...terminal.output import CommandOutput
 from ...text.formatting import escape_unprintable, plural
@@ -105,12 +106,18 @@ def write_rows(
     header: Sequence[str],
     rows: Iterable[Sequence[str]],
     style: OutputFormat,
+    *,
+    is_in_place: bool = False,
 ) -> int:
     """Write rows to a file or to standard output ("-"), there as JSON lines with --json. Return
     their number.
     """
-    if target != "-" or not out.is_json:
-        return write_table(target, header, rows, style)
+    if target != "-":
+        writer = OutputWriter(out.home, is_in_place=is_in_place)
+        with writer.open(Path(target), is_private=True) as file:
+            return write_table(file, target, header, rows, style)
+    if not out.is_json:
+        return print_table(header, rows, style)
     count = 0
     for row in rows:
         click.echo(json.dumps(dict(zip(header, row, strict=True))))

@@ -118,18 +118,17 @@ def predict(
     """
     from ...client.training_rows import build_input_mapping, restore_input_header
     from ...worker.file_prediction import predict_table
-    from .input_source import open_source, show_progress
+    from .input_source import check_output, name_input, open_source, show_progress
     from .input_stream import answer_standard_input, write_rows
-    from .output_file import reject_input_file, reject_training_file
 
     out = get_output()
-    reject_training_file(out.home, target)
+    check_output(out, target, exported)
     vertical = None if exported else find_vertical_task(out, name, must_be_unique=True)
     if vertical is not None:
         reject_media_options("a vertical task", text, encoder)
         _reject_more_files(more_files)
         _reject_window(window_s)
-        reject_input_file([file], target)
+        check_output(out, target, file)
         predict_jointly(
             vertical, file, target, form, sheet, require_all, timezone, probabilities=probabilities
         )
@@ -163,14 +162,14 @@ def predict(
     with explain_missing_inputs(loaded, file):
         if media is not None:
             files = [file, *more_files]
-            reject_input_file(files, target)
+            check_output(out, target, *files)
             count = media.predict(
                 files, target, chosen_form, window_s, with_probabilities=probabilities
             )
         elif file == "-" and target == "-":
             answer_standard_input(out, predict_source, sheet)
         else:
-            with open_source(file, sheet) as source:
+            with open_source(name_input(file, target), sheet) as source:
                 # A progress display would mix with rows on the same terminal.
                 progress = (
                     nullcontext() if target == "-" else show_progress(out, "Predicting", source)
@@ -178,7 +177,14 @@ def predict(
                 with progress as on_progress:
                     named = restore_input_header(out.home, loaded, source)
                     table = predict_source(named, on_progress=on_progress)
-                    count = write_rows(out, target, table.header, table.rows, table.style)
+                    count = write_rows(
+                        out,
+                        target,
+                        table.header,
+                        table.rows,
+                        table.style,
+                        is_in_place=table.is_in_place,
+                    )
             for note in table.notes:
                 out.note(note)
     if target != "-":

@@ -51,7 +51,10 @@ def validate(name: str, outputs: tuple[Path, ...], timeout_s: float, is_sure: bo
     owners must accept it again. A task created with --validate needs no revision. Afterwards any
     member can show the result, which follows every update of the model.
     """
+    from ...client.output_files import OutputWriter
+
     out = get_output()
+    OutputWriter(out.home).check(*outputs)
     status = validate_task(
         Control.of(out.home), name, timeout_s, out.note, partial(require_consent, out, is_sure)
     )
@@ -72,6 +75,7 @@ def _print_result(out: CommandOutput, status: ValidationStatus, outputs: tuple[P
     import msgspec
 
     from ...analytics.validation_report import build_forest_plot
+    from ...client.output_files import OutputWriter
     from ...reports.plots import render_svg, render_text
 
     report = status.result
@@ -93,13 +97,14 @@ def _print_result(out: CommandOutput, status: ValidationStatus, outputs: tuple[P
     for path in outputs:
         suffix = path.suffix.lower()
         if suffix == ".json":
-            path.write_text(json.dumps(result, indent=2) + "\n", encoding="utf-8")
+            content = (json.dumps(result, indent=2) + "\n").encode()
         elif suffix == ".csv":
-            path.write_text(_format_csv(report), encoding="utf-8-sig", newline="")
+            content = _format_csv(report).encode("utf-8-sig")
         elif plot is not None:
-            path.write_text(render_svg(plot), encoding="utf-8")
+            content = render_svg(plot).encode()
         else:
             raise click.ClickException(f"No site has scores, so {path} was not written.")
+        OutputWriter(out.home).write({path: content})
         out.print_info(f"Saved {path}.")
 
 

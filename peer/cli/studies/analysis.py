@@ -13,7 +13,8 @@ from ...client import routes
 from ...client.responses import unwrap_response
 from ...terminal.output import get_output
 from ...text.formatting import plural
-from ..root_command import FILE_PATH, Command
+from ..output_option import OUTPUT_FILE
+from ..root_command import Command
 from .display import connect, output_option, timeout_option
 from .queries import event_option, partial_option, study_option, submit_question
 
@@ -83,7 +84,7 @@ def population(name: str, criteria: tuple[str, ...], **options: Any) -> None:
 @click.command(cls=Command, short_help="Write all results to one HTML file.")
 @click.argument("name", required=False)
 @click.option(
-    "--output", "-o", "path", type=FILE_PATH, help="The file (default: NAME-report.html)."
+    "--output", "-o", "path", type=OUTPUT_FILE, help="The file (default: NAME-report.html)."
 )
 @click.option(
     "--round",
@@ -95,19 +96,19 @@ def report(name: str | None, path: Path | None, is_rounded: bool) -> None:
     """Write the populations, tables, plots, methods and data sources of the study NAME to one
     self-contained HTML file.
     """
-    from ...reports.study_report import render_report
+    from ...client.output_files import OutputWriter, has_signature
+    from ...reports.study_report import POLICY, render_report
 
     out = get_output()
     client = connect(out, name)
     summary = routes.STUDY.call(client.control, client.reference)
     entries = client.fetch_answers()
+    writer = OutputWriter(out.home)
     if path is None:
         path = Path(re.sub(r"[^\w-]+", "-", summary.name).lstrip("-") + "-report.html")
+        writer.check_unnamed(path, is_own=has_signature(path, POLICY))
     report = render_report(unwrap_response(summary), entries, is_rounded=is_rounded)
-    try:
-        path.write_text(report, encoding="utf-8")
-    except OSError as error:
-        raise click.ClickException(f"Cannot write {path}: {error.strerror}.") from None
+    writer.write({path: report.encode()})
     count = sum(
         entry["answer"] is not None and entry["answer"]["kind"] not in ("discover", "define")
         for entry in entries

@@ -14,7 +14,7 @@ from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, align_columns
-from ..root_command import FILE_PATH
+from ..output_option import OUTPUT_FILE
 
 if TYPE_CHECKING:
     from ...analytics.study_api_client import StudyClient
@@ -40,7 +40,7 @@ output_option: Final = click.option(
     "--output",
     "-o",
     "outputs",
-    type=FILE_PATH,
+    type=OUTPUT_FILE,
     multiple=True,
     callback=_check_outputs,
     help="Save the table as .csv or .json, or the plot as .svg. Repeatable.",
@@ -123,6 +123,7 @@ def print_answer(out: CommandOutput, entry: StudyQuestion, outputs: tuple[Path, 
     from ...analytics.display import format_csv
     from ...analytics.labels import Labels, label_plot
     from ...analytics.queries.query_results import Answer
+    from ...client.output_files import OutputWriter
     from ...reports.plots import render_svg, render_text
 
     fields = unwrap_response(entry)
@@ -144,13 +145,13 @@ def print_answer(out: CommandOutput, entry: StudyQuestion, outputs: tuple[Path, 
     out.print_result(fields, *lines)
     out.print_info(*(["", *render_text(plot)] if plot else []), "", *display.footnotes)
     for path in outputs:
-        if path.suffix.lower() != ".svg":
-            if path.suffix.lower() == ".csv":
-                path.write_bytes(format_csv(answer).encode("utf-8-sig"))
-            else:
-                path.write_bytes(json.dumps(fields).encode())
+        if path.suffix.lower() == ".csv":
+            content = format_csv(answer).encode("utf-8-sig")
+        elif path.suffix.lower() == ".json":
+            content = json.dumps(fields).encode()
         elif plot is not None:
-            path.write_bytes(render_svg(plot).encode())
+            content = render_svg(plot).encode()
         else:
             raise click.ClickException(f"This answer has no plot, so {path} was not written.")
+        OutputWriter(out.home).write({path: content})
         out.print_info(f"Saved {path}.")

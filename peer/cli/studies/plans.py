@@ -16,12 +16,14 @@ from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
-from ..root_command import FILE_PATH, Command
+from ..output_option import OUTPUT_FILE
+from ..root_command import Command
 from .display import connect, timeout_option, wait_for_answer
 from .queries import partial_option, study_option
 
 if TYPE_CHECKING:
     from ...analytics.plans.plan_run import PlanRun, PlanTarget
+    from ...client.output_files import OutputWriter
 
 PLAN_FILE: Final = click.Path(exists=True, dir_okay=False, path_type=Path)
 
@@ -51,7 +53,7 @@ def _convert_study_errors() -> Iterator[None]:
     is_flag=True,
     help="Simulate the study on the FILEs, one per site or one for all. Nothing is shared.",
 )
-@click.option("--output", "-o", type=FILE_PATH, help="The report (default: PLAN-report.html).")
+@click.option("--output", "-o", type=OUTPUT_FILE, help="The report (default: PLAN-report.html).")
 @click.option(
     "--items",
     type=click.Path(file_okay=False, path_type=Path),
@@ -84,13 +86,19 @@ def run(
     """
     from ...analytics.plans.plan_file import read_plan
     from ...analytics.plans.plan_run import RunningStudy, check_plan, run_plan
+    from ...client.output_files import OutputWriter, has_signature
+    from ...reports.study_report import POLICY
 
     if rehearse != bool(files):
         raise click.UsageError("A rehearsal needs both: chinwag study run PLAN --rehearse FILE...")
-    output = output or Path(f"{path.stem}-{'rehearsal' if rehearse else 'report'}.html")
+    out = get_output()
+    writer = OutputWriter(out.home, [path], files)
+    if output is None:
+        output = Path(f"{path.stem}-{'rehearsal' if rehearse else 'report'}.html")
+        writer.check_unnamed(output, is_own=has_signature(output, POLICY))
     if output.suffix.lower() not in (".html", ".htm") or not output.parent.is_dir():
         raise click.UsageError(f"{output} must end in .html and be in an existing folder.")
-    out = get_output()
+    writer.check(output)
     target: PlanTarget
     with _convert_study_errors():
         plan = read_plan(path)
@@ -119,19 +127,22 @@ def run(
             target,
             lambda index, item: out.print_info(f"{index + 1}/{len(plan.items)}  {item.title}"),
         )
-    _write_results(out, finished, output, items, is_rounded)
+    _write_results(out, writer, finished, output, items, is_rounded)
 
 
 def _write_results(
-    out: CommandOutput, finished: PlanRun, output: Path, folder: Path | None, is_rounded: bool
+    out: CommandOutput,
+    writer: OutputWriter,
+    finished: PlanRun,
+    output: Path,
+    folder: Path | None,
+    is_rounded: bool,
 ) -> None:
-    from ...reports.manuscript import render_manuscript, save_items
+    from ...client.plan_items import save_items
+    from ...reports.manuscript import render_manuscript
 
-    try:
-        output.write_text(render_manuscript(finished, is_rounded=is_rounded), encoding="utf-8")
-        paths = [] if folder is None else save_items(finished, folder, is_rounded=is_rounded)
-    except OSError as error:
-        raise click.ClickException(f"Cannot write {error.filename}: {error.strerror}.") from None
+    paths = [] if folder is None else save_items(writer, finished, folder, is_rounded=is_rounded)
+    writer.write({output: render_manuscript(finished, is_rounded=is_rounded).encode()})
     items = [
         {"title": item.title, "error": error, "result": entry}
         for item, entry, error in finished.outcomes
@@ -169,11 +180,13 @@ def _write_results(
 @click.option(
     "--from-log", is_flag=True, help="Write a plan that repeats the study's answered questions."
 )
-@click.option("--output", "-o", type=FILE_PATH, help="Save the plan in this new file.")
+@click.option("--output", "-o", type=OUTPUT_FILE, help="Save the plan in this new file.")
 def show_plan(name: str | None, from_log: bool, output: Path | None) -> None:
     """Show the analysis plan that the analyst attached to the study NAME. It does not limit the
     questions that may be asked.
     """
+    from ...client.output_files import OutputWriter
+
     out = get_output()
     client = connect(out, name)
     plans = routes.STUDY_PLANS.call(client.control, client.reference)
@@ -186,11 +199,9 @@ def show_plan(name: str | None, from_log: bool, output: Path | None) -> None:
         out.print_result({"plan": text}, *text.splitlines())
         out.note("A plan does not limit the questions that the analyst may ask.")
         return
-    try:
-        with output.open("x", encoding="utf-8") as file:
-            file.write(text)
-    except OSError as error:
-        raise click.ClickException(f"Cannot write {output}: {error.strerror}.") from None
+    writer = OutputWriter(out.home)
+    writer.check_unnamed(output, is_own=False)  # The owner edits a plan.
+    writer.write({output: text.encode()})
     out.print_result({"path": str(output)}, f"Wrote {output}.")
     out.next(
         shlex.join(["chinwag", "study", "run", str(output)]), "after editing its titles and labels"

@@ -158,8 +158,10 @@ def submit_question(
 ) -> None:
     """Ask a question, wait for its answer and print it. `fields` are those of `QuestionRequest`."""
     from ...analytics.queries.request_schemas import QuestionRequest
+    from ...client.output_files import OutputWriter
 
     out = get_output()
+    OutputWriter(out.home).check(*outputs)  # A refusal must not cost a question.
     client = connect(out, study)
     fields |= {"kind": kind, "columns": columns, "asks_for_event": out.is_terminal}
     entry = view_response(client.submit(QuestionRequest(**fields), dry_run=dry_run))

@@ -13,7 +13,8 @@ from ...local_api.api_client import ControlError, Exit
 from ...software_updates.platforms import EXTRAS, PYTHON, WHEEL_TAGS
 from ...terminal.output import format_time, get_output
 from ...text.formatting import format_bytes
-from ..root_command import FILE_PATH, Group
+from ..output_option import OUTPUT_FILE
+from ..root_command import Group, is_given
 from .software_update import parse_fingerprint
 
 DAY_S: Final = 86_400
@@ -29,14 +30,21 @@ def release() -> None:
 
 
 @release.command()
-@click.argument("file", type=FILE_PATH)
+@click.argument("file", type=OUTPUT_FILE)
 def keygen(file: Path) -> None:
     """Create a root key or a signing key in FILE, and print its fingerprint."""
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
     from protocol.membership.keys import peer_id
 
-    from ...software_updates.publishing import create_key
+    from ...client.output_files import OutputWriter
+    from ...software_updates.publishing import encode_key
 
-    fingerprint = peer_id(create_key(file)).hex()
+    key = Ed25519PrivateKey.generate()
+    writer = OutputWriter(get_output().home)
+    writer.check_unnamed(file, is_own=False)
+    writer.write({file: encode_key(key)}, is_private=True)
+    fingerprint = peer_id(key).hex()
     get_output().print_result({"file": str(file), "fingerprint": fingerprint}, fingerprint)
 
 
@@ -60,7 +68,7 @@ def keygen(file: Path) -> None:
 @click.option(
     "--output",
     "-o",
-    type=FILE_PATH,
+    type=OUTPUT_FILE,
     default="release-keys.card",
     show_default=True,
     help="The file to write.",
@@ -75,18 +83,21 @@ def certify(
     from protocol.signed_envelopes import sign_card
     from protocol.software_releases import RELEASE_KEYS, ReleaseKeys
 
+    from ...client.output_files import OutputWriter, has_signature
     from ...software_updates.publishing import load_key
 
     if len(fingerprints) > 16:
         raise click.UsageError("At most 16 signing keys can be certified.")
-    _check_output(output, root)
+    writer = OutputWriter(get_output().home, [root])
+    if not is_given("output"):
+        writer.check_unnamed(output, is_own=has_signature(output, "(?s)generation.*signers"))
     key, now = load_key(root), int(time.time())
     keys = ReleaseKeys(
         generation or now,
         tuple(bytes.fromhex(parse_fingerprint(text)) for text in fingerprints),
         now + days * DAY_S,
     )
-    output.write_bytes(sign_card(RELEASE_KEYS, keys.encode(), key))
+    writer.write({output: sign_card(RELEASE_KEYS, keys.encode(), key)})
     result = {
         "file": str(output),
         "root": peer_id(key).hex(),
@@ -139,7 +150,7 @@ def certify(
     help="Period of validity.",
 )
 @click.option(
-    "--output", "-o", type=FILE_PATH, help="The file to write (default: chinwag-VERSION.bundle)."
+    "--output", "-o", type=OUTPUT_FILE, help="The file to write (default: chinwag-VERSION.bundle)."
 )
 def build(
     wheel: Path,
@@ -160,13 +171,18 @@ def build(
     from protocol.software_releases import PRODUCT, RELEASE, Release, ReleaseCards
     from protocol.wire import WireError
 
-    from ...software_updates.bundles import write_bundle
+    from ...client.output_files import OutputWriter, has_signature
+    from ...software_updates.bundles import SIGNATURE, write_bundle
     from ...software_updates.publishing import collect_target, inspect_wheel, load_key
 
     out = get_output()
     (version, store_format) = inspect_wheel(wheel)
     (generation, keys_expire) = _check_certified(key, keys)
-    _check_output(output := output or Path(f"{PRODUCT}-{version}.bundle"), wheel, key, keys)
+    writer = OutputWriter(out.home, [wheel, key, keys])
+    if output is None:
+        output = Path(f"{PRODUCT}-{version}.bundle")
+        writer.check_unnamed(output, is_own=has_signature(output, SIGNATURE))
+    writer.check(output)
     expires, targets, files = min(keys_expire, int(time.time()) + days * DAY_S), [], {}
     with TemporaryDirectory(prefix="chinwag-") as folder:
         minor_versions = {".".join(python.split(".")[:2]) for python in pythons or [PYTHON]}
@@ -190,13 +206,9 @@ def build(
                 extras,
                 tuple(targets),
             )
-            write_bundle(
-                output,
-                ReleaseCards(
-                    keys.read_bytes(), sign_card(RELEASE, manifest.encode(), load_key(key))
-                ),
-                files,
-            )
+            signed = sign_card(RELEASE, manifest.encode(), load_key(key))
+            with writer.open(output) as file:
+                write_bundle(file, ReleaseCards(keys.read_bytes(), signed), files)
         except WireError as error:
             raise ControlError(
                 f"The release is too large: {error}.", "choose fewer targets or extras", Exit.USAGE
@@ -231,8 +243,3 @@ def _check_certified(key: Path, keys: Path) -> tuple[int, int]:
     if signer not in certified.signers or certified.expires <= time.time():
         raise ControlError(f"{keys} has expired or does not certify {key}.", remedy, Exit.REFUSED)
     return certified.generation, certified.expires
-
-
-def _check_output(output: Path, *inputs: Path) -> None:
-    if output.exists() and any(map(output.samefile, inputs)):
-        raise click.UsageError(f"The output would overwrite the input {output}.")

@@ -114,8 +114,8 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
     from protocol.custom_models.messages import CUSTOM
     from protocol.custom_models.task_definition import open_custom_task
 
+    from ...client.output_files import OutputWriter
     from ...core.custom_models.training_run import describe_missing_devices
-    from ...home.atomic_files import write_atomic
     from ...home.store import read_saved
     from ...local_api.training_script_client import request_checkpoint
 
@@ -147,7 +147,7 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
         tensors, facts = _read_app_model(out.home, task_id, name, is_best=is_best)
     else:
         request_checkpoint(out.home, task_id.hex())
-        tensors, completed = _read_shared_tensors(out.home, task_id, task, is_best=is_best)
+        tensors, completed = _read_shared_tensors(out, task_id, task, is_best=is_best)
         facts = {
             "task": task.name,
             "id": task_id.hex(),
@@ -161,7 +161,8 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
             out.print_info(f"{out.bad('warning')}: {describe_missing_devices(missing)}")
         tensors = _remove_wrapper_names(out, tensors)
     metadata = {"format": "pt", "chinwag.custom": json.dumps(facts)}
-    write_atomic(target, _sort_metadata(safetensors.numpy.save(tensors, metadata)))
+    content = _sort_metadata(safetensors.numpy.save(tensors, metadata))
+    OutputWriter(out.home).write({target: content}, is_private=True)
     summary = f"Wrote {plural(len(tensors), 'shared tensor')} of {task.name} ({task_id.hex()[:8]}) after round {facts['round']} to {target}."
     out.print_result(facts | {"path": str(target)}, summary)
     return True
@@ -181,7 +182,7 @@ def _sort_metadata(file: bytes) -> bytes:
 
 
 def _read_shared_tensors(
-    home: Path, task_id: bytes, task: CustomTask, *, is_best: bool
+    out: CommandOutput, task_id: bytes, task: CustomTask, *, is_best: bool
 ) -> tuple[dict[str, NDArray[Any]], int]:
     """Return a task's latest or best weights by name, and the number of rounds that led to them."""
     import msgspec
@@ -189,18 +190,21 @@ def _read_shared_tensors(
     from protocol.custom_models.task_definition import SharedTensor
     from protocol.custom_models.tensor_groups import is_grouped
 
-    from ...home.model_checkpoints import locate_checkpoint, read_checkpoint
+    from ...home.model_checkpoints import describe_missing_best, locate_checkpoint, read_checkpoint
     from ...learning.custom_models.weight_updates import Layout
 
-    checkpoint = read_checkpoint(home, task_id, "best" if is_best else "latest")
+    checkpoint = read_checkpoint(out.home, task_id, "best" if is_best else "latest")
     if checkpoint is None:
         missing = "best checkpoint, which needs a monitored metric," if is_best else "checkpoint"
         raise ControlError(
             f"This device has no {missing} of {task.name} yet.", "chinwag status", Exit.FAILED
         )
+    offset = task.training.earlier_rounds or 0
+    if is_best and (warning := describe_missing_best(out.home, task_id, checkpoint, offset)):
+        click.echo(f"warning: {warning}", err=True)  # --quiet and --json must not hide it.
     tensors = task.tensors
     if is_grouped(tensors):
-        path = locate_checkpoint(home, task_id, "tensors")
+        path = locate_checkpoint(out.home, task_id, "tensors")
         if not path.exists():
             raise ControlError(
                 f"Only the script of {task.name} knows its tensors' names.",
@@ -208,9 +212,7 @@ def _read_shared_tensors(
                 Exit.FAILED,
             )
         tensors = msgspec.json.decode(path.read_bytes(), type=tuple[SharedTensor, ...])
-    return Layout(tensors).split(checkpoint.state[0]), (
-        task.training.earlier_rounds or 0
-    ) + checkpoint.progress.round
+    return Layout(tensors).split(checkpoint.state[0]), offset + checkpoint.progress.round
 
 
 def _read_app_model(

@@ -72,6 +72,12 @@ class MissingExtra(DataError):
         )
 
 
+def can_reveal_rows(model: Model) -> bool:
+    """Return True if a model is fitted to one device's rows, wholly or in a correction."""
+    is_alone = round(model.about.get("peers") or 1) <= 1
+    return is_alone or model.about.get("variant", "shared") != "shared"
+
+
 def serialize_model(
     model: Model, form: str, card: Card, conventions: InputConventions | None = None
 ) -> bytes:

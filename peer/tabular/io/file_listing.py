@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fnmatch
 import glob
 import os
 import re
@@ -82,6 +83,22 @@ def list_files(path: Path) -> list[Path] | None:
     """
     listing = list_entries(path)
     return None if listing is None else listing.files
+
+
+def would_list(path: Path, new: Path) -> bool:
+    """Return True if a file, folder or pattern would include a file that does not exist yet. `new`
+    must be absolute and free of links.
+    """
+    real = Path(os.path.realpath(path))
+    if real == new.parent:
+        names = [new.name, *(os.listdir(real) if real.is_dir() else ())]
+        return new.name in select_table_names(names)
+    if not GLOB_SYNTAX.search(str(path)) or os.path.exists(path):
+        return real == new
+    # A wildcard can match a link to a folder, or a folder that is created with the file.
+    folders = [os.path.realpath(folder) for folder in glob.glob(str(path.parent))]
+    is_inside = str(new.parent) in folders or new.match(str(real))
+    return is_inside and fnmatch.fnmatch(new.name, path.name) and not _is_temporary(new.name)
 
 
 def measure_text_size(path: Path) -> int:

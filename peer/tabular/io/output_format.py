@@ -7,13 +7,11 @@ from __future__ import annotations
 import codecs
 import csv
 import io
-import os
 import re
 import sys
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final
 
 from ...learning.errors import DataError
@@ -54,6 +52,8 @@ class OutputFormat:
     """The formats of the leading columns that were copied from the input, used to store their
     numbers in a workbook.
     """
+    sheet: str | None = None
+    """The name of a workbook's sheet, if it is not the default one."""
 
     def text(self, cell: str) -> str:
         """Return a text cell for output. If `is_safe` is set, escape text that a spreadsheet would
@@ -101,42 +101,33 @@ def make_unique_name(name: str, names: tuple[str, ...]) -> str:
     return free
 
 
+def print_table(header: Sequence[str], rows: Iterable[Sequence[str]], style: OutputFormat) -> int:
+    """Write formatted cells to standard output, and return the number of rows."""
+    if not hasattr(sys.stdout, "buffer"):
+        # A notebook or a caller has replaced it with a text stream.
+        return _write_csv(sys.stdout, header, rows, style)
+    sys.stdout.flush()
+    # The locale's encoding may lack accents.
+    return write_table(sys.stdout.buffer, "-", header, rows, style)
+
+
 def write_table(
-    target: str, header: Sequence[str], rows: Iterable[Sequence[str]], style: OutputFormat
+    file: IO[bytes],
+    name: str,
+    header: Sequence[str],
+    rows: Iterable[Sequence[str]],
+    style: OutputFormat,
 ) -> int:
-    """Write formatted cells to standard output ("-") or atomically to a file, and return the number
-    of rows. Raises OSError.
+    """Write formatted cells to an open file, in the format that its `name` implies. Return the
+    number of rows. Raises OSError.
     """
-    if target == "-":
-        if not hasattr(sys.stdout, "buffer"):
-            # A notebook or a caller has replaced it with a text stream.
-            return _write_csv(sys.stdout, header, rows, style)
-        sys.stdout.flush()
-        # The locale's encoding may lack accents.
-        stream = io.TextIOWrapper(sys.stdout.buffer, style.encoding, newline="")
-        try:
-            return _write_csv(stream, header, rows, style)
-        finally:
-            stream.detach()
-    if Path(target).is_char_device() or Path(target).is_fifo():
-        # Replacing a target such as /dev/null or a named pipe would turn it into an ordinary file.
-        with open(target, "w", newline="", encoding=style.encoding) as file:
-            return _write_csv(file, header, rows, style)
-    temporary = Path(f"{target}.new")
+    if _is_workbook(name):
+        return _write_workbook(file, header, rows, style)
+    stream = io.TextIOWrapper(file, style.encoding, newline="")
     try:
-        if _is_workbook(target):
-            with temporary.open("wb") as binary:
-                count = _write_workbook(binary, header, rows, style)
-        else:
-            with temporary.open("w", newline="", encoding=style.encoding) as file:
-                count = _write_csv(file, header, rows, style)
-        os.replace(temporary, target)
-    except PermissionError as error:
-        error.filename = target  # The temporary name would mean nothing to the user.
-        raise
+        return _write_csv(stream, header, rows, style)
     finally:
-        temporary.unlink(missing_ok=True)
-    return count
+        stream.detach()
 
 
 def _is_workbook(target: str) -> bool:
@@ -155,28 +146,41 @@ def _write_workbook(
     file: IO[bytes], header: Sequence[str], rows: Iterable[Sequence[str]], style: OutputFormat
 ) -> int:
     from xlsxwriter import Workbook
+    from xlsxwriter.exceptions import FileCreateError
 
+    # After a failed write, XlsxWriter leaves its archive open, which later prints a traceback.
+    archive = io.BytesIO()
+    try:
+        with Workbook(archive, {"constant_memory": True}) as book:
+            count = _fill_sheet(book.add_worksheet(style.sheet), header, rows, style)
+    except FileCreateError as error:
+        raise error.args[0] from None  # This is the OSError of one of its temporary files.
+    file.write(archive.getbuffer())
+    return count
+
+
+def _fill_sheet(
+    sheet: Any, header: Sequence[str], rows: Iterable[Sequence[str]], style: OutputFormat
+) -> int:
     count = 0
-    with Workbook(file, {"constant_memory": True}) as book:
-        sheet = book.add_worksheet()
-        sheet.freeze_panes(1, 0)
-        for column, name in enumerate(header):
-            _write_text(sheet, 0, column, name)
-        for count, cells in enumerate(rows, 1):
-            if count > MAX_SHEET_ROWS:
-                raise DataError(
-                    f"A worksheet holds at most {MAX_SHEET_ROWS:,} rows.",
-                    "write a .csv file instead",
-                )
-            for column, cell in enumerate(cells):
-                if column < len(style.forms):
-                    number = _normalize_number(cell, style.forms[column])
-                else:
-                    number = cell
-                if PLAIN_NUMBER.fullmatch(number):
-                    sheet.write_number(count, column, float(number))
-                elif cell:
-                    _write_text(sheet, count, column, cell)
+    sheet.freeze_panes(1, 0)
+    for column, name in enumerate(header):
+        _write_text(sheet, 0, column, name)
+    for count, cells in enumerate(rows, 1):
+        if count > MAX_SHEET_ROWS:
+            raise DataError(
+                f"A worksheet holds at most {MAX_SHEET_ROWS:,} rows.",
+                "write a .csv file instead",
+            )
+        for column, cell in enumerate(cells):
+            if column < len(style.forms):
+                number = _normalize_number(cell, style.forms[column])
+            else:
+                number = cell
+            if PLAIN_NUMBER.fullmatch(number):
+                sheet.write_number(count, column, float(number))
+            elif cell:
+                _write_text(sheet, count, column, cell)
     return count
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote, unquote
 
-from .file_listing import list_files
+from .file_listing import list_files, would_list
 
 OPTION: Final = re.compile(r"#(header|names|newest|pivot|carry)=([^#/]*)$")
 
@@ -96,6 +96,13 @@ class Source:
         """
         part, layout = _split_layout(selector)
         return replace(self, part=part or self.part, layout={**self.layout, **layout})
+
+    def includes(self, file: Path) -> bool:
+        """Return True if the source reads `file` under any name, or would if the file existed."""
+        if not file.exists():
+            return would_list(self.path, Path(os.path.realpath(file)))
+        files = list_files(self.path) or [self.path]
+        return any(os.path.isfile(each) and each.samefile(file) for each in files)
 
     def stat(self) -> FileStamp | None:
         """Return a stamp that changes with the source's files, or None if it has none."""

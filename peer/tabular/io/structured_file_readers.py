@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import importlib
 import io
 import json
@@ -24,7 +25,13 @@ import numpy as np
 from ...learning.errors import DataError
 from ...text.install_advice import format_install_command
 from ...text.user_messages import suggest_options
-from .conversion_to_csv import ConvertedText, check_column_count, check_text_size, encode_rows
+from .conversion_to_csv import (
+    ConvertedText,
+    check_column_count,
+    check_text_size,
+    encode_rows,
+    format_value,
+)
 from .source_spec import stat_source
 
 BATCH_CELLS: Final = 1_000_000
@@ -84,6 +91,19 @@ def read_json(name: str, content: bytes) -> ConvertedText:
         )
     rows = (map((record or {}).get, names) for record in _iter_json_records(content))
     return _convert(name, list(names), rows, notes=notes)
+
+
+def is_plain_json(content: bytes) -> bool:
+    """Return True if the table that `read_json` makes holds everything in a JSON document."""
+    content = content.removeprefix(codecs.BOM_UTF8)
+    is_wrapped = _load_json_array(content) is not None and content.lstrip().startswith(b"{")
+    return not is_wrapped and all(map(_is_plain_record, _iter_json_records(content)))
+
+
+def _is_plain_record(record: dict[str, Any] | None) -> bool:
+    if record is None:
+        return False
+    return all(format_value(value) == value for value in record.values() if isinstance(value, str))
 
 
 def _iter_json_records(content: bytes) -> Iterator[dict[str, Any] | None]:

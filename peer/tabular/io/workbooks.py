@@ -68,6 +68,18 @@ AS_CSV: Final = "save the sheet as CSV"
 
 UNKNOWN_FORMATS: Final = "The cell formats cannot be read, so a cell shown as 85% is 0.85. If there are any, save the workbook as .xlsx."
 
+PLAIN_PART: Final = re.compile(
+    r".*/|\[Content_Types\]\.xml|(_rels|docProps|xl/_rels|xl/theme)/.*"
+    r"|xl/(workbook|styles|sharedStrings|worksheets/[^/]*)\.xml"
+)
+"""The members of a workbook without comments, charts, pictures, links or macros."""
+
+RICH_CONTENT: Final = re.compile(
+    rb"<(\w+:)?(f|mergeCell|dataValidation|conditionalFormatting|hyperlink|definedName)[ />]"
+    rb'|<(\w+:)?c [^>]*t="e"'
+)
+"""The markup of formulas, rules and error values, which a table of cells cannot hold."""
+
 
 def load_sheet(path: Path, name: str | None) -> ConvertedText:
     """Load the named sheet, or the first that contains a table. Raises DataError or OSError."""
@@ -97,14 +109,21 @@ def load_sheet(path: Path, name: str | None) -> ConvertedText:
     )
 
 
-def has_one_sheet(path: Path) -> bool:
-    """Return True if a file that has been read is an .xlsx workbook without any other sheet."""
-    if path.suffix.lower() != ".xlsx":
-        return False
+def is_plain_workbook(path: Path) -> bool:
+    """Return True if an .xlsx file that has been read holds only one sheet of numbers and text."""
     import python_calamine as calamine
 
+    if not zipfile.is_zipfile(path):
+        return False
+    with zipfile.ZipFile(path) as archive:
+        for name in archive.namelist():
+            if not PLAIN_PART.fullmatch(name) or RICH_CONTENT.search(archive.read(name)):
+                return False
     with calamine.load_workbook(path) as book:
-        return len(book.sheet_names) == 1
+        sheet, *others = book.sheet_names
+        rows = book.get_sheet_by_name(sheet, load_merged_cells=False).to_python()
+    is_plain = all(type(cell) in (str, int, float) for row in rows for cell in row)
+    return is_plain and not others and not find_percent_cells(path, sheet)
 
 
 def _select_sheet(book: CalamineWorkbook, path: Path, name: str | None) -> ConvertedText:

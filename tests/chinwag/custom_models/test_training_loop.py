@@ -20,10 +20,13 @@ import chinwag
 from chinwag.custom_models.local_test_network import start_local_peers
 from peer.cli.training_dashboard import render_dashboard
 from peer.client import routes
+from peer.core.custom_models.checkpoints import Checkpoint, StoreCheckpoint
+from peer.home.model_checkpoints import read_checkpoint, write_checkpoint
 from peer.local_api.api_client import Control, ControlError
 from peer.local_api.script_buffer import open_buffer
 from peer.local_api.training_script_client import ScriptClient
 from peer.web import responses
+from protocol.custom_models.messages import Progress
 from scenarios.testbed.devices import until
 from tests.chinwag.custom_models.harness import train_together
 
@@ -95,6 +98,27 @@ def test_restarted_script_gets_its_shared_local_and_best_weights(peers, trained)
         assert list(run.rounds()) == []
         assert (model["body"][0, 0], model["head"][0]) == pytest.approx((3, 6))
         assert (run.load_best(), model["body"][0, 0]) == pytest.approx((1, 1))
+
+
+def test_other_weights_than_the_best_come_with_a_warning(peers, trained, tmp_path, capsys):
+    home = peers[1].home
+    [path] = home.glob("checkpoints/*.best")
+    task_id = bytes.fromhex(path.stem)
+    export = ("model", "export", "arrays", "--best", "--quiet", "-o", str(tmp_path / "best"))
+    capsys.readouterr()
+    assert chinwag.main(["--home", str(home), *export]) == 0
+    assert "missed" not in capsys.readouterr().err
+
+    content = path.read_bytes()
+    best = read_checkpoint(home, task_id, "best")
+    older = Checkpoint(Progress(0, best.progress.digest, ()), best.state)
+    write_checkpoint(home, StoreCheckpoint(task_id, "best", older))
+    assert chinwag.main(["--home", str(home), *export]) == 0
+    assert "missed the best weights" in capsys.readouterr().err
+    with chinwag.participate("arrays", make_model(), home=home, local=["head"]) as run:
+        assert run.load_best() == 0
+    assert "missed the best weights" in capsys.readouterr().err
+    path.write_bytes(content)
 
 
 def test_commands_show_export_and_erase_the_model(peers, trained, command, tmp_path):

@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 
+from peer.client.file_replacement import open_replacement
 from peer.client.file_scores import predict_labelled_file
 from peer.learning.errors import DataError
 from peer.tabular.io import tokenizer
@@ -48,6 +49,9 @@ def test_failure_in_a_late_block_leaves_the_earlier_output(model, make_file, tmp
     target = tmp_path / "out.csv"
     target.write_text("earlier")
     table = predict_table(model, source, {}, str(target), None)
-    with pytest.raises(DataError, match="outside the task's range"):
-        write_table(str(target), table.header, table.rows, table.style)
+    with (
+        pytest.raises(DataError, match="outside the task's range"),
+        open_replacement(target) as file,
+    ):
+        write_table(file, target.name, table.header, table.rows, table.style)
     assert [path.read_text() for path in tmp_path.glob("out*")] == ["earlier"]

@@ -8,7 +8,7 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -27,7 +27,6 @@ from peer.home.config import Home, load_identity
 from peer.home.store import Store
 from peer.learning.export.formats import FORMATS
 from peer.learning.local_statistics import compute_statistics
-from peer.tabular.io.output_format import OutputFormat, write_table
 from peer.tabular.loader import read_rows
 from protocol.cards.tasks import Column, Target, Task, Thresholds
 from protocol.model_registry import KINDS
@@ -153,7 +152,7 @@ def test_training_file_is_not_overwritten(chinwag, held, file, tmp_path, command
     new.write_text(HEADER + "".join(ROWS[:5]))
     ran = chinwag("predict", str(new), "-o", str(tmp_path / name))
     assert (ran.code, file.read_text()) == (2, HEADER + "".join(ROWS))
-    assert "training or test rows" in " ".join(ran.err.split())
+    assert ("training or test rows" if command[0] == "init" else "the dataset rows") in ran.err
 
     other = tmp_path / "other.csv"
     other.write_text("earlier predictions")
@@ -192,19 +191,79 @@ def test_compressed_input_is_not_overwritten(chinwag, held, file):
     assert "Only a CSV file" in " ".join(ran.err.split())
 
 
-@pytest.mark.parametrize("has_other_sheet", [False, True])
-def test_workbook_is_overwritten_unless_it_has_another_sheet(chinwag, held, file, has_other_sheet):
+WORKBOOK_CONTENT = {
+    "nothing": lambda book, sheet: None,
+    "sheet": lambda book, sheet: book.add_worksheet().write(0, 0, "notes"),
+    "formula": lambda book, sheet: sheet.write_formula("A2", "=1000+500", None, 1500),
+    "comment": lambda book, sheet: sheet.write_comment("A2", "checked"),
+    "link": lambda book, sheet: sheet.write_url("C2", "internal:Pumps!A1", string="no"),
+    "date": lambda book, sheet: sheet.write("C2", 46000, book.add_format({"num_format": 14})),
+    "percent": lambda book, sheet: sheet.write("C2", 0.5, book.add_format({"num_format": 9})),
+}
+
+
+@pytest.mark.parametrize("extra", WORKBOOK_CONTENT)
+def test_workbook_is_overwritten_only_if_it_holds_nothing_but_cells(chinwag, held, file, extra):
     path = file.with_suffix(".xlsx")
     with xlsxwriter.Workbook(path) as book:
-        sheet = book.add_worksheet()
+        sheet = book.add_worksheet("Pumps")
         for number, line in enumerate([HEADER, *ROWS]):
             sheet.write_row(number, 0, line.strip().split(","))
-        if has_other_sheet:
-            book.add_worksheet().write(0, 0, "notes")
+        WORKBOOK_CONTENT[extra](book, sheet)
     content = path.read_bytes()
     ran = chinwag("predict", str(path), "-o", str(path))
-    assert (ran.code != 0) == has_other_sheet, ran.err
-    assert (path.read_bytes() == content) == has_other_sheet
+    assert (ran.code == 0) == (path.read_bytes() != content) == (extra == "nothing"), ran.err
+    assert chinwag("predict", str(path), "--sheet", "Pumps").code == 0
+
+
+RECORDS = '{"rpm": 1500, "Temp": 20, "site": {"room": "A"}},\n{"rpm": 1460, "Temp": 29}'
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "is_kept"),
+    [
+        ("new.csv", 'rpm,Temp\n1500,20\n,\n"",""\n1460,29\n', False),
+        ("new.json", f"[{RECORDS}]", False),
+        ("new.jsonl", f'{RECORDS}\n{{"rpm": null}}\n', False),
+        ("new.json", f'{{"author": "lab", "rows": [{RECORDS}]}}', True),
+        ("new.jsonl", f'{RECORDS}\n{{"rpm": 15', True),
+        ("new.jsonl", f"// From the pump room\n{RECORDS}", True),
+        ("new.jsonl", RECORDS.replace("A", r"A\nB"), True),
+    ],
+    ids=["empty rows", "array", "lines", "wrapper", "damaged", "remark", "line break"],
+)
+def test_json_and_empty_rows_are_predicted_in_place_unless_something_is_lost(
+    chinwag, held, tmp_path, name, text, is_kept
+):
+    path = tmp_path / name
+    path.write_text(text)
+    ran = chinwag("predict", str(path), "-o", str(path))
+    assert (ran.code != 0) == (path.read_text() == text) == is_kept, ran.err
+    if not is_kept:
+        assert [row["prediction"] for row in table(path.read_text())] == ["no", "yes"]
+
+
+def test_unused_dataset_is_overwritten_in_place_or_as_an_earlier_output(chinwag, held, file):
+    assert chinwag("data", "add", str(file)).code == 0
+    assert chinwag("predict", str(file), "-o", str(file)).code == 0
+    assert len(table(file.read_text())) == len(ROWS)
+
+    new = file.with_name("new.csv")
+    new.write_text(HEADER + "".join(ROWS[:5]))
+    scored = file.with_name("scored.csv")
+    scored.write_text(file.read_text())
+    assert chinwag("data", "add", str(scored)).code == 0
+    assert chinwag("predict", str(new), "-o", str(scored)).code == 0
+    assert len(table(scored.read_text())) == 5
+
+
+def test_standard_input_from_the_output_file_counts_as_in_place(chinwag, held, file, monkeypatch):
+    text = "# Exported from the pump room\n" + file.read_text()
+    file.write_text(text)
+    with file.open() as stream:
+        monkeypatch.setattr("sys.stdin", stream)
+        assert "would lose 1 line" in chinwag("predict", "-", "-o", str(file)).err
+    assert file.read_text() == text
 
 
 @pytest.mark.parametrize("lookup", ["find_vertical_task", "_open_media_model"])
@@ -358,17 +417,6 @@ def test_malformed_input_leaves_no_partial_output(chinwag: Run, held: Path, tmp_
     ran = chinwag("predict", str(tmp_path / "odd.csv"), "-o", str(tmp_path / "out.csv"))
     assert ran.code == 6
     assert not list(tmp_path.glob("out*"))
-
-
-def test_write_failure_preserves_existing_output(tmp_path: Path) -> None:
-    def rows() -> Iterator[list[str]]:
-        yield ["1"]
-        raise OSError("the disk is full")
-
-    (tmp_path / "out.csv").write_text("before")
-    with pytest.raises(OSError, match="full"):
-        write_table(str(tmp_path / "out.csv"), ["a"], rows(), OutputFormat())
-    assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [("out.csv", "before")]
 
 
 def test_column_mismatch_suggests_a_change_to_the_input(

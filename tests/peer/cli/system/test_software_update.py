@@ -30,7 +30,7 @@ def test_published_bundle_is_accepted(chinwag, tmp_path, monkeypatch):
     )
     assert "exists" in chinwag("release", "keygen", "root.pem").err
     assert (
-        "overwrite"
+        "not overwritten"
         in chinwag("release", "certify", signer, "--root", "root.pem", "-o", "root.pem").err
     )
     chinwag("release", "certify", signer, "--root", "root.pem")

@@ -2,7 +2,6 @@
 
 import contextlib
 import io
-import os
 import zipfile
 
 import pytest
@@ -12,6 +11,7 @@ from peer.tabular.io.output_format import (
     OutputFormat,
     choose_output_format,
     infer_output_format,
+    print_table,
     write_table,
 )
 from peer.tabular.io.table import read_table
@@ -79,7 +79,9 @@ def test_workbook_output_has_numbers_and_text_but_no_formulas(make_file, tmp_pat
         str(tmp_path / "out.xlsx"),
     )
     row = ["1.234,5", "007", "=1+1", "0.75", "<r><f>1</f></r>"]
-    assert write_table(target, list("abcde"), [row], choose_output_format(table, target, None)) == 1
+    style = choose_output_format(table, target, None)
+    with open(target, "wb") as file:
+        assert write_table(file, target, list("abcde"), [row], style) == 1
     sheet = load_workbook(target).get_sheet_by_index(0, load_merged_cells=False)
     assert sheet.to_python()[1][:4] == [1234.5, "007", "=1+1", 0.75]
     with zipfile.ZipFile(target) as archive:
@@ -88,23 +90,11 @@ def test_workbook_output_has_numbers_and_text_but_no_formulas(make_file, tmp_pat
 
 def test_standard_output_keeps_accents_in_an_ascii_locale(monkeypatch):
     monkeypatch.setattr("sys.stdout", stream := io.TextIOWrapper(io.BytesIO(), "ascii", "replace"))
-    write_table("-", ["Ort"], [["Zürich"]], OutputFormat())
+    print_table(["Ort"], [["Zürich"]], OutputFormat())
     assert stream.buffer.getvalue() == "Ort\nZürich\n".encode()
 
 
 def test_table_can_be_written_to_a_redirected_text_stream():
     with contextlib.redirect_stdout(io.StringIO()) as stream:
-        write_table("-", ["name"], [["Zoë"]], OutputFormat())
+        print_table(["name"], [["Zoë"]], OutputFormat())
     assert stream.getvalue().split() == ["name", "Zoë"]
-
-
-def test_named_pipe_is_written_and_not_replaced(tmp_path):
-    pipe = tmp_path / "predictions"
-    os.mkfifo(pipe)
-    reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
-    try:
-        assert write_table(str(pipe), ["a"], [["1"]], OutputFormat()) == 1
-        assert os.read(reader, 100) == b"a\n1\n"
-    finally:
-        os.close(reader)
-    assert pipe.is_fifo()
