@@ -428,7 +428,7 @@ class _FitSimulation(Simulation):
         model.
         """
         first = self.hosts[0]
-        used = self._get_published_model(first)
+        used = self.get_published_model(first)
         if used is None:
             raise NetworkUnavailable("The simulated peers were stopped before they had a model.")
         statistics, weights = used

@@ -60,6 +60,7 @@ FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = (
     "paced-gossip",
     "media-2",
     "adaptive-clipping",
+    "auto-tune",
 )
 """The later capabilities. The position of each is its bit, so new ones are appended and none is
 removed.

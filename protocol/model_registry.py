@@ -280,7 +280,7 @@ KINDS: Mapping[str, ModelKind] = {
         "neural:MlpClassifier",
         is_trained=True,
         alpha=1e-3,
-        settings=("hidden", "solver", "seed"),
+        settings=("hidden", "solver", "seed", "auto_tune"),
     ),
     "mlp-regressor": ModelKind(
         "estimates",
@@ -288,7 +288,7 @@ KINDS: Mapping[str, ModelKind] = {
         "neural:MlpRegressor",
         is_trained=True,
         alpha=1e-3,
-        settings=("hidden", "solver", "seed"),
+        settings=("hidden", "solver", "seed", "auto_tune"),
     ),
     "boosted-classifier": ModelKind(
         "classifies",

@@ -84,7 +84,7 @@ class BaselineSelection:
             return None
         protocol = cell.protocol
         partition = (self.seed, cell.data, cell.peers.count, cell.peers.relays)
-        model = (protocol.model, protocol.alpha, protocol.size, protocol.bins, cell.model)
+        model = (protocol.model, protocol.alpha, protocol.to_options().settings, cell.model)
         return self.cache.compute(name, (partition, model, self.parameters, inputs), function, kind)
 
     def compute_curve(

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from peer.client.model_adapters import ModelAdapter, ModelError, initialize_estimator
 from peer.learning.custom_models.weight_updates import Layout
 from peer.learning.encoded_dataset import Rows
+from peer.learning.learners.auto_tuning import compute_penalty
 from peer.learning.learners.layers import layer_names, standardize
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit, learner_of
@@ -116,6 +117,7 @@ class BuiltinTraining(LocalTraining):
         self._seed = seed
         self._learner = learner_of(task)
         self._steps = self._learner.run_steps or self._learner.steps
+        self._penalty = compute_penalty(task, float(pooled.weights.sum()))
         self._statistics = compute_statistics(task, pooled)
         self._scaling = compute_scaling(task, self._statistics)
         arrays = self._learner.initial(task)
@@ -167,7 +169,7 @@ class BuiltinTraining(LocalTraining):
         )
         errors = slopes.reshape(outputs.shape) / inputs.shape[1]
         for depth, (coef, intercept) in reversed(list(enumerate(layers))):
-            views[coef][...] = activations[depth].mT @ errors + self._task.alpha * arrays[coef]
+            views[coef][...] = activations[depth].mT @ errors + self._penalty * arrays[coef]
             views[intercept][...] = errors.sum(axis=1)
             if depth:
                 errors = (errors @ arrays[coef].mT) * (activations[depth] > 0.0)

@@ -283,7 +283,7 @@ SETTING_NAMES: Final = {
     "wait": "wait_for_absent",
     "robust": 'rounds = "robust"',
     "auto_bins": 'bins = "auto"',
-    **{name: name for name in ("epsilon", "updates", "min_rows", "clusters")},
+    **{name: name for name in ("epsilon", "updates", "min_rows", "clusters", "auto_tune")},
 }
 """The names in `[protocol]` of the features that the rules on task options refer to."""
 
@@ -320,6 +320,9 @@ class Protocol(Table, frozen=True):
         Annotated[int, Meta(ge=2, le=255)] | Literal["auto"] | None,
         Meta(description="histogram bins of boosted trees; 32 if not set"),
     ] = None
+    auto_tune: Annotated[
+        bool, Meta(description="let a neural network's penalty and training follow the pooled rows")
+    ] = False
     horizon: Annotated[
         Annotated[int, Meta(ge=1, le=MAX_HORIZON_STEPS)] | None,
         Meta(description="steps that the model forecast covers; a day if not set"),
@@ -377,11 +380,8 @@ class Protocol(Table, frozen=True):
 
     def to_options(self) -> TaskOptions:
         """Return the settings that are options of a task."""
-        settings = {
-            name: getattr(self, name)
-            for name in ("size", "bins")
-            if getattr(self, name) is not None
-        }
+        names = ("size", "bins", "auto_tune")
+        settings = {name: getattr(self, name) for name in names if getattr(self, name)}
         return TaskOptions(
             model=self.model,
             settings=normalize_settings(settings),

@@ -238,7 +238,7 @@ def _select_rare_class(rows: Rows) -> Rows:
 def _score_final_models(simulation: Simulation, rows: Rows) -> float:
     scores = []
     for peer in list_online(simulation.world, simulation.world.seconds):
-        model = simulation._get_published_model(simulation.hosts[peer])
+        model = simulation.get_published_model(simulation.hosts[peer])
         assert model is not None
         statistics, weights = model
         scores.append(fit(simulation.task, statistics, weights or None).score(rows))

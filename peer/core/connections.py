@@ -14,6 +14,7 @@ from protocol.cards.task_record import PER_SITE
 from protocol.cards.task_requirements import (
     ADAPTIVE_CLIPPING,
     AUTO_BINS,
+    AUTO_TUNE,
     DEFINITIONS,
     FORECASTS,
     SITE_VALIDATION,
@@ -458,6 +459,7 @@ class ConnectionManager:
             DEFINITIONS,
             FORECASTS,
             ADAPTIVE_CLIPPING,
+            AUTO_TUNE,
             *self.extension_capabilities,
         )
         return Hello(

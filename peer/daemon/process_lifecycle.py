@@ -17,6 +17,7 @@ import time
 from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from protocol.membership.identity import Identity, PeerId, format_short_id, is_renewable
@@ -57,6 +58,7 @@ from .event_stream import EventRing
 from .forecast_cache import ForecastCache
 from .logs import log_event
 from .membership_warnings import explain_pending_revocation, find_membership_warnings
+from .network_advice import advise_network
 from .runtime import PeerRuntime
 from .sd_notify import SystemdNotifier
 from .served_models import ServedModels
@@ -234,7 +236,8 @@ class Daemon:
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
         tasks = self._active_runtime.jobs.add_data_status(tasks)
         tasks = [add_serving_warning(task) for task in self.sources.add_serving(tasks)]
-        tasks = [add_stored_model_notices(task, self.served_models) for task in tasks]
+        advise = partial(advise_network, self.home, self.tasks)
+        tasks = [add_stored_model_notices(task, self.served_models, advise) for task in tasks]
         status = {**result, "tasks": tasks, **own}
         status["membership"] = self.node.extensions.get(MembershipCommands).describe(
             status["members"], self.clock.now()

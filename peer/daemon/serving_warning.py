@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Callable
 from typing import Any, Final
 
 from ..core.events import TaskId
@@ -49,15 +50,23 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
     return status | {"warning": join_messages(*warnings), "is_worse_than_local": True}
 
 
-def add_stored_model_notices(status: dict[str, Any], models: ServedModels) -> dict[str, Any]:
+def add_stored_model_notices(
+    status: dict[str, Any],
+    models: ServedModels,
+    advise_network: Callable[[str], dict[str, Any] | None],
+) -> dict[str, Any]:
     """Return a task's entry in `GET /status`, with `auto_gain` if that variant would be clearly
     better, or with a notice if the stored model is fitted to rows that cannot be read.
+
+    If local trees help, `advise_network` gives the `network_advice` for the task's id.
     """
     index = models.get_file(TaskId(bytes.fromhex(status["id"]))).read_index()
     if index is None or index.basis.serving.use != status["serving"]["use"]:
         return status
-    if index.problem is None and index.gain is not None and index.gain.is_clear:
-        gain = index.gain
+    gain = index.gain if index.problem is None else None
+    if gain is not None and gain.favours_network and (advice := advise_network(status["id"])):
+        status = status | {"network_advice": advice}
+    if gain is not None and gain.is_clear and index.basis.serving.use != "auto":
         return status | {
             "auto_gain": {
                 "metric": gain.metric,

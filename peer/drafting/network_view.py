@@ -58,7 +58,7 @@ class EarlierTask:
 @dataclass(frozen=True, slots=True)
 class NetworkView:
     """The author's device, the other members, and the owner's defaults from config.toml or the
-    environment.
+    environment. `is_mine` is true if one person owns all devices.
     """
 
     id: str
@@ -67,6 +67,7 @@ class NetworkView:
     earlier_tasks: tuple[EarlierTask, ...] = ()
     default_privacy: str | None = None
     default_updates: str | None = None
+    is_mine: bool = False
 
     @classmethod
     def from_status(
@@ -76,6 +77,7 @@ class NetworkView:
         *,
         default_privacy: str | None = None,
         default_updates: str | None = None,
+        is_mine: bool = False,
     ) -> NetworkView:
         """Build the view from the daemon's responses to `GET /status` and `GET /tasks`."""
         columns = {}
@@ -100,4 +102,5 @@ class NetworkView:
             earlier_tasks,
             default_privacy,
             default_updates,
+            is_mine,
         )

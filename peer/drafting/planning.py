@@ -15,6 +15,7 @@ from protocol.cards.task_record import DEFAULT_COLLUDERS, MAX_EXPECTED, PER_SITE
 from protocol.cards.task_requirements import (
     ADAPTIVE_CLIPPING,
     AUTO_BINS,
+    AUTO_TUNE,
     DERIVED_COLUMNS,
     DIFFERENTIAL_PRIVACY,
     LEDGER,
@@ -93,6 +94,8 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
             f"These devices need Chinwag {request.min_version} or newer to take part: {_join(outdated)}."
         )
 
+    request, tuning_warnings = _choose_tuning(request, options, members)
+    warnings += tuning_warnings
     propose = options.propose
     if propose is None and request.extra_targets:
         propose = False
@@ -354,6 +357,33 @@ def _choose_clipping(request: NewTask, members: Sequence[Member]) -> tuple[NewTa
         return replace(request, has_adaptive_clipping=True), []
     return request, [
         f"This task will underestimate rare risks and long tails, because Chinwag is too old on {_join(lacking)}."
+    ]
+
+
+def _choose_tuning(
+    request: NewTask, options: TaskOptions, members: Sequence[Member]
+) -> tuple[NewTask, list[str]]:
+    """Tune a neural network automatically if the author asks for it, or reviews the task and has
+    left its penalty alone. Beside a member that is too old, keep the fixed settings, and warn.
+    """
+    kind = KINDS[request.model]
+    settings = request.settings or NewSettings()
+    is_wanted = settings.auto_tune
+    if is_wanted is None:
+        has_defaults = request.alpha in (None, kind.alpha) and request.epsilon is None
+        is_wanted = options.is_interactive and has_defaults and "auto_tune" in kind.settings
+    warnings = warn_of_fixed_settings(members) if is_wanted else []
+    settings = replace(settings, auto_tune=True if is_wanted and not warnings else None)
+    return replace(request, settings=None if settings == NewSettings() else settings), warnings
+
+
+def warn_of_fixed_settings(members: Sequence[Member]) -> list[str]:
+    """Return a warning if a member is too old for automatic tuning."""
+    lacking = [member for member in members if not member.supports(AUTO_TUNE)]
+    if not lacking:
+        return []
+    return [
+        f"The neural network uses fixed settings, which learn less than automatic tuning, because Chinwag is too old on {_join(lacking)}."
     ]
 
 

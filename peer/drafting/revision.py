@@ -11,7 +11,7 @@ import msgspec
 from protocol.cards.open_revisions import find_gossip_obstacle, make_open
 from protocol.cards.task_drafts import replace_task
 from protocol.cards.task_revisions import extend_task, list_categories, list_extra_classes
-from protocol.cards.tasks import Task
+from protocol.cards.tasks import Settings, Task
 from protocol.model_registry import KINDS
 from protocol.stored_statistics import may_store_statistics
 from protocol.wire import OutOfBounds
@@ -26,7 +26,8 @@ class Revision(RequestModel, frozen=True):
     nothing is published.
 
     `drop` names input columns to remove. `classes` and `categories` are added to the existing ones.
-    `privacy` continues a secure task by gossip.
+    `privacy` continues a secure task by gossip. `auto_tune` switches the automatic tuning of a
+    neural network on or off.
     """
 
     about: str | None = None
@@ -42,6 +43,7 @@ class Revision(RequestModel, frozen=True):
     is_validated: bool | None = None
     is_preview: bool = False
     privacy: Literal["open"] | None = None
+    auto_tune: bool | None = None
 
     def apply(
         self,
@@ -75,6 +77,10 @@ class Revision(RequestModel, frozen=True):
                 self.model, task.protocol, has_submodels=task.has_submodels
             ):
                 changes["stores_statistics"] = None
+        if self.auto_tune is not None:
+            settings = changes.get("settings", task.settings) or Settings()
+            settings = replace(settings, auto_tune=self.auto_tune or None)
+            changes["settings"] = None if settings == Settings() else settings
         if self.updates is not None and task.has_private_sums and not task.uses_ledger:
             # The task leaves the format of version 0.2.0, so it no longer needs ranges or a row
             # limit.
@@ -108,6 +114,7 @@ class Revision(RequestModel, frozen=True):
         options = replace(
             TaskOptions.from_task(task), **self._select("model", "updates", "min_rows", "privacy")
         )
+        options = replace(options, settings=self._select("auto_tune"))
         try:
             problems = apply_rules(options).warnings
         except DraftError as error:

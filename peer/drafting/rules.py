@@ -106,6 +106,9 @@ FEATURES: Final[Mapping[str, Feature]] = {
     "auto_bins": Feature(
         "automatic bins", "--bins auto", lambda options: options.settings.get("auto_bins")
     ),
+    "auto_tune": Feature(
+        "automatic tuning", "--auto-tune", lambda options: options.settings.get("auto_tune")
+    ),
     "reshape": Feature(
         "a reshaped table", "--pivot or --carry", lambda options: options.is_reshaped
     ),
@@ -199,6 +202,7 @@ CONFLICTS: Final = (
     Conflict("robust", "targets", "submodels are not trained by exchanging weights"),
     Conflict("robust", "optional_columns", "submodels are not trained by exchanging weights"),
     Conflict("epsilon", "auto_bins", "private trees have random splits and no bins"),
+    Conflict("epsilon", "auto_tune", "the budget determines the length of training"),
     Conflict(
         "evaluate", "targets", "only the scores of the first target are shared", is_refused=False
     ),
@@ -254,6 +258,11 @@ REQUIREMENTS: Final = (
     ),
     Requirement(
         "auto_bins", lambda model: KINDS[model].is_boosted, "they apply only to boosted trees"
+    ),
+    Requirement(
+        "auto_tune",
+        lambda model: "auto_tune" in KINDS[model].settings,
+        "it applies only to mlp-classifier and mlp-regressor",
     ),
 )
 

@@ -97,6 +97,7 @@ class NewSettings(RequestModel, frozen=True):
     patience: int | None = None
     class_weight: str | None = None
     auto_bins: bool | None = None
+    auto_tune: bool | None = None
 
 
 class NewForecast(RequestModel, frozen=True):

@@ -121,8 +121,12 @@ class Model(ABC):
         imputation = self.plan_imputation()
         if imputation is not None:
             X = imputation.apply(X)
-        bounds = get_clipping_bounds(self.task)
+        bounds = self.compute_input_bounds()
         return X if bounds is None else np.clip(X, *bounds)
+
+    def compute_input_bounds(self) -> tuple[Floats, Floats] | None:
+        """Return the lower and upper bounds (d,) of the features, or None if there are none."""
+        return get_clipping_bounds(self.task)
 
     def compute_column_means(self) -> Floats:
         """Return the mean of each feature in the training rows."""

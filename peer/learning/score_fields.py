@@ -22,13 +22,17 @@ def compare_scores(metric: str, first: float, second: float) -> str:
 
 
 class TreeGain(msgspec.Struct, frozen=True):
-    """The test scores of the present model and of `auto`, with `n_rows` training rows."""
+    """The test scores of the present model and of `auto`, with `n_rows` training rows.
+
+    `favours_network` is true if the trees themselves clearly help a linear task that is no log.
+    """
 
     metric: str
     present: float
     auto: float
     is_clear: bool
     n_rows: int
+    favours_network: bool = False
 
     def describe(self) -> str:
         return compare_scores(self.metric, self.auto, self.present)

@@ -17,7 +17,7 @@ MAX_ROW_CHANGE: Final = 0.25
 
 
 def measure_tree_gain(present: Model, adapted: Model | None, train: Rows, test: Rows) -> TreeGain:
-    """Compare a model with its `adapted` version, which is None if there is nothing to adapt."""
+    """Compare a model with a more flexible one, `adapted`, which is None if there is none."""
     models = {"present": present, "adapted": adapted or present}
     comparison = Comparison(models, train, test, test.sequence)
     gain = _judge_gain(comparison, len(train))

@@ -231,6 +231,20 @@ def read_groups(table: Table, is_kept: NDArray[np.bool_], by: str, row_hashes: H
     return groups
 
 
+def find_time_axis(table: Table, target: str) -> str | None:
+    """Return the column by which the leading rows of a table are ordered in time, or None."""
+    reader = SplitColumnReader(table, table.names[:1], None, None)
+    n_rows = 0
+    for block in table.blocks():
+        reader.add(block)
+        n_rows += len(block.lines)
+        if n_rows >= SAMPLE_ROWS:
+            break
+    if not n_rows:
+        return None
+    return reader.finish(np.ones(n_rows, bool)).suggest_split(target).get("split_time")
+
+
 def find_subject_column(table: Table, target: str) -> str | None:
     """Return the first column other than `target` that identifies subjects with several rows."""
     samples: dict[int, list[str]] = {}

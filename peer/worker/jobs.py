@@ -80,12 +80,13 @@ from .extension_jobs import run_extension_job
 from .file_inspection import preview_rows, profile_file
 from .free_memory import release_free_memory
 from .last_reads import OpenedRows, get_last_reads
-from .linear_shortfall import suggest_model
+from .model_evidence import examine_file
 from .multi_model_status import evaluate_submodels, score_submodels
 from .prediction import RowPredictor
 from .remembered_headers import restore_header
 from .requests import (
     EarlierRead,
+    ExamineFile,
     JobOutput,
     ModelRenewed,
     OpenRows,
@@ -93,7 +94,6 @@ from .requests import (
     ProfileFile,
     ReadSettings,
     RenewModel,
-    SuggestModel,
 )
 from .served_answers import answer_query
 from .served_model import ServedModel, read_served_model, store_served_model
@@ -303,8 +303,8 @@ class JobRunner:
                 return {}, self._renew_model(task, job, arrays)
             case ProfileFile():
                 return {}, profile_file(job, self._home, self._on_progress)
-            case SuggestModel():
-                return {}, suggest_model(job.task, job.source, job.mapping)
+            case ExamineFile():
+                return {}, examine_file(job.task, job.source, job.mapping, with_gain=job.with_gain)
             case PreviewRows():
                 return {}, preview_rows(job, self._home, self._on_progress)
         assert self._home is not None, "this job needs a home folder"
@@ -532,9 +532,13 @@ def renew_model(
         shared = fit_shared_models(predictor, arrays)
         served = predictor.serve(shared, job.basis.serving)
         before = file.read_index()
-        if before is not None and before.basis.has_settings_of(job.basis):
-            gain = before.gain
-        gain = predictor.measure_gain(shared, job.basis.serving, gain)
+        known = before.gain if before and before.basis.has_settings_of(job.basis) else None
+        gain = predictor.measure_gain(shared, job.basis.serving, known)
+        if gain is not None and gain is not known and gain.favours_network:
+            is_log = examine_file(task, job.basis.rows.source, {}, with_gain=False).time_axis
+            gain = msgspec.structs.replace(
+                gain, favours_network=not is_log and not task.has_submodels
+            )
     index = ServedIndex(job.basis, served.first.variant, problem, gain)
     store_served_model(file, served, index)
     return served, index

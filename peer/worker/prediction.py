@@ -24,6 +24,7 @@ from ..core.model_jobs import (
     Serving,
     VariantsCompared,
 )
+from ..drafting.model_choice import find_neural_network
 from ..learning.adapted_models import AdaptedModel
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
@@ -129,11 +130,12 @@ class RowPredictor:
     def measure_gain(
         self, shared: Mapping[int, Model], serving: Serving, known: TreeGain | None
     ) -> TreeGain | None:
-        """Return what the first target would gain from the variant `auto`, if that applies.
+        """Return the first target's gain from the variant `auto`, if that applies.
 
         The owner of a task with noise expects a private model, which `auto` is not.
         """
-        is_offered = serving.use != "auto" and can_have_trees(self.task) and not self.task.epsilon
+        has_advice = serving.use != "auto" or find_neural_network(self.task) is not None
+        is_offered = has_advice and can_have_trees(self.task) and not self.task.epsilon
         if not is_offered or 0 not in self._servers or 0 not in shared:
             return None
         return self._servers[0].measure_gain(shared[0], serving.use, known)

@@ -151,19 +151,22 @@ class PreviewRows(Job[RowsPreviewed], frozen=True):
     mapping: Mapping[str, str]
 
 
-class ModelSuggested(JobResult, frozen=True):
-    """A model that suits a file better than a new task's, if there is one, and the evidence."""
+class FileExamined(JobResult, frozen=True):
+    """The column by which a file is a log, and the scores of a neural network and of the linear
+    model if the network is clearly better.
+    """
 
-    model: str | None = None
-    reason: str = ""
+    time_axis: str | None = None
+    gain: str | None = None
 
 
-class SuggestModel(Job[ModelSuggested], frozen=True):
-    """Check whether the linear model of a drafted task falls short on its author's file."""
+class ExamineFile(Job[FileExamined], frozen=True):
+    """Look for evidence on the model of a drafted task in its author's file."""
 
     task: Task
     source: str
     mapping: Mapping[str, str]
+    with_gain: bool
 
 
 class CategoriesProposed(JobResult, frozen=True):

@@ -9,11 +9,14 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
+import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
 from protocol.model_registry import KINDS
 
+from ..drafting.model_choice import find_neural_network
+from ..learning.adapted_models import AdaptedModel
 from ..learning.embeddings import find_embedding
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
@@ -84,21 +87,29 @@ class ModelServer:
 
     def measure_gain(self, shared: Model, use: str, known: TreeGain | None) -> TreeGain | None:
         """Compare the variant `use` with `auto` on samples of the rows, unless the `known` result
-        still holds. Return None without test rows.
+        still holds. If `auto` is in use, compare `best` with it. Return None without test rows.
         """
         train = self.split.train
         test = sample_rows(self.split.test)
         if not test:
             return None
-        present = self.select(shared, {"use": use})
+        present = self.select(shared, {"use": "best" if use == "auto" else use})
         if known is not None and is_gain_current(known, present, train, test):
             return known
-        if use != "best" and KINDS[shared.task.model].is_one_sum:
+        if use == "auto":
+            adapted = self.select(shared, {"use": use})
+        elif use != "best" and KINDS[shared.task.model].is_one_sum:
             adapted = ModelVariants(shared, sample_rows(train), self._fit_local).get("auto")
         else:
             # Choosing the base of an iterative model would train it five more times.
             adapted = adapt_model(shared, present, train) or present
-        return measure_tree_gain(present, adapted, train, test)
+        gain = measure_tree_gain(present, adapted, train, test)
+        if gain.is_clear and find_neural_network(shared.task) and isinstance(adapted, AdaptedModel):
+            # A network cannot pass on the part of the gain that comes from personalization.
+            trees = measure_tree_gain(adapted.adaptation.base, adapted, train, test)
+            has_trees = adapted.adaptation.local is not None
+            return msgspec.structs.replace(gain, favours_network=has_trees and trees.is_clear)
+        return gain
 
     def assess(self, shared: Model, *, is_settled: bool) -> Assessment | None:
         """Score the federated model against the local model and a constant baseline, or return None

@@ -7,7 +7,7 @@ time or minimum number of peers. `draft_task` fills those fields with defaults.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Any
 
 from ..model_registry import KINDS
@@ -16,6 +16,7 @@ from .task_requirements import (
     ABILITIES,
     ADAPTIVE_CLIPPING,
     AUTO_BINS,
+    AUTO_TUNE,
     DEFINITIONS,
     DERIVED_COLUMNS,
     DIFFERENTIAL_PRIVACY,
@@ -44,9 +45,8 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
     )
     has_extensible_targets = fields.get("extra_targets") and fields.get("is_extensible")
     settings = fields.get("settings") or {}
-    has_auto_bins = (
-        settings.get("auto_bins") if isinstance(settings, Mapping) else settings.auto_bins
-    )
+    if not isinstance(settings, Mapping):
+        settings = asdict(settings)
     is_required = {
         DERIVED_COLUMNS: any(column.source is not None for column in fields["columns"]),
         LEDGER: fields.get("updates") is not None,
@@ -56,7 +56,8 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
         SUBMODELS: has_submodels,
         SUBMODEL_OPTIONS: has_submodels and (fields.get("is_evaluated") or has_extensible_targets),
         ABSENT_DEVICES: fields.get("wait_for_absent") is not None,
-        AUTO_BINS: has_auto_bins,
+        AUTO_BINS: settings.get("auto_bins"),
+        AUTO_TUNE: settings.get("auto_tune"),
         DEFINITIONS: fields.get("definitions") is not None,
         SITE_VALIDATION: fields.get("is_validated"),
         FORECASTS: fields.get("forecast") is not None,

@@ -130,6 +130,7 @@ class Settings(Structure):
     `size` is the number of components, clusters or random features. `gamma` is the coefficient of
     the RBF kernel exp(-gamma |x - y|²) on scaled columns. `hidden` lists the hidden layer sizes,
     `strategy` selects the imputation method, and `seed` is the random seed shared by all peers.
+    `auto_tune` lets a neural network's penalty and training follow the pooled rows.
     `tree_settings.py` describes the settings of boosted trees.
     """
 
@@ -147,3 +148,4 @@ class Settings(Structure):
     patience: int | None = optional(UInt(0, 2**16))
     class_weight: str | None = optional(Choice(("balanced",)))
     auto_bins: bool | None = optional(Bool())
+    auto_tune: bool | None = optional(Bool())

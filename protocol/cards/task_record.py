@@ -229,6 +229,11 @@ class TaskRecord(Structure):
         return KINDS[self.model].is_stepwise
 
     @property
+    def is_auto_tuned(self) -> bool:
+        """True if the model is a neural network whose settings follow the pooled rows."""
+        return bool(self.setting("auto_tune", False))
+
+    @property
     def has_private_sums(self) -> bool:
         """True if the task uses secure aggregation."""
         return self.privacy == "sums"

@@ -26,6 +26,10 @@ AUTO_BINS: Final = "auto-bins"
 """The capability to choose the number of histogram bins during training."""
 
 
+AUTO_TUNE: Final = "auto-tune"
+"""The capability to train a neural network whose penalty follows the pooled rows (SPEC 7.5.12)."""
+
+
 SITE_VALIDATION: Final = "site-validation"
 """The capability to train a model without each site in turn, and to score it at that site."""
 
@@ -72,6 +76,7 @@ ABILITIES: Final[tuple[str, ...]] = (
     FORECASTS,
     DEFINITIONS,
     ADAPTIVE_CLIPPING,
+    AUTO_TUNE,
 )
 """Optional capabilities that a task can require.
 

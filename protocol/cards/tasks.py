@@ -38,6 +38,7 @@ from .task_fields import Thresholds as Thresholds
 from .task_record import DEFAULT_STRATEGY, UPDATE_POLICIES, TaskRecord
 from .task_requirements import (
     ADAPTIVE_CLIPPING,
+    AUTO_TUNE,
     DEFINITIONS,
     DERIVED_COLUMNS,
     DIFFERENTIAL_PRIVACY,
@@ -171,6 +172,8 @@ class Task(TaskRecord):
         check_site_validation(self)
         self._check_definitions()
         self._check_forecast()
+        if self.is_auto_tuned and (AUTO_TUNE not in (self.needs or ()) or self.epsilon is not None):
+            raise OutOfBounds(f"automatic tuning must require {AUTO_TUNE}, and rules out noise")
 
     def _check_definitions(self) -> None:
         """Raise OutOfBounds unless a task requires the capability exactly if it has definitions,

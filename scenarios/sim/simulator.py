@@ -279,7 +279,7 @@ class Simulation:
         """Return the test score of a host's model and the model as a flat vector. Both are None if
         it has no model.
         """
-        published = self._get_published_model(host)
+        published = self.get_published_model(host)
         if published is None:
             return None, None
         statistics, weights = published
@@ -291,7 +291,7 @@ class Simulation:
     def _score_alone(self, host: SimulatedHost) -> float | None:
         return host.trainer.score_local_baseline() if self.world.scores_alone else None
 
-    def _get_published_model(self, host: SimulatedHost) -> tuple[Arrays, Arrays] | None:
+    def get_published_model(self, host: SimulatedHost) -> tuple[Arrays, Arrays] | None:
         """Return the (statistics, weights) that a host predicts with, or None if it has no model.
         Closed-form models have empty weights.
         """

@@ -37,7 +37,7 @@ def evaluations(run: Simulation) -> list[Any]:
 
 def score_published_model(run: Simulation, host: SimulatedHost) -> float:
     """Return the test score of the host's published model."""
-    statistics, weights = run._get_published_model(host) or ({}, {})
+    statistics, weights = run.get_published_model(host) or ({}, {})
     return fit(run.task, statistics, weights or None).score(run.world.test) or 0.0
 
 

@@ -5,9 +5,10 @@ reads before publishing it.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -23,6 +24,7 @@ from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...core.tasks.summary import describe
 from ...drafting.builder import Draft, build_task
+from ...drafting.model_choice import draft_network
 from ...drafting.network_view import NetworkView
 from ...drafting.options import DraftError, TaskOptions, normalize_settings, parse_clusters
 from ...drafting.private_schema import UndeclaredValues
@@ -30,6 +32,7 @@ from ...drafting.rules import FLAGS, apply_rules
 from ...drafting.task_request import NewTarget, NewTask
 from ...home.config import Home, load_default_privacy
 from ...home.default_updates import load_default_updates
+from ...home.own_devices import owns_all_devices
 from ...local_api.api_client import Control, ControlError, Exit
 from ...tabular.new_task_request import propose_card, with_secure_aggregation
 from ...terminal.output import CommandOutput
@@ -38,6 +41,7 @@ from ..models.forecast_answer import format_kind_advice
 from ..root_command import is_given
 from .evaluation_options import get_evaluation_fields
 from .forecast_options import check_forecast_options, infer_forecast_schema
+from .model_question import ask_for_network
 from .schema import (
     TableSchema,
     add_saved_choices,
@@ -48,7 +52,7 @@ from .schema import (
     parse_ranges,
     split_values,
 )
-from .tree_options import check_own_tree_limits, offer_better_model
+from .tree_options import check_own_tree_limits
 
 if TYPE_CHECKING:
     from ...web.responses import Task as TaskSummary
@@ -119,21 +123,30 @@ def draft_card(
         schema["forecast"] = asdict(forecast)
     if table.definitions is not None:
         schema["definitions"] = asdict(table.definitions)
+    build = _prepare_builder(schema, table, network)
     try:
-        draft = _build(out, schema, table, options, network)
+        with _convert_draft_errors(out):
+            proposed = msgspec.convert(schema, NewTask)
+            draft = build(proposed, options)
     except ControlError:
         if len(table.fields.target.classes) == 1:
             # Its error says how to add a second class.
             infer_schema(out, source, chosen, min_classes=2)
         raise
-    better = offer_better_model(out, draft.task, options, source, table.mapping)
-    if better is not None:
-        return draft_card(out, control, name, source, replace(chosen, model=better))
+    if options.is_interactive and options.model is None:
+        neural = draft_network(draft.task, proposed, options, network, build)
+        if neural is not None and ask_for_network(
+            out, draft.task, neural.draft.task, source, table.mapping, is_mine=network.is_mine
+        ):
+            proposed = neural.schema
+            options = neural.options
+            draft = neural.draft
     if options.is_interactive and _ask_to_wait(out, draft.task, options, network):
         options = replace(
             options, expected=tuple(member.id for member in network.members if member.is_current)
         )
-        draft = _build(out, schema, table, options, network)
+        with _convert_draft_errors(out):
+            draft = build(proposed, options)
 
     check_own_tree_limits(out, draft.task)
     request = draft.request.to_json()
@@ -160,27 +173,15 @@ def draft_card(
     )
 
 
-def _build(
-    out: CommandOutput,
-    schema: dict[str, Any],
-    table: TableSchema,
-    options: TaskOptions,
-    network: NetworkView,
-) -> Draft:
+def _prepare_builder(
+    schema: dict[str, Any], table: TableSchema, network: NetworkView
+) -> Callable[[NewTask, TaskOptions], Draft]:
     bounds = None
     if KINDS[schema["model"]].is_summed and not all(
         member.is_current for member in network.members
     ):
         bounds = with_secure_aggregation(schema | {"thresholds": {}}, table.profile, {})
-    with _convert_draft_errors(out):
-        return build_task(
-            msgspec.convert(schema, NewTask),
-            options,
-            network,
-            int(time.time()),
-            bounds=bounds,
-            names=FLAGS,
-        )
+    return partial(build_task, network=network, now=int(time.time()), bounds=bounds, names=FLAGS)
 
 
 @contextmanager
@@ -299,6 +300,7 @@ def _fetch_network(out: CommandOutput, control: Control) -> NetworkView:
         cards,
         default_privacy=load_default_privacy(home),
         default_updates=load_default_updates(home),
+        is_mine=owns_all_devices(home),
     )
 
 

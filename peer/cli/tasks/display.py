@@ -170,9 +170,11 @@ def _describe_model(task: Task) -> str:
         clauses = [f"{task.target}: {kind}, by {get_model_title(model)}"]
     else:
         clauses = [get_model_title(model)]
-    if (word := get_alpha_label(task.model, task.target)) is not None:
+    settings = dict(unwrap_response(task.settings)) if task.settings else {}
+    if settings.pop("auto_tune", False):
+        clauses.append(f"tuned automatically from alpha {task.alpha:g}")
+    elif (word := get_alpha_label(task.model, task.target)) is not None:
         clauses.append(f"{word} {task.alpha:g}")
-    settings = unwrap_response(task.settings) if task.settings else {}
     clauses += [f"{name} {_format_setting(value)}" for name, value in settings.items()]
     return ", ".join(clauses)
 

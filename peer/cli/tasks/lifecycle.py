@@ -19,7 +19,7 @@ from ..datasets.options import ColumnValueParam, accept_task
 from ..membership.commands import unneeded_yes_option
 from ..root_command import Command, yes_option
 from .display import format_task_card, require_consent
-from .options import updates_option
+from .options import auto_tune_option, updates_option
 from .parameter_types import EndDateParam, ModelParam
 from .resolve import resolve_activity
 
@@ -134,6 +134,7 @@ def take_over(names: tuple[str, ...]) -> None:
 @click.option(
     "--model", type=ModelParam(), metavar="MODEL", help="Another model, with its default settings."
 )
+@auto_tune_option
 @click.option("--about", help="Purpose of the task.")
 @click.option("--drop", metavar="COLUMN", multiple=True, help="Remove a column.")
 @click.option("--class", "classes", metavar="A,B,C", multiple=True, help="Add classes.")
@@ -170,6 +171,7 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
     are asked again. For changes that have no option here, such as new columns, close the task and
     create it again under the same name.
     """
+    from ...drafting.model_choice import NEURAL_NETWORKS
     from .schema import group_values, split_values
 
     out = get_output()
@@ -179,8 +181,13 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
         "classes": split_values(changes["classes"]),
         "categories": group_values(changes["categories"]),
     }
-    if changes["privacy"] is None:
-        del changes["privacy"]  # The daemon of an earlier release rejects the field.
+    is_new_network = changes["model"] in NEURAL_NETWORKS.values() and changes["model"] != card.model
+    has_defaults = changes["auto_tune"] is None and changes["alpha"] is None and not card.epsilon
+    if is_new_network and has_defaults and out.is_terminal and not is_sure:
+        changes["auto_tune"] = True
+    for field in ("privacy", "auto_tune"):
+        if changes[field] is None:
+            del changes[field]  # The daemon of an earlier release rejects the field.
     preview = routes.REVISE_TASK.call(control, card.id, body=changes | {"is_preview": True})
     consent = "The other owners must accept it again: " + shlex.join(
         ["chinwag", "task", "accept", card.name]

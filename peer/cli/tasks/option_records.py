@@ -84,6 +84,7 @@ class NewOptions(JoinOptions):
     gamma: float | None
     hidden: tuple[int, ...] | None
     strategy: str | None
+    auto_tune: bool | None
     solver: str | None
     seed: int | None
     encoding: str

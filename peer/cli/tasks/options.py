@@ -121,12 +121,18 @@ COLUMN_OPTIONS: Final = (
     ),
 )
 
+auto_tune_option = click.option(
+    "--auto-tune/--no-auto-tune",
+    default=None,
+    help="Let a neural network's penalty and training follow the pooled rows (default: only at a prompt).",
+)
+
 MODEL_OPTIONS: Final = (
     click.option(
         "--model",
         type=ModelParam(),
         metavar="MODEL",
-        help="One of the models listed below (default: lda or ridge).",
+        help="One of the models listed below (default: lda or ridge; a prompt also offers a neural network).",
     ),
     click.option(
         "--alpha",
@@ -146,6 +152,7 @@ MODEL_OPTIONS: Final = (
         type=click.FloatRange(0),
         help="RBF kernel coefficient of the rff models (default: 1/columns).",
     ),
+    auto_tune_option,
     click.option(
         "--hidden", type=HiddenLayersParam(), help="Sizes of the hidden layers, e.g. 64,32."
     ),

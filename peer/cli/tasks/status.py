@@ -76,6 +76,10 @@ def build_task_block(
             commands.insert(0, shlex.join(["chinwag", "approve", task.name]))
     if task.forecast_problem:
         details.append(f"{out.bad('warning')}: There is no forecast. {task.forecast_problem}")
+    if task.network_advice:
+        score_details.append(
+            f"{task.network_advice.text} The author runs: {task.network_advice.next}"
+        )
     details += [*score_details, *_list_notices(out, task), _describe_rows(task)]
     if task.unread:
         details.append(_describe_unread_rows(task.unread))

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
-
-import click
 
 from protocol.model_registry import KINDS
 
@@ -15,8 +12,6 @@ from ...terminal.output import CommandOutput
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
-
-    from ...drafting.options import TaskOptions
 
 
 def check_own_tree_limits(out: CommandOutput, task: Task) -> None:
@@ -39,33 +34,6 @@ def check_own_tree_limits(out: CommandOutput, task: Task) -> None:
         raise ControlError(
             "These trees are finer than this device's own limits allow.", remedy, Exit.USAGE
         )
-
-
-def offer_better_model(
-    out: CommandOutput, task: Task, options: TaskOptions, source: str, mapping: Mapping[str, str]
-) -> str | None:
-    """Say so if the default model falls short on the author's file, and return the model that the
-    author chooses instead at the prompt.
-    """
-    from ...drafting.options import DraftError
-    from ...drafting.rules import FLAGS, apply_rules
-    from ...worker.linear_shortfall import suggest_model
-
-    if options.model is not None or out.is_json or out.settings.is_quiet:
-        return None
-    suggested = suggest_model(task, source, mapping)
-    if suggested.model is None:
-        return None
-    try:
-        apply_rules(replace(options, model=suggested.model), FLAGS)
-    except DraftError:
-        return None  # The author's other options rule that model out.
-    out.print_info(suggested.reason)
-    if not options.is_interactive:
-        out.print_info(f"To use that model, create a task with --model {suggested.model}.")
-    elif click.confirm(f"Use {suggested.model} instead of {task.model}?", default=False, err=True):
-        return suggested.model
-    return None
 
 
 def recommend_trees(models: Iterable[str]) -> list[str]:

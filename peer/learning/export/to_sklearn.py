@@ -22,7 +22,7 @@ from protocol.cards.tasks import Column
 from ..errors import DataError
 from ..fitted_models import Model
 from ..models import kind_of
-from ..stats.sufficient_statistics import Floats, get_clipping_bounds
+from ..stats.sufficient_statistics import Floats
 from .category_values import Spellings, Value, list_category_values
 
 UNLISTED_CATEGORY: Final = "a text that is not on the card"
@@ -64,7 +64,7 @@ def _build_clipper(model: Model) -> Any:
     """
     from sklearn.preprocessing import MinMaxScaler
 
-    if (bounds := get_clipping_bounds(model.task)) is None:
+    if (bounds := model.compute_input_bounds()) is None:
         return None
     clipper = MinMaxScaler(bounds, clip=True)
     clipper.scale_ = np.ones(len(model.fill))

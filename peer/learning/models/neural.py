@@ -2,11 +2,15 @@
 
 A fitted model standardizes its inputs and applies the trained weights. The target scaling is folded
 into the output layer.
+
+A ReLU network extrapolates without limit, so one wild value can give an absurd prediction. With
+`auto_tune`, inputs are clipped at √n standard deviations from the mean of the n pooled rows. No
+training row lies further out (Samuelson's inequality), so training needs no such step.
 """
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,12 +20,16 @@ from protocol.light_dataclasses import dataclass
 from protocol.tensors import Arrays
 
 from ..fitted_models import Classifier, Model, classes_about
+from ..learners.auto_tuning import MIN_ROWS, count_rows
 from ..learners.layers import Learner, layer_names
 from ..learners.losses import HalfSquares, LogLoss, original_target_scale
-from ..stats.pooled_moments import compute_scaling, counts_of
-from ..stats.sufficient_statistics import Floats
+from ..stats.pooled_moments import ROW_NORM, compute_scaling, counts_of
+from ..stats.sufficient_statistics import Floats, get_clipping_bounds
 from .class_moments import copy_classes
 from .linear import GradientTrained, require_weights
+
+MAX_DEVIATIONS: Final = "max_deviations"
+"""The entry of `Model.about` with the standard deviations at which inputs are clipped."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -56,6 +64,9 @@ class NeuralClassifier(HiddenLayers, Classifier):
 
     form: ClassVar = "Network"
 
+    def compute_input_bounds(self) -> tuple[Floats, Floats] | None:
+        return _compute_input_bounds(self)
+
     def decision(self, X: Floats) -> Floats:
         return np.where(self.is_known, self.forward(self.filled(X) - self.fill), -np.inf)
 
@@ -65,6 +76,9 @@ class NeuralRegression(HiddenLayers, Model):
     """A fitted MLP regressor with ReLU activations."""
 
     form: ClassVar = "NetworkRegression"
+
+    def compute_input_bounds(self) -> tuple[Floats, Floats] | None:
+        return _compute_input_bounds(self)
 
     def predict(self, X: Floats) -> NDArray[Any]:
         return self.forward(self.filled(X) - self.fill)[:, 0]
@@ -83,6 +97,7 @@ class MlpClassifier(GradientTrained):
         weights = require_weights(task, weights)
         scale = compute_scaling(task, statistics)
         is_known = counts_of(statistics) > 0.0
+        about = about | _describe_clipping(task, statistics)
         about = classes_about(
             task, is_known, about, f"argmax over classes of {_format_formula(weights)}"
         )
@@ -119,6 +134,7 @@ class MlpRegressor(GradientTrained):
         coef, intercept = layer_names(len(weights) // 2)[-1]
         weights[coef] = weights[coef] * deviation
         weights[intercept] = weights[intercept] * deviation + mean
+        about = about | _describe_clipping(task, statistics)
         about = {**about, "predicts": f"gaps filled with fill, {_format_formula(weights)}"}
         return NeuralRegression(task, scale.mean, about, scale.factor, *_arrays(weights))
 
@@ -128,6 +144,26 @@ class MlpRegressor(GradientTrained):
         estimator = MLPRegressor()
         estimator.out_activation_ = "identity"
         return _build_pipeline(model, estimator, *_list_layers(model))
+
+
+def _describe_clipping(task: Task, statistics: Arrays) -> dict[str, float]:
+    if not task.is_auto_tuned:
+        return {}
+    return {MAX_DEVIATIONS: max(count_rows(statistics), MIN_ROWS) ** 0.5}
+
+
+def _compute_input_bounds(
+    model: NeuralClassifier | NeuralRegression,
+) -> tuple[Floats, Floats] | None:
+    declared = get_clipping_bounds(model.task)
+    if MAX_DEVIATIONS not in model.about:
+        return declared
+    is_used = model.factor > 0.0
+    limit = model.about[MAX_DEVIATIONS] * ROW_NORM / max(int(is_used.sum()), 1) ** 0.5
+    # A constant column stays as it is, because local trees may use it.
+    reach = np.divide(limit, model.factor, out=np.full(len(is_used), np.inf), where=is_used)
+    low, high = declared or (-np.inf, np.inf)
+    return np.maximum(model.fill - reach, low), np.minimum(model.fill + reach, high)
 
 
 def _format_formula(weights: Arrays) -> str:

@@ -26,6 +26,7 @@ from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
+from ..learners import auto_tuning
 from ..learners.layers import flatten_weights, layer_names, standardize, unflatten_weights
 from ..models import learner_of
 from ..stats.pooled_moments import Scaling, compute_scaling, counts_of, mean_row_count
@@ -72,8 +73,8 @@ FIRST_STEP_NORM: Final = 1.0
 """Maximum norm of a step before any curvature pair is available."""
 
 ROWS_PER_ROUND: Final = 40
-"""Networks stop early to avoid overfitting. They get one round per this many rows, within the two
-bounds below.
+"""Networks with a fixed penalty stop early to avoid overfitting. They get one round per this many
+rows, within the two bounds below.
 """
 
 MIN_MLP_ROUNDS: Final = 20
@@ -167,9 +168,9 @@ class FederatedLBFGS:
 
     def __init__(self, task: Task, start: Arrays) -> None:
         self._task, self._shapes = task, learner_of(task).shapes(task)
-        self._penalty = flatten_weights(
+        self._is_penalized = flatten_weights(
             {
-                name: np.full(shape, task.alpha * name.startswith("coef"))
+                name: np.full(shape, float(name.startswith("coef")))
                 for name, shape in self._shapes.items()
             }
         )
@@ -208,12 +209,13 @@ class FederatedLBFGS:
         has_lost_rows = rows < self._rows
         self._rows = rows
         point = self._weights + self._step
+        penalty = self._is_penalized * auto_tuning.compute_penalty(self._task, rows)
         gradient = (
             flatten_weights({name: aggregate[f"slope/{name}"] for name in self._shapes})
             / self._rows
-            + self._penalty * point
+            + penalty * point
         )
-        loss = float(aggregate["loss"]) / self._rows + _dot(self._penalty * point, point) / 2.0
+        loss = float(aggregate["loss"]) / self._rows + _dot(penalty * point, point) / 2.0
         before, after = _dot(self._gradient, self._step), _dot(gradient, self._step)
         if has_lost_rows:
             self._weights = point
@@ -241,6 +243,8 @@ class FederatedLBFGS:
         """
         if not learner_of(self._task).has_hidden:
             return MAX_ROUNDS
+        if self._task.is_auto_tuned:
+            return auto_tuning.ROUNDS
         return max(MIN_MLP_ROUNDS, min(int(self._rows / ROWS_PER_ROUND), MAX_MLP_ROUNDS))
 
     def _compute_step(self) -> Floats:

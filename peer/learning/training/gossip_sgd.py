@@ -25,6 +25,7 @@ A layer's rate falls with its fan-in, because with a single rate the first layer
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -34,6 +35,7 @@ from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
+from ..learners.auto_tuning import compute_penalty, count_rows
 from ..learners.layers import standardize
 from ..models import LEARNERS, learner_of
 from ..stats.pooled_moments import ROW_NORM, compute_scaling
@@ -114,6 +116,9 @@ def train(
 
     `steps` defaults to the learner's number of steps. `rate_factor` multiplies the learning rates.
     """
+    if task.is_auto_tuned:
+        # The peers of a run share these statistics, and therefore the penalty.
+        task = replace(task, alpha=compute_penalty(task, count_rows(statistics)))
     learner = learner_of(task)
     steps = steps or learner.steps
     indices = sample_batches(rows, steps, seed)

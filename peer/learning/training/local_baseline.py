@@ -2,7 +2,7 @@
 
 Linear models use L-BFGS (Nocedal 1980) on the objective of `gossip_sgd.py`, so the baseline and the
 federated model differ only in their data. Networks would overfit that way (test r2 on diabetes:
--0.00, against 0.4 with SGD), so they use SGD here too.
+-0.00, against 0.4 with SGD), so they use SGD here too, unless their penalty follows the rows.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from protocol.tensors import Arrays
 from ..encoded_dataset import Rows
 from ..learners.layers import flatten_weights, standardize, unflatten_weights
 from ..models import learner_of
+from ..secagg.lbfgs import FederatedLBFGS, initial_iterate, prepare_objective
 from ..stats.pooled_moments import compute_scaling
 from ..stats.sufficient_statistics import Floats
 from . import gossip_sgd
@@ -54,9 +55,10 @@ network. A job may take ten minutes.
 def fit_local_baseline(task: Task, rows: Rows, statistics: Arrays) -> dict[str, Floats]:
     """Train a baseline model on the local rows only, and return its weights.
 
-    Linear models use L-BFGS, and neural networks use SGD. Features are standardized with
-    `statistics`, the sums over the same rows.
+    Features are standardized with `statistics`, the sums over the same rows.
     """
+    if task.is_auto_tuned:
+        return _fit_as_under_secure_aggregation(task, rows, statistics)
     learner = learner_of(task)
     if learner.has_hidden:
         return _fit_by_sgd(task, rows, statistics)
@@ -91,6 +93,16 @@ def fit_local_baseline(task: Task, rows: Rows, statistics: Arrays) -> dict[str, 
             pairs.append((displacement, gradient_change))
         w, value, gradient = w + displacement, new, new_gradient
     return unflatten_weights(w, shapes)
+
+
+def _fit_as_under_secure_aggregation(
+    task: Task, rows: Rows, statistics: Arrays
+) -> dict[str, Floats]:
+    optimizer = FederatedLBFGS(task, initial_iterate(task, statistics))
+    evaluate = prepare_objective(task, rows, statistics)
+    while optimizer.update(evaluate(optimizer.point)):
+        pass
+    return optimizer.best
 
 
 def _fit_by_sgd(task: Task, rows: Rows, statistics: Arrays) -> dict[str, Floats]:

@@ -108,6 +108,18 @@ class AutoGain(ResponseModel, frozen=True):
     next: str
 
 
+class NetworkAdvice(ResponseModel, frozen=True):
+    """The advice to replace a linear model by a neural network, because local trees clearly help.
+
+    `next` is the author's command, which revises the task with this `model` and `privacy`.
+    """
+
+    text: str
+    next: str
+    model: str
+    privacy: str | None
+
+
 class Serving(ResponseModel, frozen=True):
     """The model variant, class weighting and decision threshold with which this device makes
     predictions for a task.
@@ -361,6 +373,7 @@ class TaskStatus(ResponseModel, frozen=True):
     cluster: str | UnsetType = UNSET
     suspect_cells: list[SuspectCell] | UnsetType = UNSET
     auto_gain: AutoGain | UnsetType = UNSET
+    network_advice: NetworkAdvice | UnsetType = UNSET
     is_worse_than_local: bool | UnsetType = UNSET
     other_waits: list[OtherWait] | UnsetType = UNSET
     forecast: ForecastSummary | UnsetType | None = UNSET

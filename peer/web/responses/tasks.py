@@ -77,6 +77,7 @@ class Settings(ResponseModel, frozen=True):
     column_fraction: float | UnsetType = UNSET
     patience: int | UnsetType = UNSET
     class_weight: str | UnsetType = UNSET
+    auto_tune: bool | UnsetType = UNSET
 
 
 class PlainGrant(ResponseModel, frozen=True, kw_only=True):

@@ -26,6 +26,7 @@ from ...core.tasks.lifecycle import TaskLifecycle
 from ...core.tasks.status_fields import TaskStatus
 from ...core.tasks.summary import check_size, describe
 from ...drafting.network_view import Member
+from ...drafting.planning import warn_of_fixed_settings
 from ...drafting.revision import Revision, warn_of_older_members
 from ...local_api.api_client import ControlError, Exit, check_task_supported
 from ...status.waits import WaitCause
@@ -233,6 +234,9 @@ class LifecycleEndpoints:
         stores_statistics = len(members) < MAX_CONTRIBUTORS and all(
             member.supports(STORED_STATISTICS) for member in members
         )
+        tuning_warnings = warn_of_fixed_settings(members) if params.auto_tune else []
+        if tuning_warnings:
+            params = msgspec.structs.replace(params, auto_tune=False)
         try:
             revised = params.apply(
                 task, participants, int(now), stores_statistics=stores_statistics
@@ -257,7 +261,7 @@ class LifecycleEndpoints:
                     Exit.FAILED,
                 )
             await send_notice(self._daemon, "close", task_id, successor=revision)
-        warnings = warn_of_older_members(self._daemon.status(), summary)
+        warnings = tuning_warnings + warn_of_older_members(self._daemon.status(), summary)
         if task.hides_device_totals and not revised.has_private_sums:
             warnings.append(DEPARTED_EXPOSURE)
         keeps_consent = is_covered_by_consent(task, revised)

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import msgspec
@@ -21,16 +22,18 @@ from ...consent.short_forms import ShortForm, build_task_form
 from ...consent.task_disclosures import derive_task_record
 from ...core.tasks.consent_text import describe_removal, list_published
 from ...drafting.builder import Draft, build_task
+from ...drafting.model_choice import ModelQuestion, build_question, draft_network
 from ...drafting.network_view import NetworkView
 from ...drafting.options import DraftError, TaskOptions, UpdatePolicy, parse_clusters
 from ...drafting.task_request import NewTarget, NewTask
 from ...home.config import ConfigError, TaskTable, load_default_privacy
 from ...home.default_updates import load_default_updates
+from ...home.own_devices import owns_all_devices
 from ...learning.multi_model_tasks.consent_text import describe_structure
 from ...learning.trees.privacy_limits import TREE_ADVICE, suggest_tree_model
 from ...local_api.api_client import ControlError, Exit
 from ...text.user_messages import get_error_message
-from ...worker.requests import ModelSuggested, SuggestModel
+from ...worker.requests import ExamineFile, FileExamined
 from ..noise_forecast import NoiseForecast, forecast_noise
 from ..requests import RequestModel
 from ..responses import Member, ResponseModel
@@ -59,7 +62,8 @@ class PlanRequest(RequestModel, frozen=True):
     `expected` holds the ids of the members to wait for. `clusters` takes the values of --clusters,
     and `extra_targets` names further columns of the default data file to predict. `noise` turns on
     differential privacy. `is_interactive` applies the defaults for an author who reviews the
-    result, such as automatic bins, and bases the recommendation on the default data file.
+    result, such as automatic bins. `shared_model` keeps the card's linear model, replaces it by a
+    neural network, or takes the answer that is preselected for the default data file.
     """
 
     card: NewTask
@@ -73,6 +77,7 @@ class PlanRequest(RequestModel, frozen=True):
     noise: NoiseRequest | None = None
     wait_for_absent: int | None = None
     is_interactive: bool = False
+    shared_model: Literal["linear", "network", "preselected"] | None = None
 
 
 class DefinitionsRequest(RequestModel, frozen=True):
@@ -98,7 +103,8 @@ class Plan(ResponseModel, frozen=True):
 
     `published` lists what the definition reveals, `disclosure` what participants reveal, and
     `removal` when a departed device's rows leave the model. If the task defaulted to no secure
-    aggregation, `open_reason` says why.
+    aggregation, `open_reason` says why. `question` is the choice that `shared_model` answers, if
+    the request has that field and the task has that choice.
     """
 
     card: dict[str, Any]
@@ -111,35 +117,35 @@ class Plan(ResponseModel, frozen=True):
     members: list[Member]
     update_policies: dict[str, str]
     recommendation: Recommendation | None
+    question: ModelQuestion | None
     forecast: NoiseForecast | None
 
 
-class _Recommender:
-    """Checks drafts on the default data file. The page sends one after each change of its form, so
-    the last result is kept.
+class _Examiner:
+    """Examines the default data file for drafts. The page sends one after each change of its form,
+    so the last result is kept.
     """
 
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
         self._basis: object = None
-        self._suggested = ModelSuggested()
+        self._evidence = FileExamined()
 
-    async def find(self, task: Task) -> Recommendation | None:
+    async def examine(self, task: Task, *, with_gain: bool) -> FileExamined:
         profile = (await self._daemon.data_file.get_profile())["data"]
         source = self._daemon.sources.load_defaults().source
-        if profile is None or source is None or task.epsilon is not None or task.has_submodels:
-            return None
-        basis = (profile, task.model, task.columns, task.target, task.definitions, task.uses_ledger)
+        if profile is None or source is None:
+            return FileExamined()
+        basis = (profile, task.columns, task.target, task.definitions, with_gain)
         if basis != self._basis:
-            job = SuggestModel(task, source, profile["said"]["map"])
-            self._suggested = await self._daemon.read_file(job)
+            job = ExamineFile(task, source, profile["said"]["map"], with_gain)
+            self._evidence = await self._daemon.read_file(job)
             self._basis = basis
-        model = self._suggested.model
-        return None if model is None else Recommendation(model, self._suggested.reason)
+        return self._evidence
 
 
 def routes(daemon: Daemon) -> list[Route]:
-    recommender = _Recommender(daemon)
+    examiner = _Examiner(daemon)
 
     async def plan(request: Request, params: PlanRequest) -> Plan:
         """Choose the privacy mode and start condition of a proposed task, and preview it. Nothing
@@ -147,7 +153,7 @@ def routes(daemon: Daemon) -> list[Route]:
         """
         status = daemon.status()
         try:
-            draft = await _build_draft(daemon, params, status)
+            draft, question = await _build_draft(daemon, params, status, examiner)
         except DraftError as error:
             raise ControlError(get_error_message(error), None, Exit.SCHEMA) from None
         except ConfigError as error:
@@ -157,8 +163,6 @@ def routes(daemon: Daemon) -> list[Route]:
         enforce_tree_limits(daemon, task)
         trees = suggest_tree_model(card)
         recommendation = Recommendation(trees, f"{TREE_ADVICE}.") if trees else None
-        if params.is_interactive:
-            recommendation = await recommender.find(task)
         record = derive_task_record(task)
         removal = describe_removal(task)
         return Plan(
@@ -172,6 +176,7 @@ def routes(daemon: Daemon) -> list[Route]:
             members=msgspec.convert(status["members"], list[Member]),
             update_policies=describe_update_policies(task.quorum),
             recommendation=recommendation,
+            question=question,
             forecast=await _forecast(daemon, task, is_interactive=params.is_interactive),
         )
 
@@ -191,9 +196,11 @@ def routes(daemon: Daemon) -> list[Route]:
     ]
 
 
-async def _build_draft(daemon: Daemon, params: PlanRequest, status: Mapping[str, Any]) -> Draft:
-    """Build a task from the options in the request and the defaults of this device. Raises
-    DraftError or ConfigError.
+async def _build_draft(
+    daemon: Daemon, params: PlanRequest, status: Mapping[str, Any], examiner: _Examiner
+) -> tuple[Draft, ModelQuestion | None]:
+    """Build a task from the options in the request and the defaults of this device, and return it
+    with the question about its model. Raises DraftError or ConfigError.
     """
     options = TaskOptions(
         is_interactive=params.is_interactive,
@@ -222,12 +229,29 @@ async def _build_draft(daemon: Daemon, params: PlanRequest, status: Mapping[str,
         daemon.tasks(),
         default_privacy=load_default_privacy(daemon.home),
         default_updates=load_default_updates(daemon.home),
+        is_mine=owns_all_devices(daemon.home),
     )
     bounds = None
     if not all(member.is_current for member in network.members):
         profile = await daemon.data_file.get_profile()
         bounds = (profile["data"] or {}).get("private")
-    return build_task(params.card, options, network, int(daemon.clock.now()), bounds=bounds)
+    build = partial(build_task, network=network, now=int(daemon.clock.now()), bounds=bounds)
+    linear = build(params.card, options)
+    neural = None
+    if params.shared_model is not None:
+        neural = draft_network(linear.task, params.card, options, network, build)
+    if neural is None:
+        if params.shared_model == "network":
+            raise DraftError(
+                "These options rule out the proposed neural network. Choose the linear model, or a model from the list."
+            )
+        return linear, None
+    evidence = await examiner.examine(linear.task, with_gain=not network.is_mine)
+    question = build_question(
+        neural.draft.task, is_mine=network.is_mine, time_axis=evidence.time_axis, gain=evidence.gain
+    )
+    answer = question.preselected if params.shared_model == "preselected" else params.shared_model
+    return neural.draft if answer == "network" else linear, question
 
 
 async def _describe_target(daemon: Daemon, name: str) -> NewTarget:

@@ -30,3 +30,5 @@ async function download(path, body, formatName) {
 	setTimeout(() => URL.revokeObjectURL(href), REVOKE_URL_MS);
 	return { ...result, file: formatName(result) };
 }
+
+export const isNetwork = (model) => ["mlp-classifier", "mlp-regressor"].includes(model);

@@ -5,6 +5,7 @@ import { accept, createTask, post } from "./api.js";
 import { createSelect, renderField, renderFold, VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
 import { getFamilies } from "./model-api.js";
+import { createModelQuestion } from "./model-question.js";
 import { refresh, state } from "./state.js";
 import { checkCluster, renderClusterChoice } from "./submodels.js";
 import { createModelSettings, createNoiseOptions, createRequirements, createSiteOptions } from "./task-options.js";
@@ -40,6 +41,7 @@ function createForm(profile, definitions, onCreated) {
 		slot = h("div"),
 		columns = createColumnChoice(profile),
 		model = createModelChoice(profile),
+		modelQuestion = createModelQuestion(),
 		local = createLocalChoices(profile, columns.exclude),
 		settings = createModelSettings(),
 		sites = createSiteOptions(profile),
@@ -50,10 +52,11 @@ function createForm(profile, definitions, onCreated) {
 			used = columns.read(model.select.value, options.extra_targets),
 			question = truncate(about.value.trim(), MAX_ABOUT),
 			card = model.apply({ ...profile.card, columns: used, name: truncate(name.value.trim(), MAX_NAME) || chooseName(profile.target), about: question });
+		if (!model.select.value) options.shared_model = modelQuestion.read();
 		return { ...options, noise: noise.read(used.map(getOrigin)), card: { ...card, ...settings.read(model.getFamily()), ...requirements.read() } };
 	}
 	const plan = createTaskPlan(readRequest, state.datasets.find((dataset) => dataset.is_default)?.name, (planned) => {
-		model.recommend(planned.recommendation);
+		modelQuestion.show(planned.question);
 		local.show(planned.card);
 	});
 	let isRetry = false;
@@ -73,7 +76,7 @@ function createForm(profile, definitions, onCreated) {
 		location.hash = "#/";
 	}
 	const definitionSlot = h("div");
-	const options = [model.elements, plan.controls, definitionSlot, ...[settings, sites, noise, requirements, local].map((part) => part.element)];
+	const options = [model.element, plan.controls, definitionSlot, ...[settings, sites, noise, requirements, local].map((part) => part.element)];
 	const inputs = h(
 		"div",
 		{ class: "stack" },
@@ -81,6 +84,7 @@ function createForm(profile, definitions, onCreated) {
 		renderField("Name", name),
 		renderField("Purpose, for the other owners (optional)", about),
 		columns.element,
+		modelQuestion.element,
 		renderFold("More options", ...options),
 		local.cluster,
 	);
@@ -151,17 +155,15 @@ export function chooseName(target, number = 1) {
 	return state.tasks.some((task) => task.name === name) ? chooseName(target, number + 1) : name;
 }
 
-/** Create the list of models that suit the table. `apply` returns a card for the chosen one, and `recommend` offers another. */
+/** Create the list of models that suit the table. `apply` returns a card for the chosen one. The first entry leaves the choice to the question. */
 function createModelChoice({ card, columns }) {
-	const select = createSelect("model", [[card.model, card.model]], card.model),
-		advice = h("div", { class: "advice", hidden: true }),
+	const select = createSelect("model", [["", "The proposed model"]]),
 		does = card.target.classes.length ? "classifies" : "estimates",
 		fits = (family) => columns.every((c) => !c.is_used || ((family.has_gaps || !c.missing) && (family.has_negatives || !(c.low < 0))));
 	let families = [];
 	const list = ({ models }) => {
 		families = models.filter((family) => family.does === does && fits(family));
-		select.replaceChildren(...families.map(({ name, title }) => h("option", { value: name }, capitalize(title))));
-		select.value = card.model;
+		select.append(...families.map(({ name, title }) => h("option", { value: name }, capitalize(title))));
 	};
 	getFamilies().then(list, () => {}); // Without the list, the proposed model is still available.
 	const getFamily = () => families.find(({ name }) => name === select.value);
@@ -171,18 +173,7 @@ function createModelChoice({ card, columns }) {
 		const allowed = proposal.columns.map((column) => ({ ...column, is_gappy: column.is_gappy && family.has_gaps }));
 		return { ...proposal, model: family.name, columns: allowed };
 	};
-	function recommend(recommendation) {
-		advice.hidden = !recommendation || select.value !== card.model;
-		if (advice.hidden || advice.firstChild?.textContent === recommendation.reason) return;
-		const onclick = () => {
-			select.value = recommendation.model;
-			select.focus();
-			select.dispatchEvent(new Event("change", { bubbles: true }));
-		};
-		const label = isBoosted(recommendation.model) ? "Use boosted trees" : "Use a neural network";
-		advice.replaceChildren(h("p", {}, recommendation.reason), h("button", { type: "button", class: "button plain", onclick }, label));
-	}
-	return { elements: [renderField("Model", select), advice], select, getFamily, apply, recommend };
+	return { element: renderField("Model", select), select, getFamily, apply };
 }
 
 /** Create the choice of test rows. A repeated identifier is preselected as the group. */

@@ -5,6 +5,7 @@ import { renderForecast } from "./budgets.js";
 import { renderField, renderFold, renderParagraphs, UPDATE_POLICIES, UPDATE_POLICY_LABEL } from "./controls.js";
 import { h } from "./dom.js";
 import { formatList } from "./format.js";
+import { isNetwork } from "./model-api.js";
 import { renderShortForm } from "./request-card.js";
 import { state } from "./state.js";
 import { capitalize } from "./task-summary.js";
@@ -28,7 +29,14 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 	let shown = null,
 		isConfirmed = false,
 		requests = 0;
-	const load = () => post("/tasks/plan", { ...getRequest(), is_interactive: true, ...(choices.privacy === "open" ? { privacy: "open" } : choices) });
+	async function load() {
+		const request = { ...getRequest(), is_interactive: true, ...(choices.privacy === "open" ? { privacy: "open" } : choices) },
+			plan = await post("/tasks/plan", request);
+		if (!plan.card.updates || choices.expected) return plan;
+		// Wait for sleeping devices too, unless the author unticks them. That default must not rule out gossip for the other model.
+		const waiting = await post("/tasks/plan", { ...request, expected: listCandidates(plan).map((member) => member.id) });
+		return { ...waiting, question: plan.question };
+	}
 	const choose = (change) => {
 		Object.assign(choices, change);
 		return update();
@@ -56,9 +64,7 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 			const plan = await load();
 			if (request !== requests) return;
 			errorBox.replaceChildren();
-			// Wait for sleeping devices too, unless the author unticks them.
-			if (plan.card.updates && !choices.expected) await choose({ expected: listCandidates(plan).map((member) => member.id) });
-			else show(plan);
+			show(plan);
 		} catch (error) {
 			if (request !== requests) return;
 			errorBox.replaceChildren(h("p", {}, error.message));
@@ -83,7 +89,7 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 /** Return true if the owner of all devices has already agreed to everything that the task discloses. */
 export function isAgreedAlready({ card }) {
 	const showsEachChange = card.updates === "immediate" || card.privacy === "open";
-	return state.ownDevices.is_agreed && Boolean(card.forecast) && showsEachChange;
+	return state.ownDevices.is_agreed && (Boolean(card.forecast) || (isNetwork(card.model) && card.privacy === "open")) && showsEachChange;
 }
 
 const needsConfirmation = (plan) => plan.card.privacy === "open" && !isAgreedAlready(plan);

@@ -5,7 +5,7 @@ import { accept, post } from "./api.js";
 import { createNumberFields, createSelect, readEndOfDay, renderField, renderFold, renderParagraphs, splitLines, UPDATE_POLICIES, UPDATE_POLICY_LABEL } from "./controls.js";
 import { h } from "./dom.js";
 import { formatTitle } from "./format.js";
-import { getFamilies } from "./model-api.js";
+import { getFamilies, isNetwork } from "./model-api.js";
 import { nameOwnColumns, renderShortForm } from "./request-card.js";
 import { findDatasetOf, findMappingOf, refresh, state } from "./state.js";
 import { capitalize } from "./task-summary.js";
@@ -35,14 +35,22 @@ export function revisionView(card) {
 }
 
 /** Show the revision with which a secure task goes on by gossip. */
-export function gossipView(card) {
-	const changes = { privacy: "open" },
-		review = h("div", { class: "stack" });
+export const gossipView = (card) => createReviewView(card, `Continue ${formatTitle(card.name)} by gossip`, { privacy: "open" });
+
+/** Show the revision that the status of a linear task advises, or the general form if there is no such advice. */
+export function networkView(card) {
+	const advice = state.status.tasks.find(({ id }) => id === card.id)?.network_advice;
+	if (!advice) return revisionView(card);
+	return createReviewView(card, `Share a neural network for ${formatTitle(card.name)}`, { model: advice.model, privacy: advice.privacy, auto_tune: true });
+}
+
+function createReviewView(card, title, changes) {
+	const review = h("div", { class: "stack" });
 	post(`/tasks/${card.id}/revise`, { ...changes, is_preview: true }).then(
 		(preview) => review.replaceChildren(...renderReview(card, changes, preview)),
 		(error) => review.replaceChildren(h("p", { class: "trouble" }, error.message)),
 	);
-	return { page: h("div", { class: "narrow question" }, h("h1", {}, `Continue ${formatTitle(card.name)} by gossip`), review), update() {} };
+	return { page: h("div", { class: "narrow question" }, h("h1", {}, title), review), update() {} };
 }
 
 /** Create the fields. `read` returns only the changed values, because even an unchanged `min_peers` would alter the start condition. */
@@ -61,6 +69,7 @@ function createFields(card) {
 		const values = { about: about.value.trim(), model: model.value, updates: updates.value || null, ...numbers.read() },
 			{ [card.target]: classes, ...categories } = Object.fromEntries(lists.map(([name, input]) => [name, splitLines(input.value)])),
 			changed = Object.fromEntries(Object.entries(values).filter(([name, value]) => value !== current[name]));
+		if (isNetwork(changed.model) && !("alpha" in changed) && !card.epsilon) changed.auto_tune = true;
 		return { ...changed, classes, categories, ends: readEndOfDay(ends.value), drop: boxes.filter((b) => !b.checked).map((b) => b.value) };
 	}
 	const elements = [

@@ -37,7 +37,7 @@ def test_a_class_that_joins_late_is_predicted_by_all(model: str) -> None:
     run = Simulation(world, 1)
     assert run.run().violations == ()
     for host in run.hosts:
-        used = run._get_published_model(host)
+        used = run.get_published_model(host)
         assert used is not None
         predictions = fit(run.task, *used).predict(world.test.X)
         assert (predictions[world.test.y == 2] == 2).mean() > 0.9, host.number
