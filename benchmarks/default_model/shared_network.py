@@ -1,4 +1,4 @@
-"""The automatically tuned neural network of a trial, trained by the product in each privacy mode."""
+"""A trial's automatically tuned neural network, trained by the product in each privacy mode."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from scenarios.sim.trainer import SimulatedTrainer
 from .joining_trials import JoiningTrial, train_securely
 
 GOSSIP_S: Final = 15.0
-"""Virtual seconds of gossip, in which a device makes about a third of its exchanges at full rate."""
+"""Virtual seconds of gossip, in which a device makes about a third of its 320 fast exchanges."""
 
 
 def train_by_secure_aggregation(trial: JoiningTrial) -> list[Model]:

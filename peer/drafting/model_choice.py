@@ -25,12 +25,20 @@ from .task_request import NewTask
 
 Answer = Literal["linear", "network"]
 
-NEURAL_NETWORKS: Final = {"lda": "mlp-classifier", "ridge": "mlp-regressor"}
-"""The default models, and the neural network that can take the place of each."""
+NEURAL_NETWORKS: Final = {
+    "lda": "mlp-classifier",
+    "ridge": "mlp-regressor",
+    "logistic": "mlp-classifier",
+    "linear-sgd": "mlp-regressor",
+}
+"""The default models of narrow and wide tables, and the neural network that can take the place of each."""
 
 QUESTION: Final = "Which model should the devices share?"
 
 LINEAR_PRICE: Final = "A linear model reveals least, and is updated while devices sleep."
+ITERATIVE_PRICE: Final = (
+    "A linear model reveals less, but with this many columns it too waits for absent devices."
+)
 SECURE_PRICE: Final = "A neural network learns more, but its totals can reveal rows, and an update waits for absent devices."
 GOSSIP_PRICE: Final = "A neural network learns more, and goes on by gossip while devices sleep, but its unmasked weights can reveal rows."
 
@@ -91,9 +99,9 @@ def draft_network(
 
 
 def build_question(
-    task: Task, *, is_mine: bool, time_axis: str | None, gain: str | None
+    linear: Task, neural: Task, *, is_mine: bool, time_axis: str | None, gain: str | None
 ) -> ModelQuestion:
-    """Word the question for the network `task`.
+    """Word the question about the tasks `linear` and `neural`.
 
     `time_axis` names the column by which the author's file is a log. `gain` has the scores of both
     models if the network is clearly better on that file.
@@ -109,5 +117,7 @@ def build_question(
     else:
         preselected = "linear"
         reason = "This file shows no clear gain from the network, but the rows of all devices may."
-    price = SECURE_PRICE if task.has_private_sums else GOSSIP_PRICE
-    return ModelQuestion(QUESTION, LINEAR_PRICE, price, preselected, reason)
+    is_waiting = linear.has_private_sums and KINDS[linear.model].is_trained
+    linear_price = ITERATIVE_PRICE if is_waiting else LINEAR_PRICE
+    network_price = SECURE_PRICE if neural.has_private_sums else GOSSIP_PRICE
+    return ModelQuestion(QUESTION, linear_price, network_price, preselected, reason)

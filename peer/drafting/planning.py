@@ -374,6 +374,10 @@ def _choose_tuning(
         is_wanted = options.is_interactive and has_defaults and "auto_tune" in kind.settings
     warnings = warn_of_fixed_settings(members) if is_wanted else []
     settings = replace(settings, auto_tune=True if is_wanted and not warnings else None)
+    if settings.auto_tune and options.has_sample_weights:
+        warnings.append(
+            "Automatic tuning counts sample weights as rows, so scale them to a mean of about 1."
+        )
     return replace(request, settings=None if settings == NewSettings() else settings), warnings
 
 

@@ -16,7 +16,9 @@ from protocol.cards.tasks import Settings, Task
 from protocol.model_registry import KINDS
 
 from ..drafting.model_choice import NEURAL_NETWORKS
+from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
+from ..learning.fitted_models import Model
 from ..learning.local_statistics import compute_statistics
 from ..learning.local_trees import assign_blocks, sample_rows
 from ..learning.models import fit
@@ -71,13 +73,16 @@ def _compare(task: Task, source: str, mapping: Mapping[str, str]) -> str | None:
     if len(rows) < MIN_ROWS or not is_test.any():
         return None
     train = rows.take(np.flatnonzero(~is_test))
-    alone = {"starter": np.array(1.0)}
-    linear = fit(task, {**compute_statistics(task, train), **alone})
-    neural = tune_as_network(task)
-    statistics = {**compute_statistics(neural, train), **alone}
-    network = fit(neural, statistics, fit_local_baseline(neural, train, statistics))
+    linear = _fit_alone(task, train)
+    network = _fit_alone(tune_as_network(task), train)
     gain = measure_tree_gain(linear, network, train, rows.take(np.flatnonzero(is_test)))
     return gain.describe() if gain.is_clear else None
+
+
+def _fit_alone(task: Task, rows: Rows) -> Model:
+    statistics = {**compute_statistics(task, rows), "starter": np.array(1.0)}
+    weights = fit_local_baseline(task, rows, statistics) if KINDS[task.model].is_trained else None
+    return fit(task, statistics, weights)
 
 
 def _thin_source(source: str) -> SourceLike:

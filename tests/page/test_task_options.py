@@ -152,11 +152,28 @@ def clinics(windows, tmp_path_factory):
         window.page.goto("about:blank")
 
 
-def test_recommended_trees_need_consent_and_respect_the_owners_limits(clinics):
+def test_network_is_preselected_for_a_gain_and_the_author_can_overrule_it(clinics):
+    page = clinics.draft("sepsis")
+    assert page.get_by_label("A neural network learns more").is_checked()
+    clinics.window.wait_for_text("On this file, the network reaches")
+    clinics.audit("model-question")
+    with page.expect_response(lambda response: "/tasks/plan" in response.url) as planned:
+        page.get_by_label("A linear model reveals least").check()
+    assert planned.value.json()["card"]["model"] == "lda"
+    with page.expect_response(
+        lambda response: '"network"' in (response.request.post_data or "")
+    ) as planned:
+        page.get_by_label("A neural network learns more").check()
+    card = planned.value.json()["card"]
+    assert (card["model"], card["privacy"]) == ("mlp-classifier", "sums")
+    assert card["settings"]["auto_tune"]
+
+
+def test_trees_need_consent_and_respect_the_owners_limits(clinics):
     page, window = clinics.draft("sepsis", "Model settings"), clinics.window
-    assert page.get_by_label("Model", exact=True).input_value() == "lda"
-    page.get_by_role("button", name="Use boosted trees").click()
+    page.get_by_label("Model", exact=True).select_option("boosted-classifier")
     window.wait_for_text("The totals for trees often reveal single rows")
+    assert not page.get_by_text("Which model should the devices share?").is_visible()
     for label, value in {"Size": "6", "Maximum depth": "2", "Fraction of columns": "1"}.items():
         page.get_by_label(label).fill(value)
     page.keyboard.press("Tab")

@@ -26,7 +26,7 @@ def ask_for_network(
 
     evidence = examine_file(linear, source, mapping, with_gain=not is_mine)
     question = build_question(
-        neural, is_mine=is_mine, time_axis=evidence.time_axis, gain=evidence.gain
+        linear, neural, is_mine=is_mine, time_axis=evidence.time_axis, gain=evidence.gain
     )
     out.print_info(
         "",

@@ -248,7 +248,11 @@ async def _build_draft(
         return linear, None
     evidence = await examiner.examine(linear.task, with_gain=not network.is_mine)
     question = build_question(
-        neural.draft.task, is_mine=network.is_mine, time_axis=evidence.time_axis, gain=evidence.gain
+        linear.task,
+        neural.draft.task,
+        is_mine=network.is_mine,
+        time_axis=evidence.time_axis,
+        gain=evidence.gain,
     )
     answer = question.preselected if params.shared_model == "preselected" else params.shared_model
     return neural.draft if answer == "network" else linear, question

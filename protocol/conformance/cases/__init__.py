@@ -7,6 +7,7 @@ from functools import cache
 from ..case import REGISTERED, Case, assign_ids, load_ids
 from . import (  # noqa: F401
     audit_checkpoints,
+    auto_tuning,
     averaging_initiator,
     averaging_responder,
     beside_daemons,

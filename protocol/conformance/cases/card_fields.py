@@ -47,6 +47,7 @@ class TaskFields(TypedDict, total=False):
     needs: Sequence[str] | None
     updates: str
     is_extensible: bool
+    epsilon: float
     clusters: int
     prunes_clusters: bool
     extra_targets: Sequence[TargetFields]

@@ -20,6 +20,13 @@ SUBMODEL_MUTANTS = (
         ("17.3.1",),
     ),
     Mutant(
+        "tuned-cards-are-not-checked",
+        "protocol/cards/tasks.py",
+        "if self.is_auto_tuned and (",
+        "if False and (",
+        ("7.5.12",),
+    ),
+    Mutant(
         "definitions-are-not-checked",
         "protocol/cards/tasks.py",
         "self._check_definitions()",

@@ -21,11 +21,8 @@ from peer.learning.models import kind_of
 from peer.learning.models.boosted import NO_TREE_NOTICE
 from peer.learning.tree_gain import measure_tree_gain
 from peer.learning.trees.extra_trees import ExtraTrees, grow_trees
-from peer.worker import linear_shortfall
 from peer.worker.dataset_split import load_split
 from peer.worker.jobs import fit_local_model
-from protocol.cards.task_drafts import draft_task
-from protocol.cards.tasks import Thresholds
 from scenarios.datasets import concatenate_rows
 
 
@@ -157,26 +154,6 @@ def test_tree_that_points_outside_its_arrays_is_refused(field):
     arrays["tree_nodes"][field, 0] = 1000
     with pytest.raises(ValueError, match="malformed"):
         ExtraTrees.from_arrays(arrays, 2)
-
-
-@pytest.mark.parametrize("limit_bytes", [10_000, 1_000_000])
-def test_author_is_told_only_if_the_linear_model_falls_short(
-    make_task, make_file, monkeypatch, limit_bytes
-):
-    def suggest(task, rule):
-        rows = draw(rule, 500, 0)
-        table = pd.DataFrame(rows.X, columns=["temp", "rpm"]).assign(fault=rows.y)
-        return linear_shortfall.suggest_model(task, make_file(table.to_csv(index=False)), {}).model
-
-    monkeypatch.setattr(linear_shortfall, "MAX_SOURCE_BYTES", limit_bytes)
-    task = make_task(classes="01")
-    thresholds = Thresholds(20, 3)
-    secure = draft_task(
-        task.columns, task.target, "lda", privacy="sums", updates="batched", thresholds=thresholds
-    )
-    assert suggest(task, band) == "mlp-classifier"
-    assert suggest(secure, band) == "boosted-classifier"
-    assert suggest(secure, lambda X: (X.sum(axis=1) > 0).astype(int)) is None
 
 
 @pytest.mark.slow

@@ -264,11 +264,11 @@ def test_stored_model_serves_every_interface_until_its_rows_are_removed(network,
     table["ill"] = np.where(abs(table.weight - 78) > 8, "yes", "no")
     source = tmp_path / "band.csv"
     table.to_csv(source, index=False)
-    created = author("task", "new", "band", "--data", source, "--target", "ill", *OPEN, "--yes")
-    assert "--model mlp-classifier" in created.out
+    author("task", "new", "band", "--data", source, "--target", "ill", *OPEN, "--yes")
     wait_for_task(author, "band", lambda task: "auto_gain" in task)
     [task] = [each for each in author("status", "--json").json["tasks"] if each["name"] == "band"]
     assert task["auto_gain"]["next"] in author("status").out
+    assert task["network_advice"]["next"] in author("status").out
     author(*task["auto_gain"]["next"].split()[1:])
     rows = make_table(9, 3).assign(weight=[60, 78, 96])
     rows.to_csv(tmp_path / "new.csv", index=False)

@@ -816,9 +816,31 @@ def test_prompt_asks_only_about_offline_devices(chinwag, ready, sample, monkeypa
     ready.respond("GET /status", sample.status(members=members))
     monkeypatch.setattr("peer.terminal.output.CommandOutput.is_terminal", True)
     monkeypatch.setattr("click.confirm", lambda *_, **__: True)
-    assert chinwag("task", "new", "x").code == 0
+    assert chinwag("task", "new", "x", "--model", "lda").code == 0
     card = ready.body_of("POST /tasks")
     assert (card["updates"], len(card["expected"])) == ("batched", 3)
+
+
+@pytest.mark.parametrize(
+    ("is_mine", "typed", "options", "model"),
+    [
+        (False, "", (), "lda"),
+        (False, "network", (), "mlp-classifier"),
+        (True, "", (), "mlp-classifier"),
+        (True, "linear", (), "lda"),
+        (True, "network", ("--model", "lda"), "lda"),
+        (True, "network", ("--yes",), "lda"),
+    ],
+)
+def test_author_chooses_the_model_at_the_prompt(
+    chinwag, ready, monkeypatch, is_mine, typed, options, model
+):
+    monkeypatch.setattr("peer.terminal.output.CommandOutput.is_terminal", True)
+    monkeypatch.setattr("peer.cli.tasks.card.owns_all_devices", lambda _: is_mine)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: True)
+    monkeypatch.setattr("click.prompt", lambda _, default, **__: typed or default)
+    assert chinwag("task", "new", "x", *options).code == 0
+    assert ready.body_of("POST /tasks")["model"] == model
 
 
 def test_category_named_other_is_distinguished_from_unlisted_values():
