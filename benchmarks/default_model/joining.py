@@ -1,10 +1,10 @@
 """Compare what a site gets by joining with scikit-learn's tree ensembles, alone and pooled.
 
-    python -m benchmarks.default_model.joining [--baselines FILE]
+    python -m benchmarks.default_model.joining [--scores FILE] [--group NAME]... [--measure NAME]...
 
-This needs the extra `bench`. A score is accuracy or R² in points, and at least 0. scikit-learn gets
-the same training rows and features. Its scores take most of the time, so FILE keeps them for later
-runs on the same trials.
+This needs the extra `bench`. A score is accuracy or R² in points, and at least 0, or the average
+precision of rare faults. scikit-learn gets the same training rows and features. Gossip takes most
+of the time. FILE keeps the scores, and a later run measures only those that it lacks.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import argparse
 import json
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -21,55 +21,109 @@ from typing import Any, Final
 
 import numpy as np
 import pandas as pd
+from sklearn.metrics import average_precision_score
 
+from peer.learning.fitted_models import Model
 from peer.learning.metrics import Predictions
 from peer.learning.model_selection import ModelVariants
 from peer.worker.jobs import fit_local_model
 
-from ..tree_baselines import BASELINES, predict_baseline
-from .joining_trials import JoiningTrial, list_held_out_trials, list_tuning_trials
+from ..tree_baselines import predict_baseline
+from . import joining_trials, shared_network
+from .joining_trials import JoiningTrial
 
-VARIANTS: Final = ("local", "shared", "best", "auto")
+Scores = dict[str, float]
 
 TOLERANCE: Final = 2.0
 """The loss in points from which a trial is counted."""
 
+LOSSES: Final = (("auto", "forest alone"), ("secure auto", "auto"), ("gossip auto", "auto"))
+"""The pairs of scores for which the trials are counted in which the first is clearly lower."""
+
 
 def score(trial: JoiningTrial, parts: Sequence[Predictions]) -> float:
     truth = np.concatenate([part.truth for part in parts])
+    if trial.fault is not None:
+        [part] = parts
+        assert part.probabilities is not None
+        risks = part.probabilities[:, trial.fault]
+        return 100 * float(average_precision_score(truth == trial.fault, risks))
     predicted = np.concatenate([part.predicted for part in parts])
     return 100 * max(trial.shared.score_predictions(truth, predicted), 0.0)
 
 
-def score_baseline(trial: JoiningTrial, name: str) -> float:
-    n_classes = len(trial.shared.task.target.classes)
-    return score(trial, predict_baseline(name, n_classes, trial.sites, trial.tests))
-
-
-def score_variants(trial: JoiningTrial) -> dict[str, float]:
-    fit_local = partial(fit_local_model, trial.shared.task)
-    sites = [ModelVariants(trial.shared, rows, fit_local) for rows in trial.sites]
+def score_variants(
+    trial: JoiningTrial, shared: Sequence[Model], names: Sequence[str], prefix: str = ""
+) -> Scores:
+    """Score the named variants, given the shared model of each tested site."""
+    fit_local = partial(fit_local_model, shared[0].task)
+    pairs = zip(shared, trial.sites, strict=False)
+    sites = [ModelVariants(model, rows, fit_local) for model, rows in pairs]
     scores = {}
-    for name in VARIANTS:
-        pairs = zip(sites, trial.tests, strict=False)
-        scores[name] = score(trial, [Predictions.from_model(s.get(name), t) for s, t in pairs])
+    for name in names:
+        tested = zip(sites, trial.tests, strict=True)
+        parts = [Predictions.from_model(site.get(name), test) for site, test in tested]
+        scores[prefix + name] = score(trial, parts)
     return scores
 
 
+def measure_linear(trial: JoiningTrial) -> Scores:
+    return score_variants(trial, [trial.shared] * len(trial.tests), ("shared", "best", "auto"))
+
+
+def measure_without_network(trial: JoiningTrial) -> Scores:
+    """Score `auto` on a device whose shared model has only its own rows."""
+    own = [fit_local_model(trial.shared.task, rows) for rows in trial.sites[: len(trial.tests)]]
+    return score_variants(trial, own, ("auto",), "alone ")
+
+
+def measure_secure(trial: JoiningTrial) -> Scores:
+    networks = shared_network.train_by_secure_aggregation(trial)
+    return score_variants(trial, networks, ("shared", "auto"), "secure ")
+
+
+def measure_gossip(trial: JoiningTrial) -> Scores:
+    networks = shared_network.train_by_gossip(trial)
+    return score_variants(trial, networks, ("shared", "auto"), "gossip ")
+
+
+def measure_ensembles(family: str, trial: JoiningTrial) -> Scores:
+    n_classes = len(trial.shared.task.target.classes)
+    scores = {}
+    for name in (f"{family} alone", f"{family} pooled"):
+        scores[name] = score(trial, predict_baseline(name, n_classes, trial.sites, trial.tests))
+    if trial.whole_file is not None:
+        parts = predict_baseline(f"{family} alone", n_classes, [trial.whole_file], trial.tests)
+        scores[f"{family} whole file"] = score(trial, parts)
+    return scores
+
+
+MEASURES: Final[dict[str, Callable[[JoiningTrial], Scores]]] = {
+    "linear": measure_linear,
+    "alone": measure_without_network,
+    "secure": measure_secure,
+    "gossip": measure_gossip,
+    "forest": partial(measure_ensembles, "forest"),
+    "boosting": partial(measure_ensembles, "boosting"),
+    "log": lambda trial: {"log": 100.0 * shared_network.is_log(trial)},
+}
+
+
 def print_summary(table: Any) -> None:
-    """Print the mean scores of each group, and every trial in which `auto` is below `best`."""
-    names = [*VARIANTS, *BASELINES]
-    titles = ["group", "trials", *names, "below `best`", "below the forest alone"]
+    """Print each group's mean of the scores that all its trials have.
+
+    `--mine` is what the prompt preselects there: `auto` for a log, and `gossip auto` otherwise.
+    """
+    if {"log", "auto", "gossip auto"} <= set(table):
+        table["--mine"] = table["auto"].where(table["log"] > 0.0, table["gossip auto"])
+    names = list(table.drop(columns="group"))
+    losses = [pair for pair in LOSSES if set(pair) <= set(names)]
+    titles = ["group", "trials", *names, *(f"{ours} below {theirs}" for ours, theirs in losses)]
     print(f"| {' | '.join(titles)} |\n{'|---' * len(titles)}|")
     for group, rows in table.groupby("group", sort=False):
-        means = [f"{rows[name].mean():.1f}" for name in names]
-        losses = [
-            (rows["auto"] < rows[name] - TOLERANCE).sum() for name in ("best", "forest alone")
-        ]
-        print(f"| {' | '.join(map(str, [group, len(rows), *means, *losses]))} |")
-    print("\n| trial | group | shared | best | auto |\n|---|---|---|---|---|")
-    for row in table[table["auto"] < table["best"] - TOLERANCE].itertuples():
-        print(f"| {row.name} | {row.group} | {row.shared:.1f} | {row.best:.1f} | {row.auto:.1f} |")
+        means = [f"{rows[name].mean(skipna=False):.1f}".replace("nan", "–") for name in names]
+        counts = [(rows[ours] < rows[theirs] - TOLERANCE).sum() for ours, theirs in losses]
+        print(f"| {' | '.join(map(str, [group, len(rows), *means, *counts]))} |")
 
 
 def time_trees(trial: JoiningTrial, n_rows: int) -> float:
@@ -108,21 +162,31 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--baselines", type=Path, help="a JSON file for scikit-learn's scores")
-    path = parser.parse_args().baselines
+    parser.add_argument("--scores", type=Path, help="a JSON file that keeps the scores")
+    parser.add_argument("--group", action="append", help="a group of trials (default: all)")
+    parser.add_argument("--measure", action="append", choices=MEASURES, help="(default: all)")
+    options = parser.parse_args()
+    path = options.scores
     known = json.loads(path.read_text()) if path and path.exists() else {}
-    trials = list(chain(list_tuning_trials(), list_held_out_trials()))
+    listed = chain(
+        joining_trials.list_small_site_trials(),
+        joining_trials.list_fault_trials(),
+        joining_trials.list_tuning_trials(),
+        joining_trials.list_held_out_trials(),
+    )
+    trials = [trial for trial in listed if not options.group or trial.group in options.group]
     results = []
     for number, trial in enumerate(trials, 1):
         print(f"{number} of {len(trials)}: {trial.name}", file=sys.stderr)
-        key = f"{trial.group}: {trial.name}"
-        if key not in known:
-            known[key] = {name: score_baseline(trial, name) for name in BASELINES}
-        results.append(
-            {"group": trial.group, "name": trial.name, **score_variants(trial), **known[key]}
-        )
-    if path:
-        path.write_text(json.dumps(known))
+        row: dict[str, str | float] = {"group": trial.group}
+        for measure in options.measure or MEASURES:
+            key = f"{trial.group}: {trial.name}: {measure}"
+            if key not in known:
+                known[key] = MEASURES[measure](trial)
+            row |= known[key]
+        results.append(row)
+        if path:
+            path.write_text(json.dumps(known))
     print_summary(pd.DataFrame(results))
     print_times(trials)
 

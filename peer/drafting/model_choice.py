@@ -31,7 +31,7 @@ NEURAL_NETWORKS: Final = {
     "logistic": "mlp-classifier",
     "linear-sgd": "mlp-regressor",
 }
-"""The default models of narrow and wide tables, and the neural network that can take the place of each."""
+"""The default models of narrow and wide tables, and the neural network that can replace each."""
 
 QUESTION: Final = "Which model should the devices share?"
 

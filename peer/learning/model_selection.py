@@ -16,7 +16,8 @@ from numpy.typing import NDArray
 
 from .encoded_dataset import Rows
 from .fitted_models import Classifier, Model
-from .local_trees import adapt_model
+from .holdout import N_FOLDS
+from .local_trees import adapt_model, assign_blocks
 from .metrics import find_positive_class
 from .personalization import (
     STANDARD_ERRORS,
@@ -96,9 +97,18 @@ class ModelVariants:
 
     def resolve(self, use: str) -> str:
         """Return the name of the model that a choice stands for at present."""
-        if use == "best" or (use == "auto" and self._adapted is None):
+        if use == "auto" and self._adapted is None:
+            return self._base_of_auto
+        return self.best if use == "best" else use
+
+    @property
+    def _base_of_auto(self) -> str:
+        """The name of the model that local trees extend."""
+        if not self.shared.task.is_auto_tuned:
             return self.best
-        return use
+        # Validating the local network would train it five times, and half of the trees learn from
+        # the own rows alone anyway.
+        return "shared" if self._personalized[0] is self.shared else "personalized"
 
     @cached_property
     def best(self) -> str:
@@ -146,7 +156,11 @@ class ModelVariants:
 
     @cached_property
     def _validation(self) -> CrossValidation:
-        return CrossValidation.plan(self.train, len(self.shared.task.target.classes), self._folds)
+        folds = self._folds
+        if folds is None and self.shared.task.is_auto_tuned:
+            # A network's hidden units can memorize a row, so its copies must not validate it.
+            folds = assign_blocks(self.train) % N_FOLDS
+        return CrossValidation.plan(self.train, len(self.shared.task.target.classes), folds)
 
     @cached_property
     def _updated(self) -> Model:
@@ -159,7 +173,7 @@ class ModelVariants:
 
     @cached_property
     def _adapted(self) -> Model | None:
-        return adapt_model(self._updated, self.get("best"), self.train)
+        return adapt_model(self._updated, self.get(self._base_of_auto), self.train)
 
 
 def apply_decision_rule(

@@ -1,6 +1,7 @@
 """Neural networks with `auto_tune`, scored on untouched rows."""
 
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 import onnxruntime
@@ -12,6 +13,7 @@ from peer.learning.export.formats import load, serialize_model
 from peer.learning.export.to_sklearn import as_sklearn
 from peer.learning.learners.auto_tuning import compute_penalty
 from peer.learning.local_statistics import compute_statistics
+from peer.learning.model_selection import ModelVariants
 from peer.learning.models import fit
 from peer.learning.models.base import CohortInfo
 from peer.learning.secagg.multi_step_algorithm import run_locally
@@ -117,3 +119,13 @@ def test_scenarios_take_the_setting_only_for_a_network():
     assert options.settings == {"auto_tune": True}
     with pytest.raises(ValueError, match="cannot be used with auto_tune"):
         Protocol(model="ridge", auto_tune=True)
+
+
+@pytest.mark.slow
+def test_auto_does_not_mistake_copies_of_rows_for_a_gain(model):
+    random = np.random.default_rng(0)
+    own = draw(40)
+    own = replace(own, y=own.y + random.normal(0.0, 1.0, len(own)))
+    copies = own.take(random.permutation(np.repeat(np.arange(len(own)), 6)))
+    auto = ModelVariants(model, copies, partial(fit_local_model, TASK)).get("auto")
+    assert auto.score(draw(500)) > model.score(draw(500)) - 0.05
