@@ -7,7 +7,7 @@ time or minimum number of peers. `draft_task` fills those fields with defaults.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, replace
+from dataclasses import replace
 from typing import Any
 
 from ..model_registry import KINDS
@@ -46,7 +46,7 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
     has_extensible_targets = fields.get("extra_targets") and fields.get("is_extensible")
     settings = fields.get("settings") or {}
     if not isinstance(settings, Mapping):
-        settings = asdict(settings)
+        settings = {name: getattr(settings, name) for name in ("auto_bins", "auto_tune")}
     is_required = {
         DERIVED_COLUMNS: any(column.source is not None for column in fields["columns"]),
         LEDGER: fields.get("updates") is not None,
