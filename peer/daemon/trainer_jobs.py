@@ -35,6 +35,7 @@ from ..core.software_distribution import ReleaseJob
 from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
 from ..core.tasks.class_coverage import describe_classes
 from ..core.tasks.latest_total import find_latest_total
+from ..core.tasks.serving_revision import find_serving_revision
 from ..home.config import Home, TaskTable
 from ..home.datasets import DatasetRegistry
 from ..home.served_files import RowsVersion, describe_fallback
@@ -191,6 +192,9 @@ class TrainerJobs:
     async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | JobFailed | None:
         """Answer a query with a task's current model, or return None if there is no model yet."""
         needs_rows = isinstance(query, CompareVariants | ReviewModel)
+        newest = task
+        if not needs_rows:
+            task = find_serving_revision(self._node.ledger.context.table, task)
         index = None if needs_rows else await self.served.refresh(task)
         arrays = self._get_served_arrays(task)
         if arrays is None:
@@ -205,6 +209,9 @@ class TrainerJobs:
         result = response.result
         if index and index.problem and isinstance(result, RowPredicted | FilePredicted):
             note = describe_fallback(result.variant, index.problem)
+            result = msgspec.structs.replace(result, notes=[note, *result.notes])
+        if task != newest and isinstance(result, RowPredicted | FilePredicted):
+            note = "This is the model of an earlier revision, because the current one has no joint model yet."
             result = msgspec.structs.replace(result, notes=[note, *result.notes])
         return cast("R_co | JobFailed", result)
 

@@ -1,0 +1,93 @@
+"""The time until eight daemons hold a good neural network, and the CPU time of a large device.
+
+    python -m benchmarks.default_model.network_costs daemons|cpu
+
+`daemons` runs eight daemons with 2,000 training rows each on a virtual LAN, in each privacy mode.
+The time runs from the last acceptance until every device is within one point of its final score.
+`cpu` trains on 100,000 rows in this process, beside scikit-learn's MLP with its defaults.
+"""
+
+from __future__ import annotations
+
+import argparse
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+import numpy as np
+from sklearn.datasets import make_friedman1
+from sklearn.neural_network import MLPRegressor
+from sklearn.pipeline import make_pipeline
+from sklearn.preprocessing import StandardScaler
+
+from peer.learning.encoded_dataset import Rows
+from protocol.cards.open_revisions import make_open
+from protocol.cards.task_drafts import draft_task
+from protocol.cards.tasks import Column, Settings, Target, Thresholds
+from scenarios.sim.inputs_and_results import PeerPlan, World
+from scenarios.testbed.runner import run_live
+
+from .joining_trials import train_securely
+
+N_FEATURES: Final = 10
+N_DAEMONS: Final = 8
+DURATION_S: Final = 90.0
+
+TASK: Final = draft_task(
+    tuple(Column(f"x{k}", False) for k in range(N_FEATURES)),
+    Target("y", ()),
+    "mlp-regressor",
+    settings=Settings(auto_tune=True),
+    privacy="sums",
+    updates="immediate",
+    thresholds=Thresholds(20, N_DAEMONS),
+)
+
+
+def draw_rows(n_rows: int, seed: int) -> Rows:
+    """Draw rows of Friedman's first regression problem."""
+    return Rows(*make_friedman1(n_rows, N_FEATURES, noise=1.0, random_state=seed))
+
+
+def time_daemons() -> None:
+    plans = tuple(PeerPlan(f"peer-{k}", draw_rows(2000, k)) for k in range(N_DAEMONS))
+    world = World(plans, draw_rows(1000, N_DAEMONS), TASK.model, seconds=DURATION_S)
+    for task in (TASK, make_open(TASK)):
+        outcome = run_live(replace(world, card=task), 0, "lan")
+        final = [peer["score"] for peer in outcome.peers]
+        late = [
+            sample.at
+            for sample in outcome.samples
+            if sample.score is None or sample.score < final[sample.peer] - 0.01
+        ]
+        seconds = max(late, default=0.0) + world.sample_every_s
+        alone = np.mean([peer["alone"] for peer in outcome.peers])
+        print(f"{task.privacy}: {seconds:.0f} s; R² {np.mean(final):.3f}, alone {alone:.3f}")
+
+
+def time_large_device() -> None:
+    rows = draw_rows(100_000, 0)
+    test = draw_rows(10_000, 1)
+    reference = make_pipeline(StandardScaler(), MLPRegressor(random_state=0))
+    trainings: dict[str, Callable[[], float]] = {
+        "secure aggregation": lambda: train_securely(TASK, [rows]).score(test),
+        "scikit-learn": lambda: reference.fit(rows.X, rows.y).score(test.X, test.y),
+    }
+    for name, train in trainings.items():
+        started = time.process_time()
+        score = train()
+        print(f"{name}: {time.process_time() - started:.1f} CPU seconds, R² {score:.3f}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    measures = {"daemons": time_daemons, "cpu": time_large_device}
+    parser.add_argument("measure", choices=measures)
+    measures[parser.parse_args().measure]()
+
+
+if __name__ == "__main__":
+    main()
