@@ -127,7 +127,7 @@ def load_saved_task(
         } or matches
     if len(matches) == 1:
         [task] = matches
-        if for_model:
+        if for_model and not _is_left_alone(saved, task, known[task]):
             task = next(
                 (
                     t
@@ -176,6 +176,14 @@ def _has_joint_model(saved: Saved, task_id: TaskId, task: Task) -> bool:
         if part in task.parts
     ]
     return None not in results and results[0] is not None and round(results[0].facts["peers"]) > 1
+
+
+def _is_left_alone(saved: Saved, task_id: TaskId, task: Task) -> bool:
+    """Return True if the others have left an open task. Earlier revisions keep their rows."""
+    result = saved.results.get((task_id, "statistics"))
+    if result is None or task.has_private_sums:
+        return False
+    return result.epoch.number > 0 and round(result.facts["peers"]) <= 1
 
 
 def describe_local_model(name: str) -> str:

@@ -16,6 +16,8 @@ def find_serving_revision(table: TaskTable, task_id: TaskId) -> TaskId:
     if current is None or current.decision == "left" or _has_joint_model(current):
         return task_id
     task = current.task
+    if not task.has_private_sums and current.statistics.number and not current.statistics.is_shared:
+        return task_id  # The others have left, and an earlier revision still holds their rows.
     for former_id in table.lineage.list_former(task_id):
         former = table.supported.get(former_id)
         if former is None or (former.task.columns, former.task.target) != (

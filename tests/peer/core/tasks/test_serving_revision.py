@@ -6,9 +6,18 @@ import pytest
 from peer.core.tasks.serving_revision import find_serving_revision
 
 
-def participate(task, n_devices, decision="accepted"):
+def participate(task, n_devices, decision="accepted", epoch=0):
     arrays = {"statistics/starter": np.array(1 / n_devices)} if n_devices else None
-    return SimpleNamespace(task=task, decision=decision, get_model_arrays=lambda: arrays)
+    statistics = SimpleNamespace(number=epoch, is_shared=n_devices > 1)
+    return SimpleNamespace(
+        task=task, decision=decision, statistics=statistics, get_model_arrays=lambda: arrays
+    )
+
+
+def find(former, current):
+    lineage = SimpleNamespace(list_former=lambda _: [b"old"])
+    table = SimpleNamespace(supported={b"old": former, b"new": current}, lineage=lineage)
+    return find_serving_revision(table, b"new")
 
 
 @pytest.mark.parametrize(
@@ -24,11 +33,10 @@ def participate(task, n_devices, decision="accepted"):
 def test_old_model_answers_until_the_new_one_is_joint(
     make_task, changes, n_devices, decision, expected
 ):
-    supported = {
-        b"old": participate(make_task(), 3),
-        b"new": participate(make_task(**changes), n_devices, decision),
-    }
-    table = SimpleNamespace(
-        supported=supported, lineage=SimpleNamespace(list_former=lambda _: [b"old"])
-    )
-    assert find_serving_revision(table, b"new") == expected
+    current = participate(make_task(**changes), n_devices, decision)
+    assert find(participate(make_task(), 3), current) == expected
+
+
+def test_departure_does_not_bring_the_old_model_back(make_task):
+    current = participate(make_task(model="mlp-classifier"), 1, epoch=2)
+    assert find(participate(make_task(), 3), current) == b"new"
