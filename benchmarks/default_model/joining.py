@@ -87,6 +87,21 @@ def measure_gossip(trial: JoiningTrial) -> Scores:
     return score_variants(trial, networks, ("shared", "auto"), "gossip ")
 
 
+def measure_decisions(trial: JoiningTrial) -> Scores:
+    """Measure the percentages of the faults and of the other rows that `auto` flags."""
+    if trial.fault is None:
+        return {}
+    site = ModelVariants(trial.shared, trial.sites[0], partial(fit_local_model, trial.shared.task))
+    [test] = trial.tests
+    is_fault = test.y == trial.fault
+    scores = {}
+    for weight, prefix in (("none", ""), ("balanced", "balanced ")):
+        is_flagged = site.get("auto", weight).predict(test.X) == trial.fault
+        scores[f"{prefix}recall"] = 100 * float(is_flagged[is_fault].mean())
+        scores[f"{prefix}false alarms"] = 100 * float(is_flagged[~is_fault].mean())
+    return scores
+
+
 def measure_ensembles(family: str, trial: JoiningTrial) -> Scores:
     n_classes = len(trial.shared.task.target.classes)
     scores = {}
@@ -100,6 +115,7 @@ def measure_ensembles(family: str, trial: JoiningTrial) -> Scores:
 
 MEASURES: Final[dict[str, Callable[[JoiningTrial], Scores]]] = {
     "linear": measure_linear,
+    "decisions": measure_decisions,
     "alone": measure_without_network,
     "secure": measure_secure,
     "gossip": measure_gossip,

@@ -87,9 +87,9 @@ networks_by_name: Callable[[str], LearningNetwork] | None = None
 
 def supports_partial_fit(estimator: Any) -> bool:
     """Return True if the model supports `partial_fit`, which requires no `epsilon` and, for
-    built-in models, additive statistics.
+    built-in models, additive statistics. Local trees need all rows at once.
     """
-    if estimator.epsilon is not None:
+    if estimator.epsilon is not None or estimator.personalize == "auto":
         return False
     if estimator._has_custom_estimator():
         return hasattr(estimator.model, "partial_fit")
@@ -377,8 +377,6 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         """Fit the model on local rows only. For incremental fitting, `previous` holds the
         sufficient statistics of earlier batches.
         """
-        if self.personalize == "auto" and is_partial:
-            raise ValueError("personalize needs all rows at once; call fit")
         ordered = rows
         if _is_iterative(self._kind()):
             rows = inmemory.merge_duplicates(rows)

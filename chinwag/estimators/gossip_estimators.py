@@ -13,6 +13,7 @@ The fitting logic is in `base.py`. The classes here handle targets and predictio
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -29,6 +30,7 @@ from sklearn.utils.multiclass import check_classification_targets
 from sklearn.utils.validation import check_array, check_is_fitted
 
 from peer.learning.encoded_dataset import Rows
+from peer.learning.models.kmeans import Clusters
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.mapping.class_label_mapping import class_key
 from protocol.cards.tasks import Task
@@ -446,6 +448,11 @@ class GossipClusterer(ClusterMixin, BaseGossipEstimator):
         lookup = self._look_up_task(X)
         X = self._validate_for_fit(X)
         self._fit(lookup, X, None, sample_weight)
+        if self.network is None and isinstance(self.model_, Clusters):
+            # scikit-learn expects consecutive labels, so empty clusters come last.
+            centres = self.model_.centres
+            is_empty = ~np.isin(np.arange(len(centres)), self.model_.predict(X))
+            self.model_ = replace(self.model_, centres=centres[is_empty.argsort(kind="stable")])
         self.labels_ = self.model_.predict(X)
         return self
 

@@ -20,7 +20,7 @@ from ..learning.encoded_dataset import InputConventions, Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier
 from ..learning.holdout import Hashes, hash_columns
-from ..learning.metrics import find_positive_class
+from ..learning.metrics import get_positive_class
 from ..learning.stats.sufficient_statistics import Floats, get_clipping_bounds
 from ..learning.validation import list_odds_ratios, validate_risks
 from ..local_api.api_client import ControlError
@@ -135,7 +135,7 @@ def describe_risk_model(home: Path, stored: StoredModel) -> dict[str, Any]:
     if stored.task.epsilon is None and not stored.per_target:
         with suppress(DataError):
             split = load_own_split(home, stored.task_id, stored.task, stored.table)
-    positive = 1 if split is None else find_positive_class(split.train.y)
+    positive = 1 if split is None else get_positive_class(model, split.train.y)
     fields: dict[str, Any] = {
         "positive": model.task.target.classes[positive],
         "odds_ratios": list_odds_ratios(model, positive),

@@ -23,6 +23,7 @@ class Serving(Struct, frozen=True):
     use: str = "shared"
     class_weight: str = "none"
     threshold: float = 0.5
+    positive: str | None = None
 
     def is_plain(self, task: Task) -> bool:
         """Return True if the served model is the shared one, whatever this device's rows are."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -140,6 +141,17 @@ class DataSources:
         config = self._load()
         key = short_id(task) if is_name_taken or self._find_id_key(config, task) else name
         self._save(config, tasks={**config.tasks, key: table})
+
+    def save_positive(self, task: TaskId, name: str, positive: str) -> None:
+        """Save the class of a task's decision threshold.
+
+        The owner has not asked for this, so a file that is invalid or read-only stays as it is.
+        """
+        with suppress(ConfigError, OSError, KeyError):
+            config = load_config(self._home)
+            key = self._find_id_key(config, task) or name
+            table = msgspec.structs.replace(config.tasks[key], positive=positive)
+            self._save(config, tasks={**config.tasks, key: table})
 
     def load_defaults(self) -> RowsTable:
         """Return the current [rows] table of config.toml, which holds the default source and

@@ -58,8 +58,13 @@ def add_stored_model_notices(
     """Return a task's entry in `GET /status`, with `auto_gain` if that variant would be clearly
     better, or with a notice if the stored model is fitted to rows that cannot be read.
 
-    If local trees help, `advise_network` gives the `network_advice` for the task's id.
+    If local trees help, or the model cannot separate a class, `advise_network` gives the
+    `network_advice` for the task's id.
     """
+    hidden = (status.get("assessment") or {}).get("hidden_class")
+    if hidden and hidden["model"] and (advice := advise_network(status["id"])):
+        text = f"A shared neural network may learn to find {hidden['name']}."
+        status = status | {"network_advice": advice | {"text": text}}
     index = models.get_file(TaskId(bytes.fromhex(status["id"]))).read_index()
     if index is None or index.basis.serving.use != status["serving"]["use"]:
         return status

@@ -41,6 +41,7 @@ from ..home.datasets import DatasetRegistry
 from ..home.served_files import RowsVersion, describe_fallback
 from ..home.uploads import is_upload
 from ..learning.embeddings import find_embedding
+from ..learning.score_fields import choose_positive_class
 from ..local_api.api_client import ControlError
 from ..status.status_fields import WaitExplanation
 from ..status.waits import Wait, WaitCause
@@ -120,8 +121,21 @@ class TrainerJobs:
                 if not self._open_lock.locked():  # The rows are about to be replaced.
                     await self._refresh_served_model(task)
 
+    def _store_threshold_class(self, task_id: TaskId) -> None:
+        """Store the class of a threshold that has none yet, so that new rows cannot change it."""
+        participation = self._node.ledger.context.table.supported.get(task_id)
+        if participation is None or participation.opened is None:
+            return
+        name, classes = participation.task.name, participation.task.target.classes
+        table = self._sources.table(task_id, name)
+        counts = [participation.opened.train_classes.get(label, 0) for label in classes]
+        if table.threshold != 0.5 and table.positive is None and len(counts) == 2 and any(counts):
+            positive = classes[choose_positive_class(counts[1], sum(counts))]
+            self._sources.save_positive(task_id, name, positive)
+
     async def _refresh_served_model(self, task: TaskId) -> None:
         """Renew a stored model, and tell an open page if `auto` has become clearly better."""
+        self._store_threshold_class(task)
         before = self.served.get_file(task).read_index()
         index = await self.served.refresh(task)
         gain = None if index is None else index.gain

@@ -193,6 +193,7 @@ class TaskTable(toml.Table, frozen=True):
         float,
         Meta(gt=0, lt=1, description="probability above which the positive class is predicted"),
     ] = 0.5
+    positive: Annotated[str | None, Meta(description="class to which the threshold applies")] = None
 
     share_rare_columns: Annotated[
         str | None,
@@ -202,9 +203,10 @@ class TaskTable(toml.Table, frozen=True):
     @property
     def serving(self) -> dict[str, Any]:
         """The prediction settings of the task: which model to use, its class weighting and its
-        decision threshold.
+        decision threshold, with the threshold's class if there is one.
         """
-        return {"use": self.use, "class_weight": self.class_weight, "threshold": self.threshold}
+        serving = {"use": self.use, "class_weight": self.class_weight, "threshold": self.threshold}
+        return serving if self.positive is None else serving | {"positive": self.positive}
 
 
 class ControlTable(toml.Table, frozen=True):

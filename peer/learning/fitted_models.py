@@ -21,12 +21,16 @@ from protocol.tensors import Arrays
 from ..expressions.definition_text import format_derived_columns, format_population
 from .embeddings import find_embedding
 from .encoded_dataset import Rows
+from .pooled_classes import POOLED_CLASSES, PooledClasses
 from .stats.sufficient_statistics import Floats, get_clipping_bounds, units
 from .unfamiliar_inputs import ClassRegions
 from .unknown_categories import Imputation, plan_imputation
 
 REGIONS: Final = "class_regions"
 """The entry of `Model.about` that holds `ClassRegions`. Model files store them as arrays."""
+
+POSITIVE_CLASS: Final = "threshold_class"
+"""The entry of `Model.about` that names the class to which a decision threshold applies."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -106,7 +110,13 @@ class Model(ABC):
 
     def describe_training(self) -> dict[str, Any]:
         """Return the entries of `about` that belong in the model card."""
-        return {name: value for name, value in self.about.items() if name != REGIONS}
+        internal = (REGIONS, POOLED_CLASSES)
+        return {name: value for name, value in self.about.items() if name not in internal}
+
+    @property
+    def pooled_classes(self) -> PooledClasses | None:
+        """The facts about the classes in a classifier's total. A model file has none."""
+        return self.about.get(POOLED_CLASSES)
 
     @property
     def regions(self) -> ClassRegions | None:

@@ -99,6 +99,9 @@ def assign_blocks(rows: Rows) -> NDArray[np.intp]:
     subjects = np.arange(len(rows)) if rows.sequence is None else rows.sequence
     hashes = hash_columns([*rows.X.T, rows.y], len(rows))
     copies = np.where(mark_common_rows(rows), np.arange(len(rows), dtype=np.uint64), hashes)
+    if np.ptp(rows.weights) and len(np.unique(hashes)) == len(rows):
+        # In a table of counts, a row with the same inputs always has another target, and misleads.
+        copies = hash_columns(list(rows.X.T), len(rows))
     keys = tie_groups(tie_groups(subjects, copies), subjects)
     return np.sort(keys).searchsorted(keys) * N_BLOCKS // len(rows)
 
@@ -110,9 +113,10 @@ def _find_own_range(shared: Model, rows: Rows) -> Floats:
     the shared model knows no more than this device.
     """
     X = np.where(np.isnan(rows.X), shared.fill, rows.X)
-    own = X.std(axis=0)
+    mean = np.average(X, axis=0, weights=rows.weights)
+    own = np.sqrt(np.average(np.square(X - mean), axis=0, weights=rows.weights))
     pooled = np.maximum(estimate_deviations(shared), own)
-    shift = np.abs(shared.compute_column_means() - X.mean(axis=0)) + pooled - own
+    shift = np.abs(shared.compute_column_means() - mean) + pooled - own
     margin = RANGE_MARGIN * np.ptp(X, axis=0)
     bounds = np.stack([X.min(axis=0) - margin, X.max(axis=0) + margin])
     return np.where(shift > MIN_SHIFT * pooled + TINY, bounds, [[-NO_THRESHOLD], [NO_THRESHOLD]])
@@ -146,7 +150,8 @@ def _fit_trees(base: Model, rows: Rows) -> LocalTrees | None:
     parts = []
     for (kind, target), fold in product(enumerate((errors, truth)), range(N_FOLDS)):
         is_out = blocks % N_FOLDS == fold
-        parts.append(grow_trees(inputs[~is_out], target[~is_out], n_trees, min_split_rows, random))
+        X, Y = inputs[~is_out], target[~is_out]
+        parts.append(grow_trees(X, Y, n_trees, min_split_rows, random, rows.weights[~is_out]))
         changes[kind, is_out] = parts[-1].predict(inputs[is_out])
     changes[1] -= predicted
 

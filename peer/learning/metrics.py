@@ -14,7 +14,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .encoded_dataset import Rows
-from .fitted_models import Classifier, Model
+from .fitted_models import POSITIVE_CLASS, Classifier, Model
+from .score_fields import choose_positive_class
 from .stats.sufficient_statistics import Floats, split_into_blocks
 
 CALIBRATION_BINS: Final = 10
@@ -67,10 +68,15 @@ def predict_in_blocks(model: Model, X: Floats) -> NDArray[Any]:
 
 
 def find_positive_class(labels: NDArray[Any]) -> int:
-    """Choose the positive class of a binary task: 1, as in scikit-learn, unless class 0 has under a
-    quarter of the rows.
-    """
-    return int(np.count_nonzero(labels) <= 0.75 * len(labels))
+    """Return the default positive class of a binary task whose rows have the given labels."""
+    return choose_positive_class(int(np.count_nonzero(labels)), len(labels))
+
+
+def get_positive_class(model: Model, labels: NDArray[Any]) -> int:
+    """Return the class of a binary model's threshold, or else the one that `labels` suggest."""
+    if POSITIVE_CLASS in model.about:
+        return model.task.target.classes.index(model.about[POSITIVE_CLASS])
+    return find_positive_class(labels)
 
 
 def compute_metrics(predictions: Predictions, positive: int = 1) -> dict[str, float]:

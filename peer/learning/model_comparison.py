@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from .encoded_dataset import Rows
 from .fitted_models import Model
-from .metrics import Predictions, compute_metrics, compute_weighted_metrics, find_positive_class
+from .metrics import Predictions, compute_metrics, compute_weighted_metrics, get_positive_class
 from .stats.sufficient_statistics import Floats
 from .validation import describe_interval
 
@@ -48,8 +48,8 @@ class Comparison:
     """Compares several models and a constant baseline on one test set, with bootstrap confidence
     intervals and paired tests.
 
-    `train` determines the baseline's prediction and the positive class. `predictions` holds those
-    for `test` that are already made.
+    `train` determines the baseline's prediction and, unless the models have a threshold, the
+    positive class. `predictions` holds those for `test` that are already made.
     """
 
     def __init__(
@@ -60,8 +60,9 @@ class Comparison:
         groups: NDArray[Any] | None = None,
         predictions: Mapping[str, Predictions] | None = None,
     ) -> None:
-        self.classes = next(iter(models.values())).task.target.classes
-        self.positive = find_positive_class(train.y) if len(self.classes) == 2 else 0
+        first = next(iter(models.values()))
+        self.classes = first.task.target.classes
+        self.positive = get_positive_class(first, train.y) if len(self.classes) == 2 else 0
         self.predictions = {"baseline": Predictions.from_prior(train, test, len(self.classes))}
         for name, model in models.items():
             known = (predictions or {}).get(name)

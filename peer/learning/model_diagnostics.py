@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from .adapted_models import AdaptedModel
 from .encoded_dataset import Rows
 from .fitted_models import Classifier, Linear, Model, Regression
-from .metrics import find_positive_class, predict_in_blocks
+from .metrics import get_positive_class, predict_in_blocks
 from .models.linear import LogLinear
 from .score_fields import ErrorMetrics
 from .stats.sufficient_statistics import Floats
@@ -70,11 +70,12 @@ def list_coefficients(model: Model, train: Rows) -> list[Coefficient]:
     Binary coefficients refer to the positive class. Multiclass coefficients are relative to their
     mean over the classes.
     """
+    served = model
     if isinstance(model, AdaptedModel) and model.adaptation.local is None:
         model = model.adaptation.base
     outputs = model.task.target.classes or (model.task.target.name,)
     if type(model) is Linear and len(outputs) == 2:
-        positive = find_positive_class(train.y)
+        positive = get_positive_class(served, train.y)
         coef, outputs = model.coef[[positive]] - model.coef[1 - positive], (outputs[positive],)
     elif type(model) is Linear:
         coef = (model.coef - model.coef[model.is_known].mean(axis=0)) * model.is_known[:, None]

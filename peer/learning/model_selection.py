@@ -15,7 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .encoded_dataset import Rows
-from .fitted_models import Classifier, Model
+from .fitted_models import POSITIVE_CLASS, Classifier, Model
 from .holdout import N_FOLDS
 from .local_trees import adapt_model, assign_blocks
 from .metrics import find_positive_class
@@ -65,6 +65,7 @@ class ModelVariants:
         self._folds = folds
         self._local = local
         self._local_losses: Floats | None = None
+        self._alone: Model | None = None
 
     def with_shared(
         self, shared: Model, fit_updated: Callable[[], Model | None] | None = None
@@ -76,11 +77,20 @@ class ModelVariants:
             shared, self.train, self._fit_local, self._folds, self._local, fit_updated
         )
         updated._local_losses = self._local_losses
+        updated._alone = self._alone
         return updated
 
-    def get(self, use: str = "shared", class_weight: str = "none", threshold: float = 0.5) -> Model:
+    def get(
+        self,
+        use: str = "shared",
+        class_weight: str = "none",
+        threshold: float = 0.5,
+        positive: str | None = None,
+    ) -> Model:
         """Return the "shared" (federated), "personalized", "local", "best" or "auto" model, with
-        the class weighting or threshold applied.
+        the class weighting or the threshold on the class `positive` applied.
+
+        "alone" is the model that "auto" would be without the other devices.
         """
         use = self.resolve(use)
         model = self.shared
@@ -91,9 +101,12 @@ class ModelVariants:
         elif use == "auto":
             assert self._adapted is not None
             model = self._adapted
+        elif use == "alone":
+            local = self.get("local")
+            model = self._alone = self._alone or adapt_model(local, local, self.train) or local
         if use != "shared":
             model = replace(model, about={**model.about, "variant": use})
-        return apply_decision_rule(model, self.train, class_weight, threshold)
+        return apply_decision_rule(model, self.train, class_weight, threshold, positive)
 
     def resolve(self, use: str) -> str:
         """Return the name of the model that a choice stands for at present."""
@@ -177,34 +190,42 @@ class ModelVariants:
 
 
 def apply_decision_rule(
-    model: Model, train: Rows, class_weight: str | None, threshold: float
+    model: Model,
+    train: Rows,
+    class_weight: str | None,
+    threshold: float,
+    positive: str | None = None,
 ) -> Model:
     """Return a copy of a classifier that picks classes by a custom probability threshold or,
     failing that, by balanced class weights.
 
+    The threshold applies to the class `positive`, which by default follows from the rows.
     Predicted probabilities do not change. Other models are returned as they are.
     """
     if not isinstance(model, Classifier):
         return model
     classes = model.task.target.classes
+    about = dict(model.about)
     if threshold != 0.5 and len(classes) == 2:
-        offsets, positive = np.zeros(2), find_positive_class(train.y)
-        offsets[positive] = np.log((1.0 - threshold) / threshold)
-        rule = f"{classes[positive]} if its probability exceeds {threshold:g}"
+        index = classes.index(positive) if positive in classes else find_positive_class(train.y)
+        offsets = np.zeros(2)
+        offsets[index] = np.log((1.0 - threshold) / threshold)
+        rule = f"{classes[index]} if its probability exceeds {threshold:g}"
+        about[POSITIVE_CLASS] = classes[index]
     elif class_weight == "balanced":
         offsets, rule = _fit_balanced_offsets(model, train), "balanced class weights"
     else:
         return model
-    return replace(
-        model, about={**model.about, "decision_rule": rule, "decision_offsets": offsets.tolist()}
-    )
+    about |= {"decision_rule": rule, "decision_offsets": offsets.tolist()}
+    return replace(model, about=about)
 
 
 def _fit_balanced_offsets(model: Classifier, train: Rows) -> Floats:
     """Fit per-class offsets to a classifier's scores that compensate for class imbalance in the
     local training rows.
 
-    Unlike dividing by the class prior, this also works for uncalibrated scores.
+    Unlike dividing by the class prior, this also works for uncalibrated scores. A class of which
+    this device has no rows is weighted by its share of the pooled rows instead.
     """
     counts = np.bincount(train.y, train.weights, minlength=len(model.is_known))
     offsets, is_present = np.zeros(len(counts)), model.is_known & (counts > 0.0)
@@ -215,4 +236,9 @@ def _fit_balanced_offsets(model: Classifier, train: Rows) -> Floats:
         offsets[is_present] = build_problem(
             model, weighted, np.ones((len(train), 1)), is_present
         ).fit(np.array([0.01]))[0]
+    if model.pooled_classes is not None and is_present.any():
+        priors = np.array(model.pooled_classes.prior_scores)
+        level = (offsets + priors)[is_present].mean()
+        is_absent = model.is_known & ~is_present
+        offsets[is_absent] = level - priors[is_absent]
     return offsets

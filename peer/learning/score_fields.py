@@ -21,6 +21,14 @@ def compare_scores(metric: str, first: float, second: float) -> str:
     return f"{name} {first:.2f} against {second:.2f}"
 
 
+def choose_positive_class(n_second: int, n_rows: int) -> int:
+    """Choose the positive class of a binary task in which `n_second` rows have class 1.
+
+    That is 1, as in scikit-learn, unless class 0 has under a quarter of the rows.
+    """
+    return int(n_second <= 0.75 * n_rows)
+
+
 class TreeGain(msgspec.Struct, frozen=True):
     """The test scores of the present model and of `auto`, with `n_rows` training rows.
 
@@ -52,17 +60,48 @@ class RareClass(TypedDict):
     share: float
 
 
+class HiddenClass(TypedDict):
+    """A class of which the pooled total suggests a `recall` near 0.
+
+    `model` names a model that may separate it, or is None if balanced class weights are the remedy.
+    """
+
+    name: str
+    recall: float
+    model: str | None
+
+
+class ThresholdOutcome(TypedDict):
+    """The numbers of rows that a decision threshold flags rightly and wrongly."""
+
+    threshold: float
+    found: int
+    false_alarms: int
+
+
+class ThresholdTable(TypedDict):
+    """The outcomes of several thresholds on the probability of the class `positive`."""
+
+    positive: str
+    positive_rows: int
+    other_rows: int
+    outcomes: list[ThresholdOutcome]
+
+
 class Assessment(TypedDict):
     """A model's test scores beside those of its baselines, as JSON values.
 
     `better` names a variant that is significantly better, if there is one. `default` names the one
     that is served unless the owner chooses, which is "shared" except in a task with clusters.
+    The scores say nothing about the `untested_classes`, which have no test rows.
     """
 
     test_rows: int
     metric: str
     positive: str | None
     rare_class: RareClass | None
+    untested_classes: list[str]
+    hidden_class: HiddenClass | None
     scores: dict[str, dict[str, dict[str, float | None]]]
     versus_baseline: str | None
     versus_local: str | None

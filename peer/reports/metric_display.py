@@ -6,6 +6,8 @@ import shlex
 from collections.abc import Mapping
 from typing import Any, Final
 
+from ..text.formatting import format_list
+
 METRIC_NAMES: Final = {
     "auc": "AUC",
     "average_precision": "average precision",
@@ -56,10 +58,21 @@ def describe_serving(serving: Mapping[str, Any]) -> str:
     """Describe which model variant and decision rule make predictions, such as "the best model,
     with balanced class weights".
     """
-    weighting = ", with balanced class weights" if serving["class_weight"] == "balanced" else ""
-    return f"the {serving['use']} model" + (
-        f", with threshold {serving['threshold']:g}" if serving["threshold"] != 0.5 else weighting
-    )
+    return f"the {serving['use']} model{describe_decision_rule(serving)}"
+
+
+def describe_decision_rule(serving: Mapping[str, Any]) -> str:
+    """Return a clause such as ", with threshold 0.1 for ill", or "" for the default rule."""
+    if serving["threshold"] != 0.5:
+        subject = f" for {serving['positive']}" if serving.get("positive") else ""
+        return f", with threshold {serving['threshold']:g}{subject}"
+    return ", with balanced class weights" if serving["class_weight"] == "balanced" else ""
+
+
+def describe_untested_classes(assessment: Mapping[str, Any]) -> str | None:
+    """Return a phrase such as "no test row of fault", or None if every class has test rows."""
+    untested = assessment.get("untested_classes")
+    return f"no test row of {format_list(untested)}" if untested else None
 
 
 def list_advice(name: str, assessment: Mapping[str, Any], serving: Mapping[str, Any]) -> list[str]:
@@ -76,11 +89,18 @@ def list_advice(name: str, assessment: Mapping[str, Any], serving: Mapping[str, 
         advice.append(
             f"The {assessment['better']} model is clearly better on the test rows. Run: {command} {assessment['better']}"
         )
-    if (
-        (rare := assessment["rare_class"])
-        and serving["class_weight"] == "none"
-        and serving["threshold"] == 0.5
-    ):
+    hidden = assessment.get("hidden_class")
+    has_rule = bool(describe_decision_rule(serving))
+    if hidden and hidden["model"]:
+        advice.append(
+            f"The pooled sums show that this model can hardly tell {hidden['name']} from other rows."
+        )
+    elif hidden and not has_rule:
+        advice.append(
+            f"The pooled sums show that this model hardly ever predicts {hidden['name']}. "
+            f"To find more at the cost of false alarms, run: {command} --class-weight balanced"
+        )
+    elif (rare := assessment["rare_class"]) and not has_rule:
         alternative = f" (or --threshold {rare['share']:.2g})" if assessment["positive"] else ""
         advice.append(
             f"Only {100 * rare['share']:.2g} % of the rows are {rare['name']}, so accuracy says little. "

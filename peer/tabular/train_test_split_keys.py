@@ -54,6 +54,15 @@ SUBJECT_NUMBER: Final = re.compile(r"([A-Za-z]{1,8}[-_]?)?[0-9]{1,12}")
 
 SUBJECT_SAMPLE_ROWS: Final = 5000
 
+LETTER: Final = re.compile(r"[^\W\d_]")
+DIGIT: Final = re.compile(r"\d")
+
+MAX_SUBJECT_SHARE: Final = 0.1
+"""The largest share of the rows that one subject has. Categories tend to have a common value."""
+
+MAX_CATEGORY_NAMES: Final = 60
+"""The number of distinct words above which a column names subjects, even if they have no digits."""
+
 ADVICE: Final = {
     "split_by": (
         "{} repeats, so related rows are used for both training and testing, and scores may be optimistic.",
@@ -193,6 +202,7 @@ class SplitColumnReader:
             for k, sample in samples.items()
             if is_identifier[k] and _has_repeats(sample)
         ]
+        identifiers.sort(key=_has_identifier_name, reverse=True)
         axes = [
             table.names[k]
             for k, sample in samples.items()
@@ -246,7 +256,10 @@ def find_time_axis(table: Table, target: str) -> str | None:
 
 
 def find_subject_column(table: Table, target: str) -> str | None:
-    """Return the first column other than `target` that identifies subjects with several rows."""
+    """Return a column other than `target` that identifies subjects with several rows.
+
+    The first one with the name of an identifier is preferred.
+    """
     samples: dict[int, list[str]] = {}
     for block in table.blocks():
         samples = samples or {
@@ -258,11 +271,35 @@ def find_subject_column(table: Table, target: str) -> str | None:
             sample += block.columns[place]
         if all(len(sample) >= SAMPLE_ROWS for sample in samples.values()):
             break
-    return next((table.names[k] for k, sample in samples.items() if _has_repeats(sample)), None)
+    names = [table.names[k] for k, sample in samples.items() if _has_repeats(sample)]
+    return max(names, key=_has_identifier_name, default=None)
+
+
+def _has_identifier_name(name: str) -> bool:
+    return IDENTIFIER_NAME.fullmatch(name) is not None
 
 
 def _is_identifier(name: str, cells: Sequence[str]) -> bool:
-    return bool(IDENTIFIER_NAME.fullmatch(name)) or may_identify_subjects(name, cells)
+    if _has_identifier_name(name) or may_identify_subjects(name, cells):
+        return True
+    return not TIME_NAME.fullmatch(name) and _recurs_like_subjects(cells[:SUBJECT_SAMPLE_ROWS])
+
+
+def _recurs_like_subjects(cells: Sequence[str]) -> bool:
+    """Return True if the cells hold many names that recur in any order, none of them in many rows.
+
+    The names must be codes such as P0017, or too many for a category.
+    """
+    if not any(map(LETTER.search, cells[:MIN_DISTINCT])):
+        return False
+    counts = Counter(cell for cell in cells if cell.lower() not in MISSING)
+    if not 2 * MIN_DISTINCT <= len(counts) <= 0.6 * counts.total():
+        return False
+    if max(counts.values()) > MAX_SUBJECT_SHARE * counts.total():
+        return False
+    if not all(map(LETTER.search, counts)) or detect_date_format(list(counts)) is not None:
+        return False
+    return len(counts) > MAX_CATEGORY_NAMES or all(map(DIGIT.search, counts))
 
 
 def _mark_missing(cells: Sequence[str]) -> NDArray[np.bool_]:

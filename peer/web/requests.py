@@ -35,12 +35,13 @@ MAX_AUDIT_ENTRIES = 10_000
 
 class ServingChoice(RequestModel, frozen=True):
     """A request to change the model variant, class weights or decision threshold used for
-    predictions. Omitted fields are unchanged.
+    predictions. `positive` names the class of the threshold. Omitted fields are unchanged.
     """
 
     use: Literal["shared", "personalized", "local", "best", "auto"] | None = None
     class_weight: Literal["none", "balanced"] | None = None
     threshold: Annotated[float, msgspec.Meta(gt=0, lt=1)] | None = None
+    positive: str | None = None
 
     def apply(self, table: TaskTable, task: Mapping[str, Any]) -> TaskTable:
         """Return a task's local configuration updated with the requested prediction and train/test
@@ -58,15 +59,26 @@ class ServingChoice(RequestModel, frozen=True):
             raise ControlError(
                 "A decision threshold needs a task with exactly two classes.", None, Exit.USAGE
             )
+        if self.positive is not None and self.positive not in task["classes"]:
+            remedy = f"name one of: {', '.join(task['classes'])}" if task["classes"] else None
+            raise ControlError(
+                f"{task['name']} has no class {self.positive!r}.", remedy, Exit.USAGE
+            )
         given = {
             name: getattr(self, name, None)
-            for name in (*table.serving, "split_by", "split_time", "sample_weight")
+            for name in (*table.serving, "positive", "split_by", "split_time", "sample_weight")
         }
         if (is_shared := getattr(self, "share_rare_columns", None)) is not None:
             # A later task of the same name must not inherit the approval.
             given["share_rare_columns"] = is_shared and task["id"]
         if self.class_weight is not None and self.threshold is None:
             given["threshold"] = 0.5  # An earlier threshold would override the class weights.
+        if (given["threshold"] or table.threshold) == 0.5:
+            if self.positive is not None and self.threshold is None:
+                raise ControlError(
+                    "A positive class needs a threshold.", "add --threshold", Exit.USAGE
+                )
+            given["positive"] = ""
         return msgspec.structs.replace(
             table, **{name: value or None for name, value in given.items() if value is not None}
         )

@@ -28,7 +28,9 @@ from ..learning.model_diagnostics import list_coefficients
 from ..learning.model_selection import ModelVariants
 from ..learning.models import fit
 from ..learning.personalization import has_all_classes
-from ..learning.score_fields import Assessment, RareClass, TreeGain
+from ..learning.pooled_classes import PooledClasses
+from ..learning.score_fields import Assessment, HiddenClass, RareClass, TreeGain
+from ..learning.threshold_table import tabulate_thresholds
 from ..learning.tree_gain import is_gain_current, measure_tree_gain
 from ..learning.unsent_statistics import Total
 from .dataset_split import DatasetSplit
@@ -39,6 +41,12 @@ RARE_SHARE: Final = 0.2
 """A class is rare below this fraction of an equal share, which is 10 % of the rows for two
 classes.
 """
+
+HIDDEN_RECALL: Final = 0.1
+"""The estimated recall below which a model is said to hardly separate a class."""
+
+USEFUL_RECALL: Final = 0.7
+"""The estimated recall under balanced class weights from which they are worth advising."""
 
 MAX_TRIAL_ROWS: Final = 1000
 """Training rows used to check whether personalization would help. The check runs after every model
@@ -136,7 +144,8 @@ class ModelServer:
                 return None
             groups = None if self.split.test_groups is None else self.split.test_groups[scored]
             comparison = Comparison(models, train, self.split.test.take(scored), groups)
-        return self._summarize(comparison, "shared", ("baseline", "local", "shared"), self._better)
+        names = ("baseline", "local", "shared")
+        return self._summarize(comparison, shared, "shared", names, self._better)
 
     def _find_better(self, shared: Model, comparison: Comparison) -> str | None:
         """Return "personalized" or "local" if that variant is significantly better than the
@@ -174,18 +183,24 @@ class ModelServer:
         models on this device's test rows, which must exist.
 
         It includes diagnostic plot data for the model that is selected for predictions. The trees
-        of `auto` are fitted only if they are served, or `with_auto`.
+        of `auto` are fitted only if they are served, or `with_auto`. If they are served, so are
+        those of the local model ("alone"), so that joining gets no credit for their gain.
         """
         variants = self._get_variants(shared)
         served = self._choose_variant(shared, serving["use"])
-        names = (*VARIANTS, "auto") if with_auto or served == "auto" else VARIANTS
+        names: tuple[str, ...] = (*VARIANTS, "auto") if with_auto else VARIANTS
+        alone = "alone" if served == "auto" else "local"
+        if served == "auto":
+            names = (*VARIANTS, "auto", "alone")
         models = {name: variants.get(**{**serving, "use": name}) for name in names}
         comparison = Comparison(models, self.split.train, self.split.test, self.split.test_groups)
         rivals = VARIANTS[::-1] if has_all_classes(shared, self.split.train) else VARIANTS[:0:-1]
         better = next((name for name in rivals if comparison.judge(name, served) == "better"), None)
         return {
-            **self._summarize(comparison, served, ("baseline", *names), better),
+            **self._summarize(comparison, shared, served, ("baseline", *names), better),
             "served": served,
+            "versus_alone": comparison.judge(served, alone),
+            "thresholds": tabulate_thresholds(models[served], comparison.predictions[served]),
             "default": self._choose_variant(shared, "shared"),
             "suggested_split": self.split.suggested,
             "classes": list(comparison.classes),
@@ -216,9 +231,15 @@ class ModelServer:
         return None if statistics is None else fit(shared.task, statistics)
 
     def _summarize(
-        self, comparison: Comparison, subject: str, names: tuple[str, ...], better: str | None
+        self,
+        comparison: Comparison,
+        shared: Model,
+        subject: str,
+        names: tuple[str, ...],
+        better: str | None,
     ) -> Assessment:
         baseline, classes = comparison.predictions["baseline"], comparison.classes
+        untested = list_untested_classes(shared, self.split.test)
         baseline_error = None
         if not classes:
             baseline_error = float(np.median(np.abs(baseline.truth - baseline.predicted)))
@@ -226,7 +247,9 @@ class ModelServer:
             "test_rows": len(baseline.truth),
             "metric": comparison.metric,
             "positive": classes[comparison.positive] if len(classes) == 2 else None,
-            "rare_class": find_rare_class(classes, self.split.train),
+            "rare_class": find_rare_class(classes, self.split.train, shared.pooled_classes),
+            "untested_classes": untested,
+            "hidden_class": find_hidden_class(shared, untested),
             "scores": {name: comparison.describe(name) for name in names},
             "versus_baseline": comparison.judge(subject, "baseline"),
             "versus_local": comparison.judge(subject, "local"),
@@ -254,7 +277,7 @@ def get_target_serving(serving: Mapping[str, Any], index: int) -> Mapping[str, A
     """Return the prediction settings for target number `index`. A custom decision threshold applies
     only to the first target.
     """
-    return {**serving, "threshold": 0.5} if index else serving
+    return {**serving, "threshold": 0.5, "positive": None} if index else serving
 
 
 def require_test_rows(server: ModelServer | None, task: str) -> ModelServer:
@@ -269,9 +292,35 @@ def require_test_rows(server: ModelServer | None, task: str) -> ModelServer:
     return server
 
 
-def find_rare_class(classes: tuple[str, ...], rows: Rows) -> RareClass | None:
+def list_untested_classes(shared: Model, test: Rows) -> list[str]:
+    """Return the classes that the shared model knows, and of which there is no test row."""
+    if not isinstance(shared, Classifier):
+        return []
+    indices = np.setdiff1d(np.flatnonzero(shared.is_known), test.y)
+    return [shared.task.target.classes[k] for k in indices]
+
+
+def find_hidden_class(shared: Model, untested: list[str]) -> HiddenClass | None:
+    """Return the untested class that the shared model predicts least, if it hardly ever does."""
+    pooled = shared.pooled_classes
+    if pooled is None or not pooled.recall or not untested:
+        return None
+    classes = shared.task.target.classes
+    k = min(map(classes.index, untested), key=pooled.recall.__getitem__)
+    if pooled.recall[k] >= HIDDEN_RECALL:
+        return None
+    is_separable = pooled.balanced_recall[k] >= USEFUL_RECALL
+    model = None if is_separable else find_neural_network(shared.task)
+    return {"name": classes[k], "recall": pooled.recall[k], "model": model}
+
+
+def find_rare_class(
+    classes: tuple[str, ...], rows: Rows, pooled: PooledClasses | None = None
+) -> RareClass | None:
     """Return the rarest class's `name` and fraction of the rows (`share`) if that is below
     `RARE_SHARE / n_classes`, or else None.
+
+    A class that `rows` lack is rated by its share of the `pooled` rows.
     """
     if not classes:
         return None
@@ -279,4 +328,9 @@ def find_rare_class(classes: tuple[str, ...], rows: Rows) -> RareClass | None:
     share = float(counts.min() / len(rows))
     if share < RARE_SHARE / len(present):
         return {"name": classes[present[counts.argmin()]], "share": share}
+    shares = np.array(pooled.shares if pooled else ())
+    absent = np.setdiff1d(np.flatnonzero(shares), present)
+    if len(absent) and shares[absent].min() < RARE_SHARE / np.count_nonzero(shares):
+        rarest = absent[shares[absent].argmin()]
+        return {"name": classes[rarest], "share": float(shares[rarest])}
     return None

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+import msgspec
 
 from ... import __version__
 from ...client.models import (
@@ -55,6 +56,7 @@ model.add_command(scores)
 @click.argument("use", type=click.Choice([*VARIANTS, "mixture"]), required=False)
 @click.option("--class-weight", **OPTIONS["--class-weight"])
 @click.option("--threshold", **OPTIONS["--threshold"])
+@click.option("--positive", **OPTIONS["--positive"])
 def use_model(task: str, **choices: Any) -> None:
     """Choose the model of TASK that this device serves in commands, on the page and over REST and
     MQTT. Without a choice, show it.
@@ -72,6 +74,7 @@ def use_model(task: str, **choices: Any) -> None:
     reveal more about your rows than those of the shared one.
     """
     from ...home.config import TaskTable
+    from ...learning.fitted_models import POSITIVE_CLASS
     from ...web.requests import ServingChoice
     from .mixture_choice import choose_forecast_method, print_forecast_method
 
@@ -113,6 +116,8 @@ def use_model(task: str, **choices: Any) -> None:
         }
         served = next(iter(abouts.values())).get("variant", "shared")
         lines += _describe_choices(stored, abouts, table.serving)
+        positive = abouts.get(card.target.name, {}).get(POSITIVE_CLASS)
+        table = msgspec.structs.replace(table, positive=positive or table.positive)
     if table != before:
         sources.save_table(task_id, card.name, table, is_name_taken=False)
         if has_model:

@@ -10,7 +10,13 @@ from typing import Any, Final
 import click
 
 from ...local_api.api_client import ControlError, Exit
-from ...reports.metric_display import METRIC_NAMES, format_estimate, format_number, list_advice
+from ...reports.metric_display import (
+    METRIC_NAMES,
+    describe_untested_classes,
+    format_estimate,
+    format_number,
+    list_advice,
+)
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.formatting import plural
 from ..root_command import Command
@@ -63,6 +69,11 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
         line
         for report in reports
         for line in list_advice(report["name"], report, report["serving"])
+    ]
+    advice += [
+        f"{report['name']} has {untested}, so its scores cover only the other classes."
+        for report in reports
+        if (untested := describe_untested_classes(report))
     ]
     advice += recommend_trees(
         report["model"] for report in reports if round(report["peers"] or 0) >= 3

@@ -258,7 +258,7 @@ def evaluate(
 
     Each metric comes with a 95 % interval and the score of a trivial baseline. FILE should hold
     rows that were not used for training, and a warning says how many of this device's training rows
-    it has.
+    it has. For two classes, a table shows what several decision thresholds find and flag wrongly.
     """
     from ...client.file_scores import predict_labelled_file
     from ...client.training_rows import (
@@ -266,12 +266,17 @@ def evaluate(
         count_training_rows,
         restore_input_header,
     )
+    from ...learning.threshold_table import tabulate_thresholds
     from ...tabular.loader import read_rows
     from .input_source import open_source, show_progress
+    from .threshold_display import format_thresholds
 
     out = get_output()
-    loaded = load_model(out.home, name, exported, resolve_variant(use, personalized))
+    variant = resolve_variant(use, personalized)
+    loaded = load_model(out.home, name, exported, variant)
     reject_forecast(loaded.task)
+    # A threshold applies only to the first target of a task on this device.
+    can_choose = exported is None and target in (None, loaded.task.target.name)
     if isinstance(loaded, StoredModel):
         loaded = select_target_model(loaded, target)
     elif target not in (None, loaded.task.target.name):
@@ -327,6 +332,10 @@ def evaluate(
         fields, details = _evaluate_predictions(loaded.model, rows, predictions)
         result = result | fields | {"variant": loaded.model.about.get("variant", "shared")}
         lines = lines + details
+        result["thresholds"] = tabulate_thresholds(loaded.model, predictions)
+        if result["thresholds"] is not None:
+            command = ["chinwag", "model", "use", loaded.task.name, *filter(None, [variant])]
+            lines += format_thresholds(result["thresholds"], command if can_choose else [])
     out.print_result(result, *lines)
     _note_model(out, loaded)
 

@@ -52,7 +52,7 @@ from .schema import (
     parse_ranges,
     split_values,
 )
-from .tree_options import check_own_tree_limits
+from .tree_options import advise_finer_bins, check_own_tree_limits
 
 if TYPE_CHECKING:
     from ...web.responses import Task as TaskSummary
@@ -149,6 +149,7 @@ def draft_card(
             draft = build(proposed, options)
 
     check_own_tree_limits(out, draft.task)
+    warnings += advise_finer_bins(out, draft.task, source, table.mapping, table.profile.rows)
     request = draft.request.to_json()
     if draft.task.epsilon is not None:
         from ...learning.differential_privacy.error_forecast import (

@@ -37,6 +37,10 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
         "type": click.FloatRange(0, 1, min_open=True, max_open=True),
         "help": "Predict the positive class of a binary task when its probability exceeds this value (default: 0.5).",
     },
+    "--positive": {
+        "metavar": "CLASS",
+        "help": "Class to which --threshold applies (default: the second, unless the first has under a quarter of the rows). It is stored with the threshold.",
+    },
 }
 
 

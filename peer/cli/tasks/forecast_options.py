@@ -81,7 +81,7 @@ FORECAST_PARAMETERS: Final = ("by", "horizon", "step", "time_column", "readings"
 TABLE_ONLY_PARAMETERS: Final = (
     "target", "model", "drop", "ranges", "classes", "texts", "parts", "propose", "has_gaps", "test",
     "holdout", "split_by", "split_time", "sample_weight", "threshold", "class_weight", "define",
-    "where", "keep",
+    "where", "keep", "positive",
 )  # fmt: skip
 """The parameters that concern independent rows. The rules in `peer/drafting/` cover the others that
 a forecast does not support.

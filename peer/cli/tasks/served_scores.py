@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control, ControlError
-from ...reports.metric_display import METRIC_NAMES, format_number
+from ...reports.metric_display import METRIC_NAMES, describe_decision_rule, format_number
 from ...text.formatting import format_score
 
 if TYPE_CHECKING:
@@ -54,7 +54,8 @@ def format_served_score(scores: ModelReport) -> str:
     text = f"{METRIC_NAMES[scores.metric]} {_format_score(scores, scores.served)}"
     if scores.served == "local":
         return f"{text} (shared model {_format_score(scores, 'shared')})"
-    return f"{text} (alone {_format_score(scores, 'local')})"
+    alone = "alone" if "alone" in scores.scores else "local"
+    return f"{text} (alone {_format_score(scores, alone)})"
 
 
 def describe_served_model(task: TaskStatus, scores: ModelReport) -> list[str]:
@@ -70,10 +71,7 @@ def describe_served_model(task: TaskStatus, scores: ModelReport) -> list[str]:
         model = "serves the local model until there is a shared one"
     elif serving.use in ("best", "auto") and scores.served != "auto":
         model += " (chosen as the best)"
-    if serving.threshold != PLAIN_SERVING["threshold"]:
-        model += f", with threshold {serving.threshold:g}"
-    elif serving.class_weight == "balanced":
-        model += ", with balanced class weights"
+    model += describe_decision_rule(unwrap_response(serving))
     if len(targets) > 1:
         model += f" for {targets[0].name}"
 

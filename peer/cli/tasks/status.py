@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from ...client.responses import unwrap_response
-from ...reports.metric_display import describe_serving, list_advice
+from ...reports.metric_display import describe_serving, describe_untested_classes, list_advice
 from ...terminal.output import CommandOutput
 from ...terminal.status_blocks import StatusBlock, format_commands
 from ...text.formatting import format_bytes, format_count, format_list, format_score, plural
@@ -60,6 +60,9 @@ def build_task_block(
         score_details += offer_mixture(task.name, task.forecast)
     else:
         result, score_details = _describe_scores(task, served)
+        untested = task.assessment and describe_untested_classes(unwrap_response(task.assessment))
+        if untested:
+            result = f"{out.strong(untested)}; on the other classes, {result}"
     commands = [task.next]
     if task.classes:
         learned = task.classes.learned_from_others

@@ -1,8 +1,8 @@
-"""The owner's limits on boosted trees, and the advice to try them."""
+"""The owner's limits on boosted trees, and the advice to try them or to refine their bins."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from protocol.model_registry import KINDS
@@ -34,6 +34,33 @@ def check_own_tree_limits(out: CommandOutput, task: Task) -> None:
         raise ControlError(
             "These trees are finer than this device's own limits allow.", remedy, Exit.USAGE
         )
+
+
+def advise_finer_bins(
+    out: CommandOutput, task: Task, source: str, mapping: Mapping[str, str], n_rows: int
+) -> list[str]:
+    """Return a note if a new task's trees need more bins for a rare class in the author's file."""
+    if task.model != "boosted-classifier" or task.epsilon is not None or task.setting("bins", None):
+        return []
+
+    from ...learning.errors import DataError
+    from ...learning.trees.binning import AUTO_BINS, LONG_TABLE_ROWS
+    from ...learning.trees.extreme_classes import find_extreme_class
+    from ...tabular.loader import read_rows
+
+    if n_rows >= LONG_TABLE_ROWS:
+        return []  # Such a table gets fine bins anyway.
+    try:
+        found = find_extreme_class(read_rows(task, source, mapping))
+    except DataError:
+        return []  # Accepting the task reports the problem, together with its remedy.
+    if found is None:
+        return []
+    command = out.settings.extend_command("--bins", str(AUTO_BINS[-1]))
+    return [
+        f"The rows of {task.target.classes[found.label]} lie at one end of {task.columns[found.column].name}, "
+        f"where the default bins may mix them with other rows. Finer bins send more, but can isolate them: {command}"
+    ]
 
 
 def recommend_trees(models: Iterable[str]) -> list[str]:

@@ -40,6 +40,7 @@ from ..encoded_dataset import InputConventions
 from ..errors import DataError
 from ..fitted_models import REGIONS, Classifier, Model, form_of
 from ..personalized_models import restore_correction
+from ..pooled_classes import POOLED_CLASSES
 from ..stats.sufficient_statistics import Floats
 from ..unfamiliar_inputs import restore_regions
 from .category_values import Spellings
@@ -247,6 +248,7 @@ def _instantiate(
     form = _model_classes()[card.get("shared_form", card["form"])]
     fill = arrays["fill"]
     about.pop(REGIONS, None)
+    about.pop(POOLED_CLASSES, None)
     regions = restore_regions(arrays, len(task.columns))
     if regions is not None:
         about[REGIONS] = regions

@@ -16,6 +16,8 @@ from ..fitted_models import REGIONS, Bayes, Classifier, Linear, Model, Regressio
 from ..learned_ranges import LEARNED_RANGES, compute_learned_ranges
 from ..learners.layers import Learner
 from ..model_plugins import find_plugin
+from ..pooled_classes import POOLED_CLASSES, PooledClasses
+from ..stats.pooled_moments import counts_of
 from ..stats.sufficient_statistics import estimate_peer_count, pooled_rows
 from ..unfamiliar_inputs import fit_regions
 from .base import CompositeKind, Kind
@@ -99,7 +101,13 @@ def fit(
     ranges = compute_learned_ranges(task, statistics)
     if ranges:
         about[LEARNED_RANGES] = ranges
-    return kind_of(task).fit(task, statistics, weights, about)
+    kind = kind_of(task)
+    if task.is_classification and "counts" in statistics:
+        counts = counts_of(statistics)
+        shares = counts / counts.sum()
+        scores = kind.score_priors(task, shares)
+        about[POOLED_CLASSES] = PooledClasses(tuple(shares.tolist()), tuple(scores.tolist()))
+    return kind.fit(task, statistics, weights, about)
 
 
 # Estimators pickled by the first release look up the classes of `fitted_models.py` in this module.

@@ -9,6 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import Any, ClassVar, NamedTuple
 
+import numpy as np
 from numpy.typing import NDArray
 
 from protocol.cards.tasks import Task
@@ -83,6 +84,10 @@ class Kind(ABC):
         gradients.
         """
         return None
+
+    def score_priors(self, task: Task, shares: Floats) -> Floats:
+        """Return the part of each class's score that its share of the training rows explains."""
+        return np.log(np.where(shares > 0.0, shares, 1.0))
 
     def given(self, task: Task) -> Shapes:
         """Return the names and shapes of the global parameters from which each training round

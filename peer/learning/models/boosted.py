@@ -232,6 +232,10 @@ class BoostedTrees(Kind):
     regressors.
     """
 
+    def score_priors(self, task: Task, shares: Floats) -> Floats:
+        is_balanced = task.setting("class_weight", None) == "balanced"
+        return super().score_priors(task, np.ones(len(shares)) if is_balanced else shares)
+
     def shapes(self, task: Task) -> Shapes:
         counts: Shapes = {"counts": (len(task.target.classes),)} if task.is_classification else {}
         table = count_max_splits(task), count_fields(list_features(task))

@@ -23,6 +23,7 @@ from protocol.tensors import Arrays
 
 from ..embeddings import find_embedding
 from ..fitted_models import Classifier, Linear, build_linear_classifier, classes_about
+from ..pooled_classes import POOLED_CLASSES, estimate_recall
 from ..stats.pooled_moments import counts_of, filling, means, zero_small_variances
 from ..stats.sufficient_statistics import (
     Floats,
@@ -92,6 +93,16 @@ class LinearDiscriminant(ClassMoments):
         coef = projected @ discriminants.T
         # The class means were centred, so the intercept applies to x - mean.
         intercept = np.log(prior) - 0.5 * np.square(projected).sum(axis=1)
+        if POOLED_CLASSES in about:
+            sizes = prior * (about["rows"] or rows)
+            recall = np.ones((2, len(is_known)))
+            recall[0, is_known] = estimate_recall(projected, sizes, prior, whiten.shape[1])
+            recall[1, is_known] = estimate_recall(
+                projected, sizes, np.ones(len(prior)), whiten.shape[1]
+            )
+            plain, balanced = map(tuple, recall.tolist())
+            pooled = about[POOLED_CLASSES]._replace(recall=plain, balanced_recall=balanced)
+            about = about | {POOLED_CLASSES: pooled}
         return build_linear_classifier(task, is_known, mean, coef, intercept, about, statistics)
 
     def as_sklearn(self, model: Linear) -> Any:

@@ -115,6 +115,10 @@ class SupportVectors(LogisticRegression):
 
     learner = Learner(SquaredHinge(), rate=0.1, steps=60)
 
+    def score_priors(self, task: Task, shares: Floats) -> Floats:
+        """The squared hinge loss is lowest at twice the probability, minus 1."""
+        return 2.0 * shares - 1.0
+
     def fit(
         self, task: Task, statistics: Arrays, weights: Arrays | None, about: dict[str, Any]
     ) -> Linear:

@@ -39,7 +39,7 @@ from ..stats.sufficient_statistics import (
     uses_moments,
 )
 from .base import Shapes
-from .ridge import Ridge, RidgeClassifier, class_cross_covariance, solve_ridge
+from .ridge import Ridge, RidgeClassifier, add_prior_scores, class_cross_covariance, solve_ridge
 
 DEFAULT_SIZE: Final = 128
 """Default number of features, which costs 67 KB per exchange. 512 features are more accurate but
@@ -226,9 +226,9 @@ class FourierRidgeClassifier(RidgeClassifier):
         counts, sums = counts_of(statistics), statistics["sums"]
         is_known, rows = counts > 0.0, float(counts.sum())
         moments = _center_moments(sums.sum(0) / rows, unpack_triangle(statistics["second"]) / rows)
-        coef = solve_ridge(
-            moments, np.ones(len(moments.mean)), class_cross_covariance(counts, sums), task.alpha
-        ).T
+        cross_covariance = class_cross_covariance(counts, sums)
+        coef = solve_ridge(moments, np.ones(len(moments.mean)), cross_covariance, task.alpha).T
+        about = add_prior_scores(about, coef, cross_covariance)
         intercept = np.where(is_known, 2.0 * counts / rows - 1.0, 0.0) - coef @ moments.mean
         features = _features_in_original_units(task, statistics)
         about = classes_about(

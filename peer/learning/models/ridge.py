@@ -23,7 +23,9 @@ from protocol.tensors import Arrays
 
 from ..encoded_dataset import MAX_VALUE
 from ..fitted_models import Linear, Regression, classes_about
+from ..pooled_classes import POOLED_CLASSES
 from ..stats.pooled_moments import (
+    ZERO_TOLERANCE,
     PooledMoments,
     compute_pooled_moments,
     counts_of,
@@ -130,6 +132,7 @@ class RidgeClassifier(ClassMoments):
             about = about | {"chosen_penalty": alpha}
         coef = solve_ridge(moments, half, cross_covariance, alpha).T
         fill = middle + half * moments.mean
+        about = add_prior_scores(about, coef, cross_covariance)
         about = classes_about(task, is_known, about, "argmax over classes of coef @ x + intercept")
         return Linear(task, fill, about, is_known, coef, target_mean - coef @ fill)
 
@@ -149,6 +152,24 @@ class RidgeClassifier(ClassMoments):
             (coef[1:], intercept[1:]) if len(coef) == 2 else (coef, intercept)
         )
         return estimator
+
+
+def add_prior_scores(
+    about: dict[str, Any], coef: Floats, cross_covariance: Floats
+) -> dict[str, Any]:
+    """Return `about` with the prior scores of a least-squares fit `coef` (K, e) to targets of ±1.
+
+    With equal class shares, a score would change its sign halfway between its mean in its own class
+    and that in the others.
+    """
+    pooled = about.get(POOLED_CLASSES)
+    if pooled is None:
+        return about
+    means = 2.0 * np.array(pooled.shares) - 1.0
+    variances = np.maximum(1.0 - means**2, ZERO_TOLERANCE)
+    explained = (coef * cross_covariance.T).sum(axis=1) / variances
+    scores = tuple((means * (1.0 - explained)).tolist())
+    return about | {POOLED_CLASSES: pooled._replace(prior_scores=scores)}
 
 
 def class_cross_covariance(counts: Floats, sums: Floats) -> Floats:

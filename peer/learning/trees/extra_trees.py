@@ -104,18 +104,26 @@ def combine_trees(parts: Sequence[ExtraTrees], weights: Floats) -> ExtraTrees:
 
 
 def grow_trees(
-    X: Floats, Y: Floats, n_trees: int, min_split_rows: int, random: np.random.Generator
+    X: Floats,
+    Y: Floats,
+    n_trees: int,
+    min_split_rows: int,
+    random: np.random.Generator,
+    weights: Floats | None = None,
 ) -> ExtraTrees:
     """Fit `n_trees` trees whose sum predicts `Y` (n, outputs) from `X` (n, d).
 
-    A node with fewer than `min_split_rows` rows becomes a leaf.
+    A node with fewer than `min_split_rows` rows becomes a leaf. The positive `weights` (n,) of the
+    rows count in the choice of splits and in the means of the leaves.
     """
+    weights = np.ones(len(X)) if weights is None else weights / weights.mean()
+    weighted = Y * weights[:, None]
     origin = X.min(axis=0)
     extent = np.ptp(X, axis=0)
     # Single precision halves the work, and suffices for values between 0 and 1.
     columns = np.ascontiguousarray(((X - origin) / np.where(extent, extent, 1.0)).T, np.float32)
     varying = np.flatnonzero(extent) if extent.any() else np.arange(1)
-    standardized = ((Y - Y.mean(axis=0)) / (Y.std() or 1.0)).T
+    standardized = ((Y - Y.mean(axis=0)) / (Y.std() or 1.0)).T * weights
 
     # The rows of each node of the current level are adjacent in `rows`.
     rows = np.tile(np.arange(len(X)), n_trees)
@@ -135,7 +143,7 @@ def grow_trees(
         best = np.zeros(len(sizes), np.int64)
         cuts = np.zeros(len(sizes))
         best[large], cuts[large], is_split[large] = _choose_splits(
-            values, targets, sizes[large], random
+            values, targets, weights[examined].astype(np.float32), sizes[large], random
         )
 
         feature = sampled[best]
@@ -144,8 +152,10 @@ def grow_trees(
         left = n_nodes + np.where(is_split, len(sizes) + child, np.arange(len(sizes)))
         goes_on = is_split.repeat(sizes)
         leaf_sizes = sizes[~is_split]
-        sums = np.add.reduceat(Y[rows[~goes_on]], np.cumsum(leaf_sizes) - leaf_sizes)
-        levels.append((left, feature, threshold, sums.T / leaf_sizes / n_trees))
+        leaf_starts = np.cumsum(leaf_sizes) - leaf_sizes
+        sums = np.add.reduceat(weighted[rows[~goes_on]], leaf_starts)
+        leaf_weights = np.add.reduceat(weights[rows[~goes_on]], leaf_starts)
+        levels.append((left, feature, threshold, sums.T / leaf_weights / n_trees))
         n_nodes += len(sizes)
 
         is_right = columns.take((feature * len(X)).repeat(sizes) + rows) > cuts.repeat(sizes)
@@ -160,24 +170,27 @@ def grow_trees(
 def _choose_splits(
     values: NDArray[np.float32],
     targets: NDArray[np.float32],
+    weights: NDArray[np.float32],
     sizes: Indices,
     random: np.random.Generator,
 ) -> tuple[Indices, NDArray[np.float32], NDArray[np.bool_]]:
     """Return each node's best feature, its threshold, and whether it lowers the squared error.
 
-    `values` (features, n) and `targets` (outputs, n) hold the `sizes` rows of each node in turn.
+    `values` (features, n), `targets` (outputs, n) and `weights` (n,) hold the `sizes` rows of each
+    node in turn. The targets are multiplied by their weights.
     """
     starts = np.cumsum(sizes) - sizes
     low = np.minimum.reduceat(values, starts, axis=1)
     high = np.maximum.reduceat(values, starts, axis=1)
     cuts = low + (high - low) * random.random(low.shape, np.float32)
     is_right = (values > cuts.repeat(sizes, axis=1)).astype(np.float32)
-    share = np.add.reduceat(is_right, starts, axis=1) / sizes
+    totals = np.add.reduceat(weights, starts).astype(np.float64)
+    share = np.add.reduceat(is_right * weights, starts, axis=1) / totals
     gains = np.zeros(low.shape)
     for target in targets:
         right_sums = np.add.reduceat(is_right * target, starts, axis=1)
         gains += (right_sums - share * np.add.reduceat(target, starts)) ** 2
-    gains /= np.where(share > 0.0, sizes * share * (1.0 - share), np.inf)
+    gains /= np.where((share > 0.0) & (share < 1.0), totals * share * (1.0 - share), np.inf)
     best = gains.argmax(axis=0)
     nodes = np.arange(len(sizes))
-    return best, cuts[best, nodes], gains[best, nodes] > 1e-9 * sizes
+    return best, cuts[best, nodes], gains[best, nodes] > 1e-9 * totals

@@ -72,6 +72,18 @@ class RareClass(ResponseModel, frozen=True):
     share: float
 
 
+class HiddenClass(ResponseModel, frozen=True):
+    """A class without test rows that the shared model hardly ever predicts.
+
+    `recall` is estimated from the pooled total. `model` names a model that may separate the class,
+    or is null if balanced class weights are the remedy.
+    """
+
+    name: str
+    recall: float
+    model: str | None
+
+
 class Assessment(ResponseModel, frozen=True):
     """The scores of a task's models on this device's test rows, by model variant and metric.
     `metric` names the main metric.
@@ -80,13 +92,16 @@ class Assessment(ResponseModel, frozen=True):
     against a constant predictor and a locally trained model. `better` names a variant that clearly
     beats it, and `baseline_error` is the median absolute error of always predicting the mean.
     `default` names the variant that is served unless the owner chooses. It is "shared", except on
-    a device that none of a task's clusters fits.
+    a device that none of a task's clusters fits. The model knows the `untested_classes`, but the
+    scores say nothing about them, because they have no test rows.
     """
 
     test_rows: int
     metric: str
     positive: str | None
     rare_class: RareClass | None
+    untested_classes: list[str]
+    hidden_class: HiddenClass | None
     scores: dict[str, dict[str, Estimate]]
     versus_baseline: str
     versus_local: str
@@ -109,7 +124,8 @@ class AutoGain(ResponseModel, frozen=True):
 
 
 class NetworkAdvice(ResponseModel, frozen=True):
-    """The advice to replace a linear model by a neural network, because local trees clearly help.
+    """The advice to replace a linear model by a neural network, because local trees clearly help
+    or the model cannot separate a class.
 
     `next` is the author's command, which revises the task with this `model` and `privacy`.
     """
@@ -122,12 +138,13 @@ class NetworkAdvice(ResponseModel, frozen=True):
 
 class Serving(ResponseModel, frozen=True):
     """The model variant, class weighting and decision threshold with which this device makes
-    predictions for a task.
+    predictions for a task. `positive` is the class to which a threshold other than 0.5 applies.
     """
 
     use: str
     class_weight: str
     threshold: float
+    positive: str | UnsetType = UNSET
 
 
 class RoundSummary(ResponseModel, frozen=True):

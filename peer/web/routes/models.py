@@ -82,6 +82,23 @@ class Coefficient(ResponseModel, frozen=True):
     standardized: Number
 
 
+class ThresholdOutcome(ResponseModel, frozen=True):
+    """The numbers of test rows that a decision threshold flags rightly and wrongly."""
+
+    threshold: float
+    found: int
+    false_alarms: int
+
+
+class ThresholdTable(ResponseModel, frozen=True):
+    """The outcomes of several thresholds on the probability of the class `positive`."""
+
+    positive: str
+    positive_rows: int
+    other_rows: int
+    outcomes: list[ThresholdOutcome]
+
+
 class ModelReport(Assessment, frozen=True):
     """The test scores of all variants of a model, with comparisons and plot data for the variant
     used for predictions (`served`).
@@ -89,9 +106,14 @@ class ModelReport(Assessment, frozen=True):
     `confusion[i][j]` counts rows of class i predicted as j. `roc` lists (false, true) positive
     rates, `calibration` lists (mean probability, observed frequency, rows), and `residuals` lists
     (prediction, truth minus prediction).
+
+    `versus_alone` rates the served variant against the same variant without the other devices.
+    That is "local" in `scores`, or "alone" if `auto` is served. Two classes have `thresholds`.
     """
 
     served: str
+    versus_alone: str
+    thresholds: ThresholdTable | None
     suggested_split: dict[str, str]
     classes: list[str]
     coefficients: list[Coefficient]
@@ -154,7 +176,7 @@ def routes(daemon: Daemon) -> list[Route]:
         check_task_supported(card)
         table = choice.apply(daemon.tables.resolve(task, card["name"]), card)
         daemon.tables.save(task, card["name"], table)
-        return Serving(table.use, table.class_weight, table.threshold)
+        return Serving(**table.serving)
 
     async def renew(request: Request) -> StoredState:
         """Wait until the stored model is renewed, if that is due. The daemon also does this by

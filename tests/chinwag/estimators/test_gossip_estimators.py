@@ -76,6 +76,9 @@ CHECKED = [
     ),
     # QDA needs regularization when a class has fewer rows than columns.
     GossipClassifier("qda", alpha=0.001),
+    GossipClassifier(personalize="auto"),
+    GossipRegressor(personalize="auto"),
+    GossipClusterer(),
     *(
         ESTIMATORS[kind.does](name, settings={"size": 3})
         for name, kind in TABLE_KINDS.items()

@@ -128,6 +128,33 @@ def test_scattered_rows_of_a_subject_share_a_block(
 
 
 @pytest.mark.parametrize(
+    ("pattern", "n_values", "is_subject"),
+    [
+        ("P{:04}", 80, True),
+        ("pump {}", 30, True),
+        ("grade {}", 8, False),
+        ("2024-03-{:02}", 28, False),
+        ("{}.5", 80, False),
+    ],
+)
+def test_subjects_are_recognized_by_their_values(
+    make_task, make_file, tmp_path, pattern, n_values, is_subject
+):
+    random = np.random.default_rng(0)
+    table = pd.DataFrame(random.normal(size=(400, 3)), columns=["temp", "rpm", "fault"])
+    settings = {"source": make_file(table.to_csv(index=False)), "plans": tmp_path / "a"}
+    without = load_split(make_task(model="ridge"), settings)
+    table["pump"] = [pattern.format(k) for k in random.integers(1, n_values + 1, 400)]
+    settings = settings | {"source": make_file(table.to_csv(index=False))}
+    split = load_split(make_task(model="ridge"), settings)
+    blocks = pd.Series(assign_blocks(split.train))
+    n_blocks = blocks.groupby(table["pump"].to_numpy()[split.train.positions]).nunique().max()
+    assert (n_blocks == 1) == is_subject
+    assert split.suggested == ({"split_by": "pump"} if is_subject else {})
+    assert (split.test.y == without.test.y).all()
+
+
+@pytest.mark.parametrize(
     ("name", "rule"), [("lda", band), ("ridge", heating), ("poisson", heating)]
 )
 def test_exports_predict_the_same(make_task, tmp_path, name, rule):

@@ -10,7 +10,7 @@ const MAX_NAMED_CLASSES = 12;
 
 const servesShared = (task) => (task.serving?.use ?? "shared") === "shared";
 
-function nameClasses(labels) {
+export function nameClasses(labels) {
 	const others = labels.length - MAX_NAMED_CLASSES;
 	return formatList(others > 1 ? [...labels.slice(0, MAX_NAMED_CLASSES), `${formatNumber(others)} more`] : labels);
 }

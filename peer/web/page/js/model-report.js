@@ -5,8 +5,9 @@ import { accept } from "./api.js";
 import { renderPlot, renderTable, withTableToggle } from "./charts.js";
 import { createSelect, renderField, renderSection, VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
-import { formatNumber, formatTiny, formatTitle, pluralize } from "./format.js";
+import { formatNumber, formatTiny, formatTitle, pluralize, toPercent } from "./format.js";
 import { setServing } from "./model-api.js";
+import { renderNetworkAdvice } from "./model-question.js";
 
 const MAX_BARS = 10;
 const MAX_CONFUSION_CLASSES = 20;
@@ -35,17 +36,18 @@ function format(n) {
 
 let servingFields = {}; // The fields outlive re-rendering, so that a model update does not undo a choice that was not applied yet.
 
-function getServingFields(id, serving) {
-	const key = JSON.stringify([id, serving]);
+function getServingFields(id, serving, classes, suggested) {
+	const key = JSON.stringify([id, serving, suggested]);
 	if (servingFields.key === key) return servingFields;
 	const use = createSelect("use", VARIANTS, serving.use),
 		balanced = h("input", { type: "checkbox", checked: serving.class_weight === "balanced", onchange: () => (threshold.value = 0.5) }),
-		threshold = h("input", { id: "threshold", type: "number", step: "any", value: serving.threshold });
+		threshold = h("input", { id: "threshold", type: "number", step: "any", value: serving.threshold }),
+		positive = createSelect("positive", classes.map((name) => [name, name]), serving.positive ?? suggested);
 	const apply = () => {
 		if (!(threshold.value > 0 && threshold.value < 1)) throw new Error("Enter a probability between 0 and 1, such as 0.2.");
-		return setServing(id, { use: use.value, class_weight: balanced.checked ? "balanced" : "none", threshold: +threshold.value });
+		return setServing(id, { use: use.value, class_weight: balanced.checked ? "balanced" : "none", threshold: +threshold.value, positive: suggested ? positive.value : undefined });
 	};
-	return (servingFields = { key, use, balanced, threshold, button: actionButton("Apply", "The choice was saved.", apply, { class: "button plain" }) });
+	return (servingFields = { key, use, balanced, threshold, positive, button: actionButton("Apply", "The choice was saved.", apply, { class: "button plain" }) });
 }
 
 /** Say what the auto model would gain over the one in use, with a button that serves it. */
@@ -55,25 +57,55 @@ export function renderAutoGain({ id, auto_gain: gain }) {
 	return h("div", { class: "advice" }, h("p", {}, gain.text), button);
 }
 
+const hasDecisionRule = (serving) => serving.class_weight !== "none" || serving.threshold !== 0.5;
+
+/** Say that the model hardly finds a class of which the device has no test rows, and what helps. */
+export function renderHiddenClass({ id, serving, assessment }) {
+	const hidden = assessment?.hidden_class;
+	if (!hidden || (!hidden.model && hasDecisionRule(serving))) return null;
+	if (hidden.model) return h("p", { class: "trouble" }, `The pooled sums show that this model can hardly tell “${hidden.name}” from other rows.`);
+	const text = `The pooled sums show that this model hardly ever answers “${hidden.name}”. Equal class weights find more, at the cost of false alarms.`;
+	const button = actionButton("Weight the classes", "All classes now have equal weight.", () => setServing(id, { class_weight: "balanced" }), { class: "button plain" });
+	return h("div", { class: "advice" }, h("p", {}, text), button);
+}
+
 /** Render the form that selects the served model and its decision rule. `report` is undefined until it has loaded. */
-export function renderServing({ id, serving, assessment, auto_gain: gain }, card, report) {
-	const { positive, rare_class: rare, better } = report ?? assessment ?? {};
-	const { use, balanced, threshold, button } = getServingFields(id, serving);
-	const hasRule = serving.class_weight !== "none" || serving.threshold !== 0.5;
+export function renderServing(task, card, report) {
+	const { id, serving, assessment, auto_gain: gain } = task;
+	const { positive: suggested, rare_class: rare, better, hidden_class: hidden } = report ?? assessment ?? {};
+	const { use, balanced, threshold, positive, button } = getServingFields(id, serving, card.classes, suggested);
 	return renderSection(
 		"Which model answers",
-		renderAutoGain({ id, auto_gain: gain }),
+		renderHiddenClass(task),
+		hidden && renderNetworkAdvice(task, card),
+		renderAutoGain(task),
 		better && !gain && report && h("p", { class: "trouble" }, `The ${better} model is clearly better on your test rows than the one in use.`),
 		rare &&
-			!hasRule &&
+			!hidden &&
+			!hasDecisionRule(serving) &&
 			h("p", { class: "trouble" }, `“${rare.name}” is rare (${digits.format(100 * rare.share)} %). To miss it less often, weight the classes.`),
 		renderField("This device answers with", use),
 		report && serving.use !== report.served && ["best", "auto"].includes(serving.use) && h("p", {}, `Cross-validation on your training rows chose the ${report.served} model.`),
 		report?.served === "auto" && h("p", {}, "Cross-validation on your training rows chose how to adapt the model to this device."),
 		card.classes.length > 0 && h("label", { class: "tick" }, balanced, "Weight all classes equally"),
-		positive && renderField(`Or answer “${positive}” when its probability exceeds`, threshold),
+		suggested && [renderField("Or answer", positive), renderField("when its probability exceeds", threshold)],
 		h("div", {}, button),
 		h("p", { class: "soft" }, "This choice applies to this device only and sends nothing."),
+	);
+}
+
+/** List what several thresholds find and flag wrongly on the test rows, with a button that applies each. */
+export function renderThresholds({ id, serving }, { positive, positive_rows: nPositive, other_rows: nOther, outcomes }) {
+	const formatShare = (count, total) => (total ? [`${formatNumber(count)} of ${formatNumber(total)}`, h("small", { class: "interval" }, `${toPercent(count / total)} %`)] : "–");
+	const renderChoice = (threshold) =>
+		threshold === serving.threshold && (threshold !== 0.5 || serving.class_weight === "none")
+			? "in use"
+			: actionButton("Use", "The threshold was saved.", () => setServing(id, { class_weight: "none", threshold, positive }), { class: "button plain", "aria-label": `Use threshold ${threshold}` });
+	const rows = outcomes.map(({ threshold, found, false_alarms: falseAlarms }) => [String(threshold), formatShare(found, nPositive), formatShare(falseAlarms, nOther), renderChoice(threshold)]);
+	return renderSection(
+		"Decision thresholds",
+		h("p", { class: "soft" }, `What happens to your test rows if the device answers “${positive}” above each probability.`),
+		renderTable("Decision thresholds", ["Threshold", "Found", "False alarms", "Choice"], rows),
 	);
 }
 
@@ -112,6 +144,7 @@ function renderMetrics({ scores, served, test_rows: rows, classes, positive }) {
 			{ class: "soft" },
 			`Measured on ${pluralize(rows, "test row")} of this device, with 95 % intervals. `,
 			`The baseline always answers with the ${classes.length ? "most frequent class" : "average"}.`,
+			scores.alone && " “Alone” is the auto model without the other devices.",
 			positive && ` The positive class is “${positive}”.`,
 		),
 	);

@@ -1,5 +1,6 @@
 // Plain-language descriptions of a task's score and state, for every model family.
 
+import { nameClasses } from "./class-coverage.js";
 import { describeForecast } from "./forecast-view.js";
 import { spellCount, formatList, formatNumber, toPercent, pluralize } from "./format.js";
 import { getMedium } from "./media-files.js";
@@ -70,7 +71,7 @@ function getServedScore(task) {
 	const metric = task.metric === "accuracy" && !assessment.rare_class ? "accuracy" : assessment.metric;
 	const now = assessment.scores[assessment.served]?.[metric]?.value;
 	if (now == null || !SCORE_PHRASES[metric]) return null;
-	const alone = assessment.scores.local?.[metric]?.value;
+	const alone = (assessment.scores.alone ?? assessment.scores.local)?.[metric]?.value;
 	const scale = metric === "auc" ? { format: (value) => value.toFixed(2), low: 0.5, ends: ["0.5", "1"] } : { format: formatScore, low: 0, ends: ["0", "100"] };
 	return { phrases: SCORE_PHRASES[metric], alone, now, unit: "", high: 1, ...scale };
 }
@@ -107,6 +108,12 @@ export function getScore(task) {
 		high: 1,
 		ends: ["0", "100"],
 	};
+}
+
+/** Say which classes the score has not tested, or return null if every class has test rows. */
+export function describeUntested(assessment) {
+	const names = assessment?.untested_classes?.map((name) => `“${name}”`);
+	return names?.length ? `This device has no test row of ${nameClasses(names)}, so it cannot tell whether the model finds ${names.length > 1 ? "them" : "it"}.` : null;
 }
 
 /** Name a result of `getScore`, for a place that shows only its numbers. */

@@ -76,3 +76,41 @@ def test_owner_is_advised_and_then_serves_the_best_model(chinwag, homes, tmp_pat
         ours("predict", str(tmp_path / "one.csv"), "--model", exported, "--json").out
     )
     assert float(predicted["prediction"]) == pytest.approx(ask(), abs=1e-6)
+
+
+@pytest.mark.slow
+def test_stored_threshold_gets_its_class_and_evaluate_offers_others(chinwag, homes, tmp_path):  # noqa: F811
+    def run(*words):
+        result = chinwag("--home", str(homes[0]), *words)
+        assert result.code == 0, result.err
+        return result
+
+    file = tmp_path / "rows.csv"
+    fever = np.random.default_rng(0).normal(37, 0.6, 1000)
+    rows = (f"{x + 2 * (k < 15):.3f},{'ill' if k < 15 else 'well'}\n" for k, x in enumerate(fever))
+    file.write_text("fever,state\n" + "".join(rows))
+    run("init", "--data", str(file), "--target", "state")
+    configure_loopback(homes[0])
+    run("start", "--background")
+    trees = (
+        "task",
+        "new",
+        "trees",
+        "--model",
+        "boosted-classifier",
+        "--privacy",
+        "secure",
+        "--dry-run",
+        "--json",
+    )
+    assert any("--bins 255" in line for line in run(*trees).json["warnings"])
+    assert not any("--bins" in line for line in run(*trees, "--bins", "255").json["warnings"])
+
+    # Like the releases that stored no class, this command leaves the class open.
+    run("task", "new", "risk", "--threshold", "0.1", "--min-peers", "1", "--yes")
+    wait_for_status(run, lambda status: status["tasks"][0]["serving"].get("positive") == "ill")
+    wait_for_status(run, lambda status: status["tasks"][0]["assessment"])
+    assert 'positive = "ill"' in (homes[0] / "config.toml").read_text()
+    assert "chinwag model use risk --threshold 0.1 --positive ill" in run("evaluate", str(file)).out
+    assert "It predicts well if" in run("model", "use", "risk", "--positive", "well").out
+    assert run("evaluate", str(file), "--json").json["thresholds"]["positive"] == "well"

@@ -43,6 +43,20 @@ def test_headline_is_the_score_of_the_served_model(chinwag, daemon, sample, use,
     assert output.count(f"{VALUES[served]:.3f}") == 1
 
 
+def test_headline_compares_auto_with_auto_alone(chinwag, daemon, sample):
+    serve_task(daemon, sample, "auto")
+    estimate = ASSESSMENT["scores"]["personalized"]
+    scores = ASSESSMENT["scores"] | {"auto": estimate, "alone": estimate}
+    daemon.respond(REPORT_REQUEST, ASSESSMENT | {"served": "auto", "scores": scores})
+    assert "AUC 0.863 (alone 0.863)" in chinwag("status").out
+
+
+def test_untested_class_comes_before_the_score(chinwag, daemon, sample):
+    task = sample.task(assessment=ASSESSMENT | {"untested_classes": ["fault"]})
+    daemon.respond("GET /status", sample.status(tasks=[task]))
+    assert "no test row of fault; on the other classes, AUC 0.752" in chinwag("status").out
+
+
 def test_shared_score_is_labelled_if_the_served_one_is_unavailable(chinwag, daemon, sample):
     serve_task(daemon, sample, "best")
     output = chinwag("status").out
