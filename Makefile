@@ -74,7 +74,8 @@ demo: .venv/installed
 
 # The sequences on both sides of "+" run side by side. The idle suites use the time that real daemons spend waiting.
 # They end with a suite that has two workers, so that both cores stay busy.
-GATE_SUITES := eslint slow-timed,lan,conformance+typing,scenarios,soak,docs,slow-untimed page,mutants+examples,versions
+# Conformance runs alone: its daemons start their own sessions, and Linux applies `nice` only within a session.
+GATE_SUITES := eslint slow-timed,lan+typing,scenarios,soak,docs,slow-untimed page,mutants+examples,versions conformance
 # At full size, the scenarios need both cores.
 LONG_SUITES := eslint typing slow lan platforms+fuzz page,versions,docs+examples scenarios soak conformance mutants
 
