@@ -6,7 +6,6 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from ..drafting.model_choice import NEURAL_NETWORKS
 from ..home.config import Home
 from ..home.own_devices import owns_all_devices
 
@@ -20,6 +19,8 @@ def advise_network(
 
     As for a new task, the owner of all devices gets a network that is trained by gossip.
     """
+    from ..drafting.model_choice import NEURAL_NETWORKS  # It loads the readers of tables.
+
     card = next((card for card in list_cards() if card["id"] == task_id), None)
     if card is None or card["is_closed"] or card["model"] not in NEURAL_NETWORKS:
         return None
