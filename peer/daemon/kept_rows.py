@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from ..core.tasks.participation import Participation
 from ..status.waits import Remedy, RemedyKind, Wait, WaitCause
-from ..tabular.io.source_spec import Source
-from ..tabular.io.text_table import TOO_FEW_ROWS
+from ..tabular.io.source_spec import TOO_FEW_ROWS, Source
 from ..text.user_messages import get_cause
 
 

@@ -24,6 +24,9 @@ OPTION: Final = re.compile(r"#(header|names|newest|pivot|carry)=([^#/]*)$")
 
 BUNDLED_PREFIX: Final = "sklearn:"
 
+TOO_FEW_ROWS: Final = "too-few-rows"
+"""The cause in the message of an `EmptyTable`. The daemon needs it without the readers."""
+
 FileStamp = tuple[int, int, int]
 """The latest modification time in nanoseconds, the total size in bytes and the first inode of a
 source's files.

@@ -19,15 +19,11 @@ from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
 from .number_formats import ColumnFormat
 from .sklearn_datasets import iter_rows
-from .source_spec import Source
+from .source_spec import TOO_FEW_ROWS, Source
 from .tokenizer import Block, Dialect, iter_blocks
 
 BLOCK_ROWS: Final = 1024
 """Rows per block for bundled datasets."""
-
-
-TOO_FEW_ROWS: Final = "too-few-rows"
-"""The cause in the message of an `EmptyTable`."""
 
 
 class EmptyTable(DataError):
