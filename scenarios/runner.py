@@ -452,9 +452,8 @@ def _prepare_output_folder(
         # The scenario may be run from this very file.
         paths.remove(path)
         del files[path]
-    sources = {
-        Path(cell.folder, Path(cell.data.source).expanduser()) for cell in expand_cells(scenario)
-    }
+    cells = [cell for cell in expand_cells(scenario) if cell.data.has_file_source]
+    sources = {Path(cell.folder, Path(cell.data.source).expanduser()) for cell in cells}
     OutputWriter(home, datasets=list(sources)).check_unnamed(*paths, is_own=is_own)
     make_folder(folder)
     replace_files(files)
