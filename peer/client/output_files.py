@@ -46,7 +46,9 @@ class OutputRefused(OSError):
 
 @dataclass(frozen=True, slots=True)
 class OutputWriter:
-    """Checks and writes the outputs of one command. All methods raise OSError.
+    """Checks and writes the outputs of one command.
+
+    All methods raise OSError, or ConfigError or ControlError if the home folder is damaged.
 
     Attributes
     ----------
