@@ -32,7 +32,7 @@ from .joining_trials import train_securely
 
 N_FEATURES: Final = 10
 N_DAEMONS: Final = 8
-DURATION_S: Final = 90.0
+DURATION_S: Final = 100.0
 
 TASK: Final = draft_task(
     tuple(Column(f"x{k}", False) for k in range(N_FEATURES)),

@@ -235,6 +235,8 @@ class LifecycleEndpoints:
             member.supports(STORED_STATISTICS) for member in members
         )
         tuning_warnings = warn_of_fixed_settings(members) if params.auto_tune else []
+        if tuning_warnings and params.model in (None, task.model):
+            raise ControlError(tuning_warnings[0], "update Chinwag there first", Exit.REFUSED)
         if tuning_warnings:
             params = msgspec.structs.replace(params, auto_tune=False)
         try:
