@@ -164,7 +164,8 @@ class Household:
             case "second_task":
                 self.tasks.append(f"power{len(self.tasks)}")
                 dropped = "--drop note" if "note" in device.rows else ""
-                device.type(f"task new {self.tasks[-1]} --target draw --drop {TARGET} {dropped}")
+                options = f"--target draw --model ridge --drop {TARGET} {dropped}"
+                device.type(f"task new {self.tasks[-1]} {options}")
             case "join":
                 self._set_up(self._invite())
             case "leave" | "author_leaves":
