@@ -30,7 +30,9 @@ short because the caller is blocked.
 
 def make_folder(path: Path, mode: int = 0o777) -> None:
     """Create a folder with `mode` and any missing parents, so that they survive a power cut."""
-    missing = list(takewhile(lambda folder: not folder.is_dir(), (path, *path.parents)))
+    if path.is_dir():
+        return
+    missing = [path, *takewhile(lambda parent: not parent.exists(), path.parents)]
     for folder in reversed(missing):
         folder.mkdir(mode if folder == path else 0o777, exist_ok=True)
         # Root keeps a new home folder in a public place, whoever owns that place.
