@@ -20,6 +20,7 @@ PART_DESCRIPTIONS: Final = {
     "total": "a total of several devices' updates",
     "group totals": "a total over one or more groups of devices",
     "checkpoint": "the shared weights of a custom model, or a stored step of an app",
+    "best": "the shared weights of a custom model that had the best monitored metric",
     "reply": "its app's reply, or in a masked task its names, shapes, open metrics, file checksums or initial weights",
     "drift": "gradient corrections from its rows",
     "centres": "cluster centres of its rows",

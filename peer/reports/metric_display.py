@@ -101,9 +101,10 @@ def list_advice(name: str, assessment: Mapping[str, Any], serving: Mapping[str, 
             f"To find more at the cost of false alarms, run: {command} --class-weight balanced"
         )
     elif (rare := assessment["rare_class"]) and not has_rule:
-        alternative = f" (or --threshold {rare['share']:.2g})" if assessment["positive"] else ""
+        share = float(f"{rare['share']:.2g}")
+        alternative = f" (or --threshold {share:g})" if assessment["positive"] else ""
         advice.append(
-            f"Only {100 * rare['share']:.2g} % of the rows are {rare['name']}, so accuracy says little. "
+            f"Only {100 * share:.2g} % of the rows are {rare['name']}, so accuracy says little. "
             f"For higher recall, run: {command} --class-weight balanced{alternative}"
         )
     return advice

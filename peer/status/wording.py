@@ -169,7 +169,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.NO_GOSSIP: "the present devices cannot go on by gossip instead, because {detail}",
     WaitCause.STAYING_OUT: (
         "gossip waits for agreement on {devices}. An owner who does not want to take part can approve it instead, "
-        "which exposes that device's totals for good"
+        "which exposes that device's totals for good. No owner has to: the last secure model, with all its rows, stays in use"
     ),
     WaitCause.UNKNOWN_LABELS: "{detail}",
     WaitCause.FILE_CHANGED: "the data file is being read again, so this status may be about to change",

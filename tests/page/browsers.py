@@ -168,7 +168,7 @@ def audit_page(
     for scheme in schemes:
         page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
         for width in widths:
-            height = SIZES[width]
+            height = SIZES.get(width, SIZES[320])
             page.set_viewport_size({"width": width, "height": height})
             problems += [
                 f"{name}, {width} px, {scheme}: {fault}" for fault in find_violations(page)

@@ -66,7 +66,15 @@ def test_waits_are_ended_on_the_page(windows, devices):
     phone.chinwag("leave", "pumps")
     page.get_by_role("link", name="Go on by gossip").click()
     page.get_by_role("button", name="Replace the task").click()
-    page.get_by_text("1 of 2 peers are here").wait_for()
+    page.get_by_text("from an earlier total, so this device shares nothing").wait_for()
+    departed = windows(phone.host).page
+    departed.goto(phone.chinwag("open", "--json").json["url"])
+    departed.locator('nav a[href="#/sharing"]').click()
+    departed.get_by_role("button", name="Let the others go on").click()
+    assert audit_page(departed, "staying-out", schemes=("light",)) == []
+    departed.get_by_role("button", name="Accept", exact=True).last.click()
+    page.get_by_text(f"statistics of {laptop.name} from an earlier total").wait_for()
+    departed.goto("about:blank")
     [card] = hub.chinwag("task", "list", "--json").json["tasks"]
     assert (card["privacy"], card["classes"]) == ("open", ["leak", "sound", "worn"])
     page.goto("about:blank")

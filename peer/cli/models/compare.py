@@ -71,7 +71,8 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
         for line in list_advice(report["name"], report, report["serving"])
     ]
     advice += [
-        f"{report['name']} has {untested}, so its scores cover only the other classes."
+        f"{report['name']} has {untested}, so its scores cover only the other classes. "
+        "To test every class on another file, run: chinwag evaluate FILE"
         for report in reports
         if (untested := describe_untested_classes(report))
     ]
@@ -192,9 +193,9 @@ def _format_table(
         metrics = [name for name in scores["shared"] if wanted in (name, "all")] or [
             report["metric"]
         ]
-        verdict = (
-            "no other device yet" if round(report["peers"] or 2) == 1 else report["versus_local"]
-        )
+        verdict = "a class is untested" if report["untested_classes"] else report["versus_local"]
+        if round(report["peers"] or 2) == 1:
+            verdict = "no other device yet"
         for metric in metrics:
             cells = [
                 format_estimate(scores[name][metric]) + "*" * (name == report["served"])

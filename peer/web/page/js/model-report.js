@@ -96,16 +96,16 @@ export function renderServing(task, card, report) {
 
 /** List what several thresholds find and flag wrongly on the test rows, with a button that applies each. */
 export function renderThresholds({ id, serving }, { positive, positive_rows: nPositive, other_rows: nOther, outcomes }) {
-	const formatShare = (count, total) => (total ? [`${formatNumber(count)} of ${formatNumber(total)}`, h("small", { class: "interval" }, `${toPercent(count / total)} %`)] : "–");
+	const formatShare = (count, total) => (total ? [`${toPercent(count / total)}\u00a0%`, h("small", { class: "interval" }, `${formatNumber(count)} of ${formatNumber(total)}`)] : "–");
 	const renderChoice = (threshold) =>
 		threshold === serving.threshold && (threshold !== 0.5 || serving.class_weight === "none")
-			? "in use"
-			: actionButton("Use", "The threshold was saved.", () => setServing(id, { class_weight: "none", threshold, positive }), { class: "button plain", "aria-label": `Use threshold ${threshold}` });
-	const rows = outcomes.map(({ threshold, found, false_alarms: falseAlarms }) => [String(threshold), formatShare(found, nPositive), formatShare(falseAlarms, nOther), renderChoice(threshold)]);
+			? [String(threshold), h("small", { class: "interval" }, "in use")]
+			: actionButton(`Use\u00a0${threshold}`, "The threshold was saved.", () => setServing(id, { class_weight: "none", threshold, positive }), { class: "button plain" });
+	const rows = outcomes.map(({ threshold, found, false_alarms: falseAlarms }) => [renderChoice(threshold), formatShare(found, nPositive), formatShare(falseAlarms, nOther)]);
 	return renderSection(
 		"Decision thresholds",
 		h("p", { class: "soft" }, `What happens to your test rows if the device answers “${positive}” above each probability.`),
-		renderTable("Decision thresholds", ["Threshold", "Found", "False alarms", "Choice"], rows),
+		renderTable("Decision thresholds", ["Threshold", "Found", "False alarms"], rows),
 	);
 }
 
