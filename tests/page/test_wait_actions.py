@@ -73,7 +73,7 @@ def test_waits_are_ended_on_the_page(windows, devices):
     departed.get_by_role("button", name="Let the others go on").click()
     assert audit_page(departed, "staying-out", schemes=("light",)) == []
     departed.get_by_role("button", name="Accept", exact=True).last.click()
-    page.get_by_text(f"statistics of {laptop.name} from an earlier total").wait_for()
+    page.get_by_text(f"statistics of {laptop.host.name} from an earlier total").wait_for()
     departed.goto("about:blank")
     [card] = hub.chinwag("task", "list", "--json").json["tasks"]
     assert (card["privacy"], card["classes"]) == ("open", ["leak", "sound", "worn"])
