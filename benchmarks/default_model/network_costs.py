@@ -32,7 +32,7 @@ from .joining_trials import train_securely
 
 N_FEATURES: Final = 10
 N_DAEMONS: Final = 8
-DURATION_S: Final = 100.0
+DURATION_S: Final = 60.0
 
 TASK: Final = draft_task(
     tuple(Column(f"x{k}", False) for k in range(N_FEATURES)),
@@ -51,7 +51,10 @@ def draw_rows(n_rows: int, seed: int) -> Rows:
 
 
 def time_daemons() -> None:
-    plans = tuple(PeerPlan(f"peer-{k}", draw_rows(2000, k)) for k in range(N_DAEMONS))
+    rows = draw_rows(2000 * N_DAEMONS, 0)
+    # Each device has its own range of one feature, or its local model would be good enough already.
+    shares = np.array_split(np.argsort(rows.X[:, 0]), N_DAEMONS)
+    plans = tuple(PeerPlan(f"peer-{k}", rows.take(share)) for k, share in enumerate(shares))
     world = World(plans, draw_rows(1000, N_DAEMONS), TASK.model, seconds=DURATION_S)
     for task in (TASK, make_open(TASK)):
         outcome = run_live(replace(world, card=task), 0, "lan")
@@ -63,7 +66,10 @@ def time_daemons() -> None:
         ]
         seconds = max(late, default=0.0) + world.sample_every_s
         alone = np.mean([peer["alone"] for peer in outcome.peers])
-        print(f"{task.privacy}: {seconds:.0f} s; R² {np.mean(final):.3f}, alone {alone:.3f}")
+        print(
+            f"{task.privacy}: {seconds:.0f} s; R² {np.mean(final):.3f}, alone {alone:.3f}",
+            flush=True,
+        )
 
 
 def time_large_device() -> None:
