@@ -32,7 +32,7 @@ from .joining_trials import train_securely
 
 N_FEATURES: Final = 10
 N_DAEMONS: Final = 8
-DURATION_S: Final = 60.0
+DURATION_S: Final = 90.0
 
 TASK: Final = draft_task(
     tuple(Column(f"x{k}", False) for k in range(N_FEATURES)),
@@ -64,6 +64,9 @@ def time_daemons() -> None:
             for sample in outcome.samples
             if sample.score is None or sample.score < final[sample.peer] - 0.01
         ]
+        if any(peer["score"] in (None, peer["alone"]) for peer in outcome.peers):
+            print(f"{task.privacy}: no joint model within {DURATION_S:.0f} s", flush=True)
+            continue
         seconds = max(late, default=0.0) + world.sample_every_s
         alone = np.mean([peer["alone"] for peer in outcome.peers])
         print(
