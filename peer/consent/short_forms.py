@@ -214,6 +214,8 @@ def _describe_task_purpose(task: Task, record: DisclosureRecord) -> str:
         return f"To predict {targets[0]}, using formulas or filters (see Details)."
     if Kind.SITE_SCORES in record.kinds:
         return f"To predict {targets[0]}, using held-out rows too, and share named sites' accuracy."
+    if task.model in ("mlp-classifier", "mlp-regressor"):
+        return f"To predict {targets[0]} with a neural network."
     return f"To train a model that predicts {targets[0]}."
 
 

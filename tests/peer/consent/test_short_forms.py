@@ -474,3 +474,8 @@ def test_form_of_a_gossiped_network_warns_of_whole_rows():
 def test_both_forms_name_the_subtraction_of_an_open_task():
     assert "open tasks" in derive_task_record(make_task("lda", "batched")).find_warning()
     assert "secure task" in " ".join(derive_task_record(make_task("lda")).list_details())
+
+
+def test_form_names_a_neural_network():
+    form = summary.describe(bytes(32), make_task("mlp-classifier"))["form"]
+    assert "with a neural network" in form["purpose"]
