@@ -37,6 +37,7 @@ from protocol.cards.tasks import Task
 from protocol.model_registry import KINDS
 
 from .base import BaseGossipEstimator, TaskLookup, supports_partial_fit
+from .daemon_backend import TaskNetwork
 from .decision_thresholds import add_decision_rule, check_decision_rule
 from .input_validation import validate_sample_weight
 from .multi_model_task_builder import has_several_targets, match_labels, score_known_labels
@@ -448,8 +449,9 @@ class GossipClusterer(ClusterMixin, BaseGossipEstimator):
         lookup = self._look_up_task(X)
         X = self._validate_for_fit(X)
         self._fit(lookup, X, None, sample_weight)
-        if self.network is None and isinstance(self.model_, Clusters):
-            # scikit-learn expects consecutive labels, so empty clusters come last.
+        if isinstance(self.model_, Clusters) and not isinstance(self.network, str | TaskNetwork):
+            # scikit-learn expects consecutive labels, so empty clusters come last. The devices of a
+            # real task keep its numbering, because each sees other rows.
             centres = self.model_.centres
             is_empty = ~np.isin(np.arange(len(centres)), self.model_.predict(X))
             self.model_ = replace(self.model_, centres=centres[is_empty.argsort(kind="stable")])

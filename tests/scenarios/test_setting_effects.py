@@ -113,6 +113,7 @@ CHANGES = {
         "lost_after_s": 5,
         "size": 3,
         "bins": 8,
+        "auto_tune": True,
         "horizon": 2,
         "mixture": True,
         "privacy": "sums",

@@ -99,7 +99,7 @@ def is_best_of(model: Checkpoint | None, progress: Progress) -> bool:
     """Return True if `model` holds the weights from which the best round of a history started."""
     if model is None or progress.best is None or model.progress.round != progress.best.round - 1:
         return False
-    # A round that is trained again has another summary. Files up to release 0.10.0 name the best
+    # A round that is trained again has another summary. Files up to release 0.10 name the best
     # round before their own.
     named = model.progress.best
     return named is None or named.round < progress.best.round or named == progress.best

@@ -176,7 +176,7 @@ class OpenRevisionGuard:
         return list(filter(self._ledger.graph.may_abandon, lost))
 
     def _has_shared(self, participation: Participation) -> bool:
-        """Return True if release 0.10.0, which held nothing back, has sent this device's sums."""
+        """Return True if release 0.10, which held nothing back, has sent this device's sums."""
         part = participation.statistics
         has_card = isinstance(part, StoredStatistics) and self._context.me in part.contributions
         return has_card or participation.exchanges > 0
