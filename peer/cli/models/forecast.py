@@ -174,8 +174,7 @@ def _print_report(report: ForecastReport, target: str) -> None:
 
 
 def _write_steps(steps: list[dict[str, Any]], target: str) -> None:
-    from ...tabular.io.output_format import OutputFormat
-    from .input_stream import write_rows
+    from ...tabular.io.output_format import OutputFormat, print_table
 
     labels = [name for name in ("series", "time") if name in steps[0]]
     form = OutputFormat(is_safe=True)  # The names of series can come from a feed.
@@ -186,7 +185,12 @@ def _write_steps(steps: list[dict[str, Any]], target: str) -> None:
     for step in steps:
         cells = [_format_cell(step[name]) for name in numbers]
         rows.append([*(form.text(step[name]) for name in labels), *cells])
-    write_rows(get_output(), target, (*labels, *numbers), rows, OutputFormat())
+    if target == "-":
+        print_table((*labels, *numbers), rows, OutputFormat())
+    else:
+        from .input_stream import write_rows  # It loads NumPy.
+
+        write_rows(get_output(), target, (*labels, *numbers), rows, OutputFormat())
 
 
 def _format_cell(value: float | None) -> str:

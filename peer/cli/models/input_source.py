@@ -10,7 +10,6 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from pathlib import Path
 from typing import Final
 
-from ...client.output_files import OutputWriter
 from ...tabular.io.source_spec import Source
 from ...terminal.output import CommandOutput
 
@@ -42,6 +41,8 @@ def open_source(source: str, sheet: str | None = None) -> Iterator[str]:
 def check_output(out: CommandOutput, target: str, *inputs: str | Path | None) -> None:
     """Raise OutputRefused if the value of --out is a protected file or one of the `inputs`."""
     if target != "-":
+        from ...client.output_files import OutputWriter  # It loads NumPy.
+
         files = [name_input(str(each), target) for each in inputs if each is not None]
         # Whether an added dataset loses rows is decided when the output is opened.
         OutputWriter(out.home, files, is_in_place=True).check(Path(target))

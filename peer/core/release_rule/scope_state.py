@@ -372,12 +372,13 @@ class ScopeState:
             self.record.restored_view = self.view
         number, members = find_latest(offers.values())
         active = {peer for peer, offer in offers.items() if offer.status in ACTIVE}
+        behind = {peer for peer in active if offers[peer].number < number}
+        # A quorum may have made a total of its own during a partition, with rows that ours lacks.
+        has_stragglers = 0 < len(behind) < self.terms.quorum and active == set(members)
         # A contributor that is behind asks for the update itself if its rows have changed.
-        is_settled = all(
-            offers[peer].is_current or offers[peer].number < number for peer in active - {self._me}
-        )
+        is_settled = all(offers[peer].is_current for peer in active - behind - {self._me})
         is_current = self.is_current or self.is_unchanged_since_restore
-        self.lacks_no_rows = is_current and is_settled and active == set(members)
+        self.lacks_no_rows = has_stragglers and is_current and is_settled
 
     def can_wait_for_rows(self, graph: WaiverGraph) -> bool:
         """Return True if a task lacks approvals only through routine, such as a partition, a sleep

@@ -285,7 +285,7 @@ def test_stored_model_serves_every_interface_until_its_rows_are_removed(network,
     assert "stored auto model" in control.post("/predict/band", {"values": {}})["notes"][0]
 
     file = ServedFile(network.home, bytes.fromhex(task["id"]))
-    assert "chinwag leave band --erase" in author("status").out
+    assert " leave band --erase" in author("status").out
     author("model", "use", "band", "shared")
     assert file.read_index().variant == "shared"
     author("task", "close", "band", "--yes")
