@@ -1,4 +1,4 @@
-"""What a classifier's total tells of each class, also of one that this device has never seen.
+"""Class shares and recall estimates from a classifier's total, also for classes without own rows.
 
 Every member holds the total, so nothing is sent for this.
 """

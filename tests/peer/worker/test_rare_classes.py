@@ -1,4 +1,4 @@
-"""What a device without faults of its own finds, and what it is told."""
+"""Tests of decision rules and scores on a device that has few faults of its own, or none."""
 
 from dataclasses import replace
 from functools import partial
