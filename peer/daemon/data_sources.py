@@ -145,7 +145,7 @@ class DataSources:
     def save_positive(self, task: TaskId, name: str, positive: str) -> None:
         """Save the class of a task's decision threshold.
 
-        The owner has not asked for this, so a file that is invalid or read-only stays as it is.
+        The owner has not asked for this, so an invalid file or a failed write is passed over.
         """
         with suppress(ConfigError, OSError, KeyError):
             config = load_config(self._home)
