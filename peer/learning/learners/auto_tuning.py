@@ -25,6 +25,13 @@ MIN_ROWS: Final = 150.0
 ROUNDS: Final = 150
 """Rounds of L-BFGS. The penalty prevents overfitting, so small tables need not stop early."""
 
+GOSSIP_RATE_FACTOR: Final = 3.0
+GOSSIP_BATCH: Final = 32
+"""The factor on the learning rates of gossip SGD, and the batch size that keeps its noise in check.
+
+At the plain rates, a run slows down before it has learned a rare class or a weak interaction.
+"""
+
 
 def count_rows(statistics: Arrays) -> float:
     """Return the pooled rows behind averaged statistics, or their mean if the devices are not

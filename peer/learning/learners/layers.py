@@ -23,6 +23,7 @@ from protocol.tensors import Arrays
 
 from ..stats.pooled_moments import ROW_NORM, Scaling, compute_scaling
 from ..stats.sufficient_statistics import Floats
+from .auto_tuning import GOSSIP_RATE_FACTOR
 from .losses import Loss, OutputChange
 from .solvers import ADAM_RATE, Adam, Sgd
 
@@ -95,8 +96,9 @@ class Learner:
         common rate would barely move the first layer.
         """
         shapes, layers = self.shapes(task), layer_names(len(self.hidden(task)) + 1)
+        rate = self.rate * GOSSIP_RATE_FACTOR if task.is_auto_tuned else self.rate
         return {
-            name: self.rate * (ROW_NORM**2 / shapes[pair[0]][0] if k else 1.0)
+            name: rate * (ROW_NORM**2 / shapes[pair[0]][0] if k else 1.0)
             for k, pair in enumerate(layers)
             for name in pair
         }

@@ -35,7 +35,7 @@ from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
-from ..learners.auto_tuning import compute_penalty, count_rows
+from ..learners.auto_tuning import GOSSIP_BATCH, compute_penalty, count_rows
 from ..learners.layers import standardize
 from ..models import LEARNERS, learner_of
 from ..stats.pooled_moments import ROW_NORM, compute_scaling
@@ -116,17 +116,19 @@ def train(
 
     `steps` defaults to the learner's number of steps. `rate_factor` multiplies the learning rates.
     """
+    batch_size = BATCH
     if task.is_auto_tuned:
+        batch_size = GOSSIP_BATCH
         # The peers of a run share these statistics, and therefore the penalty.
         task = replace(task, alpha=compute_penalty(task, count_rows(statistics)))
     learner = learner_of(task)
     steps = steps or learner.steps
-    indices = sample_batches(rows, steps, seed)
-    if len(rows) > steps * BATCH:
+    indices = sample_batches(rows, steps, seed, batch_size)
+    if len(rows) > indices.size:
         # Preparing only the sampled rows keeps the cost of an update independent of the size of the
         # table.
         rows = rows.take(indices.ravel())
-        indices = np.arange(len(rows)).reshape(steps, BATCH)
+        indices = np.arange(len(rows)).reshape(indices.shape)
     x = standardize(compute_scaling(task, statistics), rows.X)
     target = learner.loss.target(task, statistics, rows.y)
     weights = {name: np.array(value) for name, value in weights.items()}
@@ -179,16 +181,14 @@ def compute_averaging_weight(rows: int, mean_rows: float) -> int:
     return max(rows, round(mean_rows))
 
 
-def sample_batches(rows: Rows, steps: int, seed: int) -> NDArray[np.intp]:
-    """Sample mini-batch row indices of shape (steps, BATCH), in proportion to the sample
-    weights.
-    """
+def sample_batches(rows: Rows, steps: int, seed: int, size: int = BATCH) -> NDArray[np.intp]:
+    """Sample mini-batch row indices of shape (steps, size), in proportion to the sample weights."""
     random = np.random.Generator(np.random.PCG64(seed))
     if rows.weight is None:
-        return random.integers(0, len(rows), (steps, BATCH))
+        return random.integers(0, len(rows), (steps, size))
     cumulative = np.cumsum(rows.weight)
     indices = np.searchsorted(
-        cumulative, random.random((steps, BATCH)) * cumulative[-1], side="right"
+        cumulative, random.random((steps, size)) * cumulative[-1], side="right"
     )
     return np.asarray(np.minimum(indices, len(rows) - 1))
 
