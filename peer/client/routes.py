@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from ..web.routes.device_name import DeviceName
     from ..web.routes.devices import Joined, PeerNamed, Peers, Pending, RevocationPreview
     from ..web.routes.disclosure_approvals import OpenApproval, OpenApprovals
+    from ..web.routes.doubts import DoubtsChanged
     from ..web.routes.forecasts import Forecast
     from ..web.routes.invites import Invited, OpenLinks, Recovered
     from ..web.routes.models import ModelReport, StoredState
@@ -159,6 +160,7 @@ ACCEPT_TASK: Route[Accepted] = Route("POST", "/tasks/{}/accept")
 DECLINE_TASK: Route[Declined] = Route("POST", "/tasks/{}/decline")
 DECLINED: Route[AllDeclined] = Route("GET", "/declined")
 UNDO_DECLINE: Route[AskedAgain] = Route("POST", "/declined/{}/undo")
+DISMISS_DOUBTS: Route[DoubtsChanged] = Route("POST", "/tasks/{}/dismiss")
 START_TASK: Route[TaskNamed] = Route("POST", "/tasks/{}/start")
 REVISE_TASK: Route[Revised] = Route("POST", "/tasks/{}/revise")
 TAKE_OVER_TASK: Route[TaskNamed] = Route("POST", "/tasks/{}/take-over")

@@ -11,10 +11,11 @@ from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 from ..consent.short_forms import describe_participants
 from ..learning.stats.unit_mismatch import describe_distant_devices, describe_unit_mismatch
 from ..status.status_fields import WaitExplanation
+from ..status.task_messages import MessageFields, add_messages, make_doubt, make_message
 from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, RemedyKind, Wait, WaitCause, choose_wait
 from ..status.wording import Subject, describe_block, describe_task_wait, describe_wait
 from ..text.formatting import format_duration, join_names
-from ..text.user_messages import join_messages
+from ..text.user_messages import UserMessage
 from .connections import ConnectionManager
 from .events import Seconds
 from .exchange_coordinator import ExchangeCoordinator
@@ -28,12 +29,7 @@ from .release_rule.legacy_task_status import find_legacy_shortage
 from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.statistics import SecureStatistics
-from .tasks.cell_warnings import (
-    describe_damaged_lines,
-    describe_doubtful_rows,
-    describe_suspect_cells,
-    has_worsened,
-)
+from .tasks.cell_warnings import describe_suspect_cells, has_worsened, list_file_messages
 from .tasks.data_waits import find_file_wait, find_label_wait
 from .tasks.departure_advice import DepartureAdvisor
 from .tasks.lifecycle import TaskLifecycle
@@ -77,17 +73,15 @@ class StatusReporter:
                 continue
             in_doubt = self._exchanges.gossip.in_doubt(p.task_id)
             task_status = describe_status(p, in_doubt)
-            scales = describe_scales(p, task_status, self._view)
-            task_status |= scales
             task_status = self._exchanges.secagg.describe(p, task_status, now)
             task_status |= self._describe_state(
                 p, now, diagnosis, needs_approval=task_status["approval"] is not None
             )
             task_status |= describe_stored_coverage(p, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
+            scales = list_scale_messages(p, self._view)
+            task_status |= add_messages(task_status, [*scales, *list_file_messages(p)])
             task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
-            task_status |= describe_doubtful_rows(p, task_status)
-            task_status |= describe_damaged_lines(p, task_status)
             tasks.append(task_status)
         empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}
         tasks += [
@@ -243,10 +237,8 @@ def _is_displaced(wait: Wait | None, other: Wait) -> bool:
     return other.cause == WaitCause.REPLACED and (asks_approval or wait.cause in BLOCKED_CAUSES)
 
 
-def describe_scales(participation: Participation, status: TaskStatus, view: View) -> TaskStatus:
-    """Return the status field `notice` with a warning about units added to it, or {} if there is
-    none.
-    """
+def list_scale_messages(participation: Participation, view: View) -> list[MessageFields]:
+    """Return the doubt about the devices' units, if there is one."""
     part = participation.statistics
     # The device with the wrong cell names it. The others would only send their owners searching.
     ignores_spread = has_worsened(participation)
@@ -262,11 +254,13 @@ def describe_scales(participation: Participation, status: TaskStatus, view: View
     else:
         warning = _compare_with_total(participation, ignores_spread=ignores_spread)
     if warning is None:
-        return {}
-    return {"notice": "; ".join(filter(None, (status["notice"], warning)))}
+        return []
+    return [make_doubt("notice", warning, "unit", warning.column or "")]
 
 
-def _compare_with_total(participation: Participation, *, ignores_spread: bool) -> str | None:
+def _compare_with_total(
+    participation: Participation, *, ignores_spread: bool
+) -> UserMessage | None:
     task = participation.task
     part = participation.statistics
     if part.own is None or part.result is None or not part.is_counted or task.epsilon is not None:
@@ -276,12 +270,12 @@ def _compare_with_total(participation: Participation, *, ignores_spread: bool) -
     # includes them.
     if not is_secure and not (part.is_shared and part.result.facts["exchanges"]):
         return None
-    warning = describe_unit_mismatch(
-        task, part.own, part.result.arrays, ignores_spread=ignores_spread
+    remark = ""
+    if is_secure and task.hides_device_totals:
+        remark = " (these rows are already aggregated, so a correction may need an approval that exposes their statistics)"
+    return describe_unit_mismatch(
+        task, part.own, part.result.arrays, ignores_spread=ignores_spread, remark=remark
     )
-    if warning is not None and is_secure and task.hides_device_totals:
-        warning += " (these rows are already aggregated, so a correction may need an approval that exposes their statistics)"
-    return warning
 
 
 def describe_stored_coverage(
@@ -357,7 +351,7 @@ def describe_unreadable_files(
     changes: TaskStatus = {"unreadable": sorted(names)}
     if others:
         sentence = f"The data file on {join_names(others)} is short or cannot be used as it is, so no new rows come from there."
-        changes["warning"] = join_messages(*filter(None, [status["warning"], sentence]))
+        changes |= add_messages(status, [make_message("warning", sentence)])
     coverage = status["coverage"]
     if coverage is not None:
         held = {device["name"] for device in coverage["devices"]}

@@ -41,11 +41,13 @@ from ..discovery.inviter_locator import InviterLocator
 from ..home.config import Config, ConfigError, Home, TaskTable, load_config, save_identity
 from ..home.datasets import FEEDS_FOLDER
 from ..home.declined_tasks import DeclinedRequests
+from ..home.dismissed_doubts import DismissedDoubts
 from ..home.mqtt_settings import load_brokers
 from ..home.static_addresses import save_static_addresses
 from ..links.join_client import join, parse_inviter_addresses, parse_link, rejoin
 from ..local_api.api_client import ControlError, Exit
 from ..relay.inviter_connection import connect_to_inviter
+from ..status.task_messages import hide_doubts
 from ..status.waits import Wait, WaitCause
 from ..status.wording import Subject, describe_wait
 from ..worker.requests import PreviewRows
@@ -126,6 +128,7 @@ class Daemon:
         self._failure: ControlError | ConfigError | None = None
         self.clock = MonotonicWallClock()
         self.declined = DeclinedRequests(home.path)
+        self.dismissed = DismissedDoubts(home.path)
         self.ring = EventRing(int(self._since * 1000))
         self.datasets = DatasetCatalog(
             home, self.sources, lambda: self.node, self.read_file, self.ask
@@ -238,6 +241,11 @@ class Daemon:
         tasks = [add_serving_warning(task) for task in self.sources.add_serving(tasks)]
         advise = partial(advise_network, self.home, self.tasks)
         tasks = [add_stored_model_notices(task, self.served_models, advise) for task in tasks]
+        if self.dismissed:
+            originals = {task["id"]: task["original_id"] for task in self.tasks()}
+            for task in tasks:
+                original = originals.get(task["id"], "")
+                task.update(hide_doubts(task, partial(self.dismissed.includes, original)))
         status = {**result, "tasks": tasks, **own}
         status["membership"] = self.node.extensions.get(MembershipCommands).describe(
             status["members"], self.clock.now()

@@ -8,7 +8,8 @@ from typing import Any, Final
 
 from ..core.events import TaskId
 from ..learning.score_fields import MIN_SCORE_GAP, compare_scores
-from ..text.user_messages import add_hint, join_messages
+from ..status.task_messages import add_messages, make_message
+from ..text.user_messages import add_hint
 from .served_models import ServedModels
 
 REPLACED_NOTICE: Final = (
@@ -24,11 +25,8 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
     """
     assessment = status.get("assessment")
     if assessment and assessment["default"] != "shared" and status["serving"]["use"] == "shared":
-        notice = "; ".join(filter(None, (status["notice"], REPLACED_NOTICE)))
-        return status | {
-            "serving": status["serving"] | {"use": assessment["default"]},
-            "notice": notice,
-        }
+        status = status | add_messages(status, [make_message("notice", REPLACED_NOTICE)])
+        return status | {"serving": status["serving"] | {"use": assessment["default"]}}
     if not assessment or assessment["versus_local"] != "worse":
         return status
     # A device that lacks classes has an easier task alone, and no test rows to show its gain.
@@ -46,8 +44,8 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
         f"This device serves the shared model, which is clearly worse on its test rows than its own: {scores}.",
         f"To serve the best one: {command}",
     )
-    warnings = filter(None, (status["warning"], warning))
-    return status | {"warning": join_messages(*warnings), "is_worse_than_local": True}
+    status = status | add_messages(status, [make_message("warning", warning)])
+    return status | {"is_worse_than_local": True}
 
 
 def add_stored_model_notices(
@@ -84,4 +82,4 @@ def add_stored_model_notices(
     if index.problem is None or index.basis.serving.use == "shared":
         return status
     notice = f"the stored {index.variant} model predicts while the file cannot be used"
-    return status | {"notice": "; ".join(filter(None, (status["notice"], notice)))}
+    return status | add_messages(status, [make_message("notice", notice)])

@@ -2,7 +2,9 @@
 
 Columns that change places, a stuck sensor and exchanged labels have one symptom: a linear model of
 the earlier rows stops predicting the target, and does not recover. The change may be real, so the
-owner is only told. The cost does not grow with the table, because a sample of the rows is used.
+owner is only told. In a log, the errors also drift with the seasons, so there the change must be
+abrupt. `benchmarks/data_warnings` measures the false alarms. The cost does not grow with the
+table, because a sample of the rows is used.
 """
 
 from __future__ import annotations
@@ -51,6 +53,22 @@ MIN_SHARE_RATIO: Final = 4.0
 MIN_CLASS_RATIO: Final = 2.0
 """Smallest ratio of the mispredicted later rows to the number that their classes explain."""
 
+MAX_NOTES: Final = 3
+"""Number of changes that are named, so that one that is real does not hide a later fault."""
+
+HISTORY_ROWS: Final = 2000
+"""Number of consecutive rows before a change that show how the errors usually move."""
+
+MIN_AUTOCORRELATION: Final = 0.3
+"""Correlation of consecutive errors from which they are taken to drift."""
+
+MIN_JUMP: Final = 2.0
+MIN_SHIFT: Final = 5.0
+"""A change is abrupt if two consecutive errors differ by `MIN_JUMP` times the 99th percentile of
+the earlier differences, and the next errors are typically `MIN_SHIFT` times the usual one. The jump
+must also account for half of those errors.
+"""
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _EarlierModel:
@@ -79,8 +97,11 @@ class _EarlierModel:
         loss = np.mean(np.square(Y - offset - centred @ coef))
         return cls(means, coef, offset, float(loss), float(np.mean(np.square(Y - offset))))
 
+    def predict(self, X: Floats) -> Floats:
+        return self.offset + (X - self.means) @ self.coef
+
     def mark_mispredicted(self, X: Floats, Y: Floats) -> NDArray[np.bool_]:
-        predicted = self.offset + (X - self.means) @ self.coef
+        predicted = self.predict(X)
         if Y.shape[1] > 1:
             classes = Y.argmax(axis=1)
             # A class that the earlier rows lack is new, and contradicts nothing.
@@ -91,21 +112,26 @@ class _EarlierModel:
 
 
 def note_contradiction(task: Task, rows: Rows, describe_row: Callable[[int], str]) -> Rows:
-    """Return the rows, with a note if those from some line on contradict the earlier ones."""
+    """Return the rows, with a note for each line from which they contradict the earlier ones."""
     features = [k for k, column in enumerate(task.columns) if not column.is_category]
     if not task.has_target or not 0 < len(features) <= MAX_FEATURES:
         return rows
     labels = [rows.y] if rows.targets is None else rows.targets.T
+    notes: list[str] = []
     for each, y in zip(list_target_tasks(task), labels, strict=True):
-        start = find_contradiction(rows.X, features, y, len(each.target.classes))
-        if start is not None:
-            note = UserMessage(
-                f"From about {describe_row(start)} on, the rows contradict the earlier ones, which no longer predict {each.target.name}. "
-                "Check whether columns have changed places, a sensor is stuck or labels are exchanged. The rows are used as they are.",
-                cause=CONTRADICTING_ROWS,
+        row = 0
+        while len(notes) < MAX_NOTES:
+            start = find_contradiction(rows.X[row:], features, y[row:], len(each.target.classes))
+            if start is None:
+                break
+            row += max(start, 1)
+            name = each.target.name
+            text = (
+                f"From about {describe_row(row)} on, the rows contradict the earlier ones, which no longer predict {name}. "
+                "Check whether columns have changed places, a sensor is stuck or labels are exchanged. The rows are used as they are."
             )
-            return replace(rows, notes=(*rows.notes, note))
-    return rows
+            notes.append(UserMessage(text, cause=CONTRADICTING_ROWS, column=name, row=row))
+    return replace(rows, notes=(*rows.notes, *notes))
 
 
 def find_contradiction(
@@ -147,8 +173,33 @@ def find_contradiction(
             nearby = np.arange(rows[start - MIN_LATER_ROWS], rows[start + MIN_LATER_ROWS - 1] + 1)
             nearby, X_nearby, Y_nearby = _select(X, features, y, n_classes, nearby)
             is_wrong = model.mark_mispredicted(X_nearby, Y_nearby)
-            return int(nearby[_find_start(is_wrong, min_share)])
+            row = int(nearby[_find_start(is_wrong, min_share)])
+            if n_classes > 0 or not _is_drift(X, features, y, row):
+                return row
     return None
+
+
+def _is_drift(X: Floats, features: list[int], y: NDArray[Any], row: int) -> bool:
+    """Return True if the errors of a numeric target drift, and nothing abrupt happens at `row`."""
+    window = np.arange(max(row - HISTORY_ROWS, 0), min(row + SAMPLE_ROWS, len(y)))
+    rows, X_window, Y_window = _select(X, features, y, 0, window)
+    start = int(np.searchsorted(rows, row))
+    if start < 2 * MIN_LATER_ROWS or start == len(rows):
+        return False
+    # A stuck sensor keeps its last value, so it causes no jump.
+    moves = np.diff(np.hstack([X_window, Y_window]), axis=0) != 0.0
+    is_stuck = (moves[:start].mean(axis=0) > 0.5) & ~moves[start:].any(axis=0)
+    model = _EarlierModel.fit(X_window[:start], Y_window[:start])
+    errors = (Y_window - model.predict(X_window)).ravel()
+    covariance = np.mean(errors[1:start] * errors[: start - 1])
+    if is_stuck.any() or covariance <= MIN_AUTOCORRELATION * model.loss:
+        return False
+    steps = np.abs(np.diff(errors))
+    usual_step = np.quantile(steps[: start - MIN_LATER_ROWS], 0.99)
+    jump = steps[start - MIN_LATER_ROWS : start + MIN_LATER_ROWS].max()
+    shift = np.median(np.abs(errors[start : start + MIN_LATER_ROWS]))
+    is_abrupt = jump > MIN_JUMP * usual_step and jump > shift / 2
+    return not (is_abrupt and shift > MIN_SHIFT * model.loss**0.5)
 
 
 def _select(

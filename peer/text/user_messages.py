@@ -28,6 +28,8 @@ class UserMessage(str):
         A keyword for the kind of problem, if some code acts on it.
     column : str or None
         The column that the message concerns.
+    row : int
+        The position of the first row that the message concerns, if some code acts on it.
     """
 
     plain: str
@@ -35,6 +37,7 @@ class UserMessage(str):
     label: str | None
     cause: str | None
     column: str | None
+    row: int = 0
 
     def __new__(
         cls,
@@ -45,6 +48,7 @@ class UserMessage(str):
         label: str | None = None,
         cause: str | None = None,
         column: str | None = None,
+        row: int = 0,
     ) -> UserMessage:
         message = super().__new__(cls, text)
         message.plain = str(text if plain is None else plain)
@@ -52,6 +56,8 @@ class UserMessage(str):
         message.label = label
         message.cause = cause
         message.column = column
+        if row:
+            message.row = row
         return message
 
 
@@ -65,9 +71,9 @@ def suggest_options(text: str, plain: str, *options: str) -> UserMessage:
     return UserMessage(text, plain, options=dict.fromkeys(options, ""))
 
 
-def join_messages(*texts: str) -> UserMessage:
-    """Join sentences with spaces, in both wordings."""
-    return UserMessage(" ".join(texts), " ".join(map(get_plain_text, texts)))
+def join_messages(*texts: str, separator: str = " ") -> UserMessage:
+    """Join sentences, in both wordings."""
+    return UserMessage(separator.join(texts), separator.join(map(get_plain_text, texts)))
 
 
 def get_plain_text(text: str) -> str:
@@ -108,4 +114,5 @@ def restore_message(text: str, fields: Mapping[str, Any] | None) -> str:
         label=fields["label"],
         cause=fields["cause"],
         column=fields["column"],
+        row=fields.get("row", 0),
     )

@@ -25,6 +25,7 @@ PATH_PREFIXES: Final = {
     "datasets": ("/data", "/default-updates", "/tasks/"),
     "device_name": ("/name",),
     "disclosure_approvals": ("/approvals", "/tasks/"),
+    "doubts": ("/tasks/",),
     "forecasts": ("/forecast",),
     "media": ("/media/", "/predict/"),
     "media_datasets": ("/media-datasets",),

@@ -291,13 +291,15 @@ def extend_map_suggestion(
 def _format_map_argument(theirs: str, ours: str, rest: str) -> str:
     """Format a `chinwag data map` argument as TASK_COLUMN=LOCAL_COLUMN or --unit=COLUMN=UNIT.
 
-    Return "" for a unit that the other arguments (`rest`) already specify.
+    Return "" for a column or unit that the other arguments (`rest`) already specify.
     """
     from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
 
     column = theirs.removesuffix(UNIT_KEY_SUFFIX)
     if column == theirs:
-        return f"{theirs}={ours}"
+        is_repeated = any(f" {mark}{column}=" in f" {rest}" for mark in ("", "'"))
+        is_unit = any(f"--unit {mark}{column}=" in rest for mark in ("", "'"))
+        return "" if is_repeated and not is_unit else f"{theirs}={ours}"
     if any(f"--unit {mark}{column}=" in rest for mark in ("", "'")):
         return ""
     return f"--unit={column}={ours}"

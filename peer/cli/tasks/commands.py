@@ -29,6 +29,7 @@ from ..vertical.commands import answer, extend
 from ..vertical.options import VERTICAL_ACCEPT_OPTIONS
 from .classes import classes
 from .decline import decline
+from .dismiss import dismiss
 from .leave import leave
 from .lifecycle import close, delete_copy, revise, start, take_over
 from .new import new
@@ -73,6 +74,7 @@ def task() -> None:
 for _command in (
     new,
     decline,
+    dismiss,
     leave,
     start,
     revise,

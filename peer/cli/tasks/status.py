@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ...client.responses import unwrap_response
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
         ClassCoverage,
         Evaluation,
         SourceSize,
+        TaskMessage,
         TaskStatus,
         UnreadRows,
     )
@@ -182,11 +184,28 @@ def _list_notices(out: CommandOutput, task: TaskStatus) -> list[str]:
     notices = []
     if task.approval and not (task.wait and task.wait.cause == "replaced"):
         notices.append(f"{out.strong('your approval is requested')}: {task.approval.exposes}")
+    if task.messages:
+        return notices + _format_messages(out, task.name, task.messages)
     if task.notice:
         notices.append(f"{out.strong('note')}: {task.notice}")
     return notices + [
         f"{out.bad('warning')}: {text}" for text in (task.warning, task.alarm) if text
     ]
+
+
+def _format_messages(out: CommandOutput, name: str, messages: Sequence[TaskMessage]) -> list[str]:
+    """Return one line for each message. Faults come first, and only they are highlighted."""
+    faults = []
+    others = []
+    for message in messages:
+        if message.doubt:
+            command = shlex.join(["chinwag", "task", "dismiss", name, message.doubt.kind])
+            others += [f"doubt: {message.text}", f"  To hide this until it changes: {command}"]
+        elif message.field == "notice":
+            others.append(f"{out.strong('note')}: {message.text}")
+        else:
+            faults.append(f"{out.bad('warning')}: {message.text}")
+    return faults + others
 
 
 def _describe_rows(task: TaskStatus) -> str:

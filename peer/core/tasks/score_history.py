@@ -6,7 +6,7 @@ that name, and older versions ignore it.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -28,6 +28,14 @@ Points = list[tuple[float, float]]
 """A curve of (time, score) pairs."""
 
 
+class CellArrival(NamedTuple):
+    """The place of a table's most extreme cell, and the last scores before it was there."""
+
+    place: str
+    alone: float | None
+    now: float | None
+
+
 class ScoreHistory:
     """A task's local-only and federated model scores over time, downsampled for charts, with the
     times at which peers joined.
@@ -43,6 +51,9 @@ class ScoreHistory:
         self._joined: dict[str, tuple[float, str]] = (
             {p: (at, name) for at, p, name in saved.facts["joined"]} if saved is not None else {}
         )
+        arrival = None if saved is None else saved.facts.get("arrival")
+        self.arrival = None if arrival is None else CellArrival(*arrival)
+        """None until the first scores are recorded."""
         if saved is None:
             for at, score in scores:
                 append_point(self.now, at, score)
@@ -61,6 +72,13 @@ class ScoreHistory:
         self._joined[peer.hex()] = now, name
         return [self._to_record()]
 
+    def record_extreme_cell(self, place: str) -> None:
+        """Note the place of the most extreme cell, or "" for none, before recording its scores."""
+        if self.arrival is None or not self.alone or not self.now:
+            self.arrival = CellArrival(place, None, None)
+        elif self.arrival.place != place:
+            self.arrival = CellArrival(place, self.alone[-1][1], self.now[-1][1])
+
     def record_scores(self, alone: float | None, federated: float, now: float) -> KeepResult:
         """Append the local baseline and federated scores, and return the record to persist."""
         append_point(self.now, now, federated)
@@ -73,13 +91,17 @@ class ScoreHistory:
             "alone": np.array(self.alone).reshape(-1, 2),
             "now": np.array(self.now).reshape(-1, 2),
         }
-        facts = {"joined": [[at, peer, name] for peer, (at, name) in self._joined.items()]}
+        facts = {
+            "joined": [[at, peer, name] for peer, (at, name) in self._joined.items()],
+            "arrival": None if self.arrival is None else list(self.arrival),
+        }
         return KeepResult(self._task_id, HISTORY_PART, Epoch(0, PeerId(b"")), arrays, facts)
 
     def forget(self) -> None:
         self.alone.clear()
         self.now.clear()
         self._joined.clear()
+        self.arrival = None
 
 
 def append_point(points: Points, at: float, score: float) -> None:

@@ -46,6 +46,11 @@ ALARM_STANDARD_ERRORS: Final = 3.0
 scores.
 """
 
+MIN_ERROR_GROWTH: Final = 2.0
+"""Smallest factor by which the unexplained variance must grow. The R² of a log moves with the
+seasons by many standard errors, because its rows are not independent.
+"""
+
 MAX_SCORES: Final = 1000
 """Maximum number of scores retained per task."""
 
@@ -152,9 +157,31 @@ class ScoreTracker:
         self._detail = scored
         score = AddScore(self._task_id, Seconds(now), exchanges, current)
         self.past = [*self.past, score][-MAX_SCORES:]
+        if opened is not None:
+            self.history.record_extreme_cell(_locate_extreme_cell(opened))
         history = self.history.record_scores(alone, current, now)
         notice = ScoreRecorded(self._task.name, current, alone, exchanges)
         return [Persist((score, history)), notice, *alarm]
+
+    def blames_newest_cell(self, opened: RowsOpened) -> bool:
+        """Return True if both the shared and the local model have become much worse since the most
+        extreme cell appeared. The local one tells the device with a wrong cell from the others.
+        """
+        arrival = self.history.arrival
+        if arrival is None or arrival.place != _locate_extreme_cell(opened):
+            return False
+        pairs = ((arrival.alone, opened.alone), (arrival.now, self.now))
+        return all(self._has_fallen(before, after, opened.test_rows) for before, after in pairs)
+
+    def _has_fallen(self, before: float | None, after: float | None, rows: int) -> bool:
+        """Return True if a score on `rows` test rows has fallen by more than chance explains."""
+        if before is None or after is None or rows == 0:
+            return False
+        is_accuracy = self._task.is_classification
+        # A regression that explained nothing cannot become useless.
+        if not is_accuracy and (before <= 0.0 or 1.0 - after < MIN_ERROR_GROWTH * (1.0 - before)):
+            return False
+        return before - after > compute_noise_margin(before, rows, is_accuracy)
 
     def take_evaluation(self) -> tuple[Epoch, Arrays] | None:
         """Remove and return the local evaluation statistics that await sharing, with the identifier
@@ -211,13 +238,19 @@ class ScoreTracker:
         reference = compute_reference_score([s.now for s in self.past])
         if reference is None or rows == 0:
             return []
-        if reference - score <= compute_noise_margin(reference, rows, self._task.is_classification):
+        if not self._has_fallen(reference, score, rows):
             self.alarm = None
             return []
         if self.alarm is not None:
             return []
         self.alarm = f"the score on this device's own rows fell from {reference:.3f} to {score:.3f}: check whether its data has changed"
         return [ScoreFell(self._task.name, usual=reference, now=score, rows=rows)]
+
+
+def _locate_extreme_cell(opened: RowsOpened) -> str:
+    """Return the place of the suspect cell that is not gross, or "" if there is none."""
+    cells = [cell for cell in opened.suspect_cells if not cell.n_gross]
+    return "".join(f"{cell.column} in {cell.location}" for cell in cells)
 
 
 def compute_reference_score(scores: list[float]) -> float | None:

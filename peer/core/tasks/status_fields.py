@@ -13,6 +13,7 @@ from ...learning.score_fields import Assessment, SubmodelReport
 if TYPE_CHECKING:
     from ...learning.evaluation import PooledEvaluation
     from ...status.status_fields import BlockFields, WaitExplanation, WaitFields
+    from ...status.task_messages import MessageFields
 
 
 class CoveredDevice(TypedDict):
@@ -112,6 +113,7 @@ class TaskStatus(TypedDict, total=False):
     next: str | None
     notice: str | None
     warning: str | None
+    messages: list[MessageFields]
     other_waits: list[WaitExplanation]
     unreadable: list[str]
     suspect_cells: list[SuspectCellFields]

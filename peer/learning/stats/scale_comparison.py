@@ -2,11 +2,12 @@
 another unit or an undeclared code.
 
 `benchmarks/scale_check.py` measures its false alarms and its misses on tables with real sites.
+Tasks use the stricter `suggest_other_unit`, because their devices often cover different ranges.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 DISTANT_MEANS: Final = 1.5
@@ -29,6 +30,18 @@ DISTANT_SPREADS: Final = 10.0
 give 11.
 """
 
+MIN_STANDARDIZED_MEAN: Final = 0.3
+DISTANT_SPARSE_SPREADS: Final = 30.0
+"""A column whose mean is below this share of its deviation may be nearly always 0. Its deviation
+then depends on a few rows, and the ratio must be this large.
+"""
+
+MAX_SHAPE_RATIO: Final = 2.0
+"""Ratio within which a change of unit preserves the mean divided by the deviation."""
+
+TEMPERATURE_SCALES: Final = ((1.8, 32.0), (1.0, 273.15))
+"""The factors and offsets from degrees Celsius to Fahrenheit and to kelvins."""
+
 MAX_NAMED_SITES: Final = 6
 
 
@@ -37,6 +50,9 @@ class Scale(NamedTuple):
 
     mean: float
     deviation: float
+
+
+ScaleRule = Callable[[Scale, Scale], bool]
 
 
 def are_distant(first: Scale, second: Scale) -> bool:
@@ -59,7 +75,33 @@ def are_distant(first: Scale, second: Scale) -> bool:
     )
 
 
-def find_distant_sites(scales: Sequence[Scale]) -> list[int]:
+def suggest_other_unit(first: Scale, second: Scale, *, has_other_ranges: bool = False) -> bool:
+    """Return True if two sets of values are distant in a way that another range does not explain.
+
+    `has_other_ranges` is true if other columns show that the sites cover different ranges.
+    """
+    if not are_distant(first, second):
+        return False
+    narrow, wide = sorted(scale.deviation for scale in (first, second))
+    smaller, larger = sorted(abs(scale.mean) / scale.deviation for scale in (first, second))
+    if smaller < MIN_STANDARDIZED_MEAN:
+        return wide > DISTANT_SPARSE_SPREADS * narrow or _are_temperatures(first, second)
+    if wide > DISTANT_SCALES * narrow or _are_temperatures(first, second):
+        return True
+    return larger < MAX_SHAPE_RATIO * smaller and not has_other_ranges
+
+
+def _are_temperatures(first: Scale, second: Scale) -> bool:
+    """Return True if one set of values resembles the other after a conversion of temperatures."""
+    low, high = sorted((first, second))
+    return any(
+        abs(factor * low.mean + offset - high.mean) < high.deviation
+        and 1.0 / MIN_UNIT_RATIO < high.deviation / (factor * low.deviation) < MAX_SHAPE_RATIO
+        for factor, offset in TEMPERATURE_SCALES
+    )
+
+
+def find_distant_sites(scales: Sequence[Scale], are_distant: ScaleRule = are_distant) -> list[int]:
     """Return the indices of the sites that lie far from more than half of the others. Sites without
     a deviation are ignored.
     """
@@ -80,11 +122,13 @@ def find_distant_sites(scales: Sequence[Scale]) -> list[int]:
     return distant
 
 
-def describe_distant_sites(names: Sequence[str], scales: Sequence[Scale]) -> str | None:
+def describe_distant_sites(
+    names: Sequence[str], scales: Sequence[Scale], rule: ScaleRule = are_distant
+) -> str | None:
     """Return a phrase such as "3.8 (SD 0.4) at east and 38 (SD 4) at a typical other site", or None
     if no site is distant.
     """
-    distant = find_distant_sites(scales)
+    distant = find_distant_sites(scales, rule)
     if not distant:
         return None
     parts = [

@@ -8,7 +8,9 @@ statistics can name any of them.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+import shlex
+from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -16,9 +18,17 @@ import numpy as np
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
+from ...text.user_messages import UserMessage, add_hint
 from ..embeddings import find_embedding
 from .pooled_moments import zero_small_variances
-from .scale_comparison import Scale, are_distant, describe_distant_sites, format_scale
+from .scale_comparison import (
+    Scale,
+    ScaleRule,
+    are_distant,
+    describe_distant_sites,
+    format_scale,
+    suggest_other_unit,
+)
 from .sufficient_statistics import (
     MOMENTS,
     Floats,
@@ -35,6 +45,9 @@ MIN_OTHER_ROWS: Final = 2
 MIN_SPREAD_RATIO: Final = 3.0
 """Ratio of a deviation to a difference of means that points to under a tenth of the rows."""
 
+MIN_SHIFT: Final = 0.5
+"""Distance between two means, in sums of their deviations, that shows different ranges."""
+
 MIN_RELATIVE_DEVIATION: Final = 1e-7
 """A deviation below this fraction of the pooled one is the residue that subtraction leaves of a
 constant column.
@@ -42,34 +55,35 @@ constant column.
 
 
 def describe_unit_mismatch(
-    task: Task, own: Arrays, pooled: Arrays, *, ignores_spread: bool = False
-) -> str | None:
+    task: Task, own: Arrays, pooled: Arrays, *, ignores_spread: bool = False, remark: str = ""
+) -> UserMessage | None:
     """Return a warning about the columns whose local values lie far from those of the other
     devices, or None.
 
     `own` holds this device's statistics, and `pooled` those of all devices including this one.
     With `ignores_spread`, a difference that a few extreme cells could cause does not count.
+    `remark` follows the warning, before the command that converts a column.
     """
     own_moments = read_moments(task, own, 1.0)
     pooled_moments = read_moments(task, pooled, round(estimate_peer_count(pooled) or 1.0))
     if own_moments is None or pooled_moments is None:
         return None
-    clauses = []
+    columns = {}
     for index, name in list_measurements(task).items():
-        scale = Scale(*own_moments[1:, index].tolist())
         others = _subtract_moments(pooled_moments[:, index], own_moments[:, index])
-        if others is None or (ignores_spread and _differ_in_spread_only([scale, others])):
-            continue
-        if are_distant(scale, others):
-            clauses.append(
-                f"{name} averages {format_scale(scale)} here and {format_scale(others)} elsewhere"
-            )
-    return _join_clauses(clauses)
+        if others is not None:
+            columns[name] = [Scale(*own_moments[1:, index].tolist()), others]
+    rule = _choose_rule(columns)
+    clauses = {}
+    for name, (scale, others) in columns.items():
+        if rule(scale, others) and not (ignores_spread and _differ_in_spread_only(columns[name])):
+            clauses[name] = f"{format_scale(scale)} here and {format_scale(others)} elsewhere"
+    return _word_warning(task, clauses, columns, remark)
 
 
 def describe_distant_devices(
     task: Task, devices: Sequence[tuple[str, Arrays]], *, ignores_spread: bool = False
-) -> str | None:
+) -> UserMessage | None:
     """Return a warning that names the devices whose values lie far from the others', or None, given
     each one's name and statistics.
     """
@@ -80,15 +94,32 @@ def describe_distant_devices(
             return None
         all_moments.append(moments)
     device_names = [name for name, _ in devices]
-    clauses = []
+    columns = {}
     for index, name in list_measurements(task).items():
-        scales = [Scale(*moments[1:, index].tolist()) for moments in all_moments]
+        columns[name] = [Scale(*moments[1:, index].tolist()) for moments in all_moments]
+    rule = _choose_rule(columns)
+    clauses = {}
+    for name, scales in columns.items():
         if ignores_spread and _differ_in_spread_only(scales):
             continue
-        means = describe_distant_sites(device_names, scales)
+        means = describe_distant_sites(device_names, scales, rule)
         if means is not None:
-            clauses.append(f"{name} averages {means}")
-    return _join_clauses(clauses)
+            clauses[name] = means
+    return _word_warning(task, clauses, columns, "")
+
+
+def _choose_rule(columns: Mapping[str, Sequence[Scale]]) -> ScaleRule:
+    """Return the comparison of two scales, which is stricter if some column's mean differs between
+    the devices clearly, but less than a unit would make it.
+    """
+    has_other_ranges = False
+    for scales in columns.values():
+        varying = sorted(scale for scale in scales if scale.deviation > 0.0)
+        if varying and not are_distant(varying[0], varying[-1]):
+            low = varying[0]
+            high = varying[-1]
+            has_other_ranges |= high.mean - low.mean > MIN_SHIFT * (low.deviation + high.deviation)
+    return partial(suggest_other_unit, has_other_ranges=has_other_ranges)
 
 
 def _differ_in_spread_only(scales: Sequence[Scale]) -> bool:
@@ -113,13 +144,28 @@ def list_measurements(task: Task) -> dict[int, str]:
     return names
 
 
-def _join_clauses(clauses: list[str]) -> str | None:
+def _word_warning(
+    task: Task, clauses: Mapping[str, str], columns: Mapping[str, Sequence[Scale]], remark: str
+) -> UserMessage | None:
+    """Join the averages of the distant columns. The message's `column` lists each of them with the
+    order of magnitude of its difference.
+    """
     if not clauses:
         return None
-    listed = clauses[:MAX_NAMED_COLUMNS]
+    listed = [f"{name} averages {means}" for name, means in clauses.items()][:MAX_NAMED_COLUMNS]
     if len(clauses) > len(listed):
         listed.append(f"and {len(clauses) - len(listed)} more differ")
-    return f"{', '.join(listed)}: check that all devices use the same unit"
+    orders = []
+    for name in clauses:
+        deviations = [scale.deviation for scale in columns[name] if scale.deviation > 0.0]
+        orders.append(f"{name}:{math.log10(max(deviations)) - math.log10(min(deviations)):.0f}")
+    conversion = f"{next(iter(clauses))}=UNIT*FACTOR"
+    command = shlex.join(["chinwag", "data", "map", task.name, "--unit", conversion])
+    return add_hint(
+        f"{', '.join(listed)}: check that all devices use the same unit{remark}.",
+        f"To multiply this device's values by a factor: {command}",
+        column=", ".join(orders),
+    )
 
 
 def _subtract_moments(pooled: Floats, own: Floats) -> Scale | None:

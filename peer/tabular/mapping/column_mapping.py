@@ -24,7 +24,7 @@ from ...learning.errors import DataError
 from ...learning.measurement_units import needs_unit_conversion, split_unit_suffix
 from ...text.cell_text import parse_float
 from ...text.formatting import format_list
-from ...text.user_messages import UserMessage, join_messages
+from ...text.user_messages import UserMessage, add_hint, join_messages
 from ..io.table import Table
 from ..io.tokenizer import Block
 from ..series.series_selection import map_first_series
@@ -103,6 +103,8 @@ class ColumnMismatch(DataError):
         }
         for unit in list_unconfirmed_units(request, table, {}, locations):
             sentence = join_messages(sentence, unit.describe(request.noun))
+        if 0 < len(unmatched) < len(self.wanted):
+            sentence = add_hint(sentence, "In the command, replace COLUMN by a column of the file.")
         entries = {name: suggested.get(name, "COLUMN") for name in missing}
         units = {question.column: question.declaration for question in questions}
         super().__init__(sentence, request.command.format(entries, units))

@@ -193,11 +193,12 @@ class MissingCodeDetector:
             ) or low > NEAR_DISTANCE * span
         if 0.0 <= code < low:  # Zero is an ordinary value next to small counts.
             is_measured = low >= 5.0 or not float(low).is_integer()
-            if (
-                code != 0.0
-                or not is_measured
-                or gap <= (NEAR_DISTANCE if count >= MIN_SPIKE else 1.0) * span
-            ):
+            # A sensor that reports 0 below its threshold also repeats its lowest reading.
+            distance = 2 * NEAR_DISTANCE if self.inner_low == low else NEAR_DISTANCE
+            if count < MIN_SPIKE:
+                distance = 1.0
+            is_usual = 2 * count > self.count
+            if code != 0.0 or is_usual or not is_measured or gap <= distance * span:
                 return False
             # A few values that are spread evenly above zero, such as start times, leave a gap by
             # chance.

@@ -7,6 +7,7 @@ from typing import Literal
 from msgspec import UNSET, UnsetType
 
 from ...learning.forecasting.report import ForecastSummary
+from ...status.task_messages import DoubtKind, MessageField
 from .base import Number, ResponseModel
 from .waits import OtherWait, WaitStatus
 
@@ -326,6 +327,24 @@ class SuspectCell(ResponseModel, frozen=True):
     value: str
 
 
+class Doubt(ResponseModel, frozen=True):
+    """The identity of a doubt about data. `POST /tasks/{id}/dismiss` takes its `kind`."""
+
+    kind: DoubtKind
+    cause: int
+    row: int
+
+
+class TaskMessage(ResponseModel, frozen=True):
+    """One of the messages that the status field named `field` joins. A doubt may be false, whereas
+    any other warning reports a fault.
+    """
+
+    field: MessageField
+    text: str
+    doubt: Doubt | None
+
+
 class TaskStatus(ResponseModel, frozen=True):
     """The progress of one task on this device.
 
@@ -388,6 +407,8 @@ class TaskStatus(ResponseModel, frozen=True):
     is_rows_estimated: bool | UnsetType = UNSET
     classes: ClassCoverage | UnsetType = UNSET
     cluster: str | UnsetType = UNSET
+    messages: list[TaskMessage] | UnsetType = UNSET
+    dismissed: list[TaskMessage] | UnsetType = UNSET
     suspect_cells: list[SuspectCell] | UnsetType = UNSET
     auto_gain: AutoGain | UnsetType = UNSET
     network_advice: NetworkAdvice | UnsetType = UNSET

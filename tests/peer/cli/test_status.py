@@ -181,3 +181,22 @@ def test_commands_report_stopped_daemon(chinwag: Run, home: Any, command: tuple[
     ran = chinwag(*command)
     assert ran.code == 3
     assert ran.err == "The daemon is not running.\nnext: chinwag start\n"
+
+
+def test_fault_comes_before_a_doubt_that_names_its_dismissal(chinwag, daemon, sample):
+    status = sample.status(tasks=[sample.task()])
+    doubt = {"kind": "rows", "cause": 1, "row": 90}
+    status["tasks"][0]["messages"] = [
+        {"field": "warning", "text": "The rows contradict.", "doubt": doubt},
+        {"field": "warning", "text": "The file is short.", "doubt": None},
+    ]
+    daemon.respond("GET /status", status)
+    lines = [line.strip() for line in chinwag("status").out.splitlines()]
+    first = lines.index("warning: The file is short.")
+    assert lines[first + 1] == "doubt: The rows contradict."
+    _, *words = lines[first + 2].partition(": ")[2].split()
+    name = status["tasks"][0]["name"]
+    route = f"POST /tasks/{name}/dismiss"
+    daemon.respond(route, {"id": "12" * 32, "name": name, "texts": ["The rows contradict."]})
+    assert "Dismissed 1 doubt" in chinwag(*words).out
+    assert daemon.body_of(route) == {"kind": "rows", "undo": False}

@@ -86,3 +86,21 @@ def test_changed_mix_of_classes_contradicts_nothing(seed):
     y = np.concatenate([random.random(200) < 0.04, random.random(100) < 0.8]).astype(int)
     X = random.normal(size=(300, 2)) + 1.5 * y[:, None]
     assert find_contradiction(X, [0, 1], y, 2) is None
+
+
+def draw_heat_pump(seed):
+    """Draw a log from winter into summer, in which the load first falls and then rises."""
+    random = np.random.default_rng(seed)
+    hours = np.arange(5000)
+    drift = [np.convolve(random.normal(size=5000), np.ones(n) / n**0.5, "same") for n in (72, 24)]
+    outside = 9 - 13 * np.cos(hours * 2 * np.pi / 8760) + 3 * drift[0]
+    load = 2 + 0.2 * np.logaddexp(0, 12 - outside) + 0.4 * np.logaddexp(0, outside - 16)
+    return outside[:, None], load + 0.2 * drift[1] + random.normal(0, 0.1, 5000)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_drift_of_a_log_is_no_contradiction_but_a_jump_is(seed):
+    X, y = draw_heat_pump(seed)
+    assert find_contradiction(X, [0], y, 0) is None
+    y[1200:] *= 3.412
+    assert find_contradiction(X, [0], y, 0) == pytest.approx(1200, abs=20)

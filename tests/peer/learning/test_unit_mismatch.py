@@ -5,7 +5,8 @@ import pytest
 
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
-from peer.learning.stats.unit_mismatch import describe_unit_mismatch
+from peer.learning.stats.scale_comparison import Scale, are_distant, suggest_other_unit
+from peer.learning.stats.unit_mismatch import describe_distant_devices, describe_unit_mismatch
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.model_registry import KINDS
@@ -60,3 +61,31 @@ def test_status_of_an_open_task_points_to_the_device(stores_statistics, reader, 
     simulation.run()
     (status,) = simulation.hosts[reader].node.status(START + 60.0)["tasks"]
     assert f"albumin averages 3.8 (SD 0.47) {place}" in status["notice"]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_other_unit"),
+    [
+        (Scale(0.04, 0.25), Scale(0.84, 2.8), False),  # a pixel that is mostly blank
+        (Scale(0.04, 0.25), Scale(40.0, 250.0), True),
+        (Scale(575.0, 41.0), Scale(180.0, 130.0), False),  # the top of a range and the rest
+        (Scale(70.0, 12.0), Scale(154.0, 27.0), True),  # kilograms and pounds
+        (Scale(1.0, 6.0), Scale(34.0, 11.0), True),  # degrees Celsius and Fahrenheit
+        (Scale(12.0, 8.0), Scale(285.0, 8.0), True),  # degrees Celsius and kelvins
+    ],
+)
+def test_unit_is_told_from_a_range(first, second, is_other_unit):
+    assert are_distant(first, second)
+    assert suggest_other_unit(first, second) == is_other_unit
+    assert suggest_other_unit(second, first) == is_other_unit
+
+
+@pytest.mark.parametrize(("height", "is_warned"), [(170, True), (155, False)])
+def test_small_factor_is_a_range_if_another_column_differs_too(height, is_warned):
+    task = draft_task((Column("weight", False), Column("height", False)), Target("y", ()), "ridge")
+    rng = np.random.default_rng(0)
+    devices = []
+    for name, weight, mean in (("a", 35, height), ("b", 75, 170), ("c", 75, 170)):
+        X = rng.normal([weight, mean], [weight / 8, 9], (200, 2))
+        devices.append((name, compute_statistics(task, Rows(X, rng.normal(size=200)))))
+    assert (describe_distant_devices(task, devices) is not None) == is_warned

@@ -105,6 +105,7 @@ def test_every_route_is_documented_and_matches_its_schema(
                 await post(pi, f"/declined/{task}/undo")
                 await post(pi, f"/tasks/{task}/accept", {"source": rows[1]})
                 await until(pi, lambda f: f["tasks"][0]["evaluation"] is not None)
+                await post(pi, f"/tasks/{task}/dismiss", {"undo": True})
                 assert (await post(pi, "/standing-grants/suggest", {"id": task}))["draft"] is None
                 standing = await post(
                     pi, "/standing-grants", {"device": "laptop", "source": rows[1]}

@@ -12,6 +12,8 @@ import { renderNetworkAdvice } from "./model-question.js";
 const MAX_BARS = 10;
 const MAX_CONFUSION_CLASSES = 20;
 
+const AUTO_MODEL = "The auto model adapts the shared one to this device’s rows, with trees where they help. It sends nothing.";
+
 const METRIC_NAMES = {
 	auc: "AUC",
 	average_precision: "Average precision",
@@ -54,7 +56,7 @@ function getServingFields(id, serving, classes, suggested) {
 export function renderAutoGain({ id, auto_gain: gain }) {
 	if (!gain) return null;
 	const button = actionButton("Use the auto model", "This device now answers with the auto model.", () => setServing(id, { use: "auto" }), { class: "button plain" });
-	return h("div", { class: "advice" }, h("p", {}, gain.text), button);
+	return h("div", { class: "advice" }, h("p", {}, gain.text), h("p", { class: "soft" }, AUTO_MODEL), button);
 }
 
 const hasDecisionRule = (serving) => serving.class_weight !== "none" || serving.threshold !== 0.5;
@@ -132,12 +134,14 @@ function renderSplitAdvice(task, option, column) {
 
 function renderMetrics({ scores, served, test_rows: rows, classes, positive }) {
 	const cell = ({ value, low, high }) => [format(value), low != null && h("small", { class: "interval" }, `${format(low)} to ${format(high)}`)];
+	// A phone shows only the first columns.
+	const names = Object.keys(scores).sort((a, b) => (b === served) - (a === served));
 	return renderSection(
 		"Scores in detail",
 		renderTable(
 			"Scores in detail",
-			["Metric", ...Object.keys(scores).map((name) => [formatTitle(name), name === served && h("small", { class: "interval" }, "in use")])],
-			Object.keys(scores.shared).map((metric) => [METRIC_NAMES[metric], ...Object.values(scores).map((each) => cell(each[metric]))]),
+			["Metric", ...names.map((name) => [formatTitle(name), name === served && h("small", { class: "interval" }, "in use")])],
+			Object.keys(scores.shared).map((metric) => [METRIC_NAMES[metric], ...names.map((name) => cell(scores[name][metric]))]),
 		),
 		h(
 			"p",

@@ -158,6 +158,7 @@ export function describeScoreBasis(task, noun = "row") {
 		isScored && heldOut > 0 && heldOut < 50 && `Tested on only ${pluralize(heldOut, noun)} of this device, so this is a rough estimate.`,
 		isScored && heldOut >= 50 && `Tested on ${pluralize(heldOut, noun)} of this device.`,
 		task.assessment?.rare_class && `Only ${formatError(100 * task.assessment.rare_class.share)} % of the rows are “${task.assessment.rare_class.name}”.`,
+		getScore(task)?.phrases === SCORE_PHRASES.error && `“Usually off by” means that half of the predictions of ${getCard(task).target} are closer than that.`,
 		task.assessment && describeBaseline(task.assessment),
 	]
 		.filter(Boolean)

@@ -7,6 +7,7 @@ import pytest
 from peer.core.events import TaskId, Trained
 from peer.core.jobs import ModelScored, RowsOpened, ScoreModel
 from peer.core.tasks.score_tracker import ScoreTracker
+from peer.learning.suspect_cells import SuspectCell
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
 
@@ -74,3 +75,41 @@ def test_importances_of_trained_model_are_rate_limited() -> None:
     task = draft_task((Column("outside", False),), Target("fault", ("no", "yes")), "logistic", 0.1)
     tracker = ScoreTracker(TASK, task, ())
     assert [tracker.may_explain(at) for at in (0.0, 59.0, 60.0, 61.0)] == [True, False, True, False]
+
+
+def record(tracker, score, line=None):
+    """Record equal local and shared scores, with the most extreme cell in `line`."""
+    cells = [SuspectCell(f"line {line} of a.csv", "outside", 70.0)] if line else []
+    own = RowsOpened(rows=400, train_rows=300, test_rows=100, alone=score, suspect_cells=cells)
+    scored = Trained(TASK, ScoreModel(), ModelScored(score))
+    [persist, *_] = tracker.on_scored(scored, 0, own, 60.0 * len(tracker.past))
+    return own, persist
+
+
+@pytest.mark.parametrize(
+    ("lines", "scores", "is_blamed"),
+    [
+        ([None, 54], [0.95, 0.3], True),
+        ([40, 54, 54], [0.95, 0.95, 0.3], True),
+        ([54, 54], [0.95, 0.3], False),
+        ([None, None, 54], [0.95, 0.3, 0.3], False),
+        ([None, 54], [0.95, 0.93], False),
+    ],
+)
+def test_cell_is_blamed_only_if_the_scores_fell_since_it_came(lines, scores, is_blamed):
+    tracker = make_tracker("gas")
+    for line, score in zip(lines, scores, strict=True):
+        own, persist = record(tracker, score, line)
+    assert tracker.blames_newest_cell(own) == is_blamed
+    restarted = ScoreTracker(TASK, tracker._task, tracker.past, persist.records[1])
+    assert restarted.blames_newest_cell(own) == is_blamed
+
+
+@pytest.mark.parametrize(
+    ("usual", "score", "is_raised"), [(0.9, 0.5, True), (0.45, 0.2, False), (-1.0, -9.0, False)]
+)
+def test_alarm_needs_a_useful_regression_whose_errors_have_doubled(usual, score, is_raised):
+    tracker = make_tracker("gas")
+    for each in [usual] * 5 + [score]:
+        record(tracker, each)
+    assert (tracker.alarm is not None) == is_raised

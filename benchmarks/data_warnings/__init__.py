@@ -1,0 +1,1 @@
+"""The false alarms and the detections of the warnings about data."""

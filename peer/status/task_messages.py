@@ -1,0 +1,82 @@
+"""The warnings and notes in a task's status, and the doubts about data among them.
+
+The fields `warning`, `notice` and `alarm` each join their messages into one text. The list
+`messages` keeps them apart, so that an interface can rank them and an owner can dismiss a doubt.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, Literal, TypedDict
+
+from ..text.user_messages import join_messages
+
+MessageField = Literal["warning", "notice", "alarm"]
+MESSAGE_FIELDS: Final[tuple[MessageField, ...]] = ("warning", "notice", "alarm")
+
+DoubtKind = Literal["cell", "lines", "rows", "score", "unit"]
+
+
+class DoubtFields(TypedDict):
+    """The identity of a doubt. `cause` is a checksum, so that a dismissal stores no value. `row` is
+    the first row that is doubted, if that is only an estimate, and 0 otherwise.
+    """
+
+    kind: DoubtKind
+    cause: int
+    row: int
+
+
+class MessageFields(TypedDict):
+    field: MessageField
+    text: str
+    doubt: DoubtFields | None
+
+
+def make_message(field: MessageField, text: str) -> MessageFields:
+    """Return a message that cannot be dismissed."""
+    return {"field": field, "text": text, "doubt": None}
+
+
+def make_doubt(
+    field: MessageField, text: str, kind: DoubtKind, cause: str, row: int = 0
+) -> MessageFields:
+    """Return a message that stays dismissed while `cause` is equal and `row` is close."""
+    doubt: DoubtFields = {"kind": kind, "cause": zlib.crc32(cause.encode()), "row": row}
+    return {"field": field, "text": text, "doubt": doubt}
+
+
+def add_messages(status: Mapping[str, Any], messages: Sequence[MessageFields]) -> Any:
+    """Return the fields of a task's status that change with further messages."""
+    joined = [*_list_messages(status), *messages]
+    return _join_fields(joined) if joined else {}
+
+
+def hide_doubts(status: Mapping[str, Any], is_dismissed: Callable[[DoubtFields], bool]) -> Any:
+    """Return the fields of a task's status that change without its dismissed doubts."""
+    messages = _list_messages(status)
+    hidden = [each for each in messages if each["doubt"] and is_dismissed(each["doubt"])]
+    if not hidden:
+        return {}
+    shown = [each for each in messages if each not in hidden]
+    return _join_fields(shown) | {"dismissed": hidden}
+
+
+def _list_messages(status: Mapping[str, Any]) -> list[MessageFields]:
+    if "messages" in status:
+        return list(status["messages"])
+    fields: tuple[MessageField, ...] = ("warning", "notice")
+    messages = [make_message(field, status[field]) for field in fields if status[field]]
+    if status["alarm"]:
+        messages.append(make_doubt("alarm", status["alarm"], "score", status["alarm"]))
+    return messages
+
+
+def _join_fields(messages: list[MessageFields]) -> dict[str, Any]:
+    fields: dict[str, Any] = {"messages": messages}
+    for field in MESSAGE_FIELDS:
+        texts = [each["text"] for each in messages if each["field"] == field]
+        separator = "; " if field == "notice" else " "
+        fields[field] = join_messages(*texts, separator=separator) if texts else None
+    return fields
