@@ -482,6 +482,7 @@ def build_world(cell: Cell, seed: int) -> World:
             network.bytes_per_s,
             network.loss,
             pairs,
+            uplink_bytes_per_s=network.uplink_bytes_per_s,
         ),
         faults=faults,
         period_s=protocol.period_s,

@@ -182,6 +182,10 @@ class NetworkTable(Table, frozen=True):
         Annotated[float, Meta(gt=0)] | None,
         Meta(description="bandwidth of a link; no limit if not set"),
     ] = None
+    uplink_bytes_per_s: Annotated[
+        Annotated[float, Meta(gt=0)] | None,
+        Meta(description="upload bandwidth of a peer, shared by its links; no limit if not set"),
+    ] = None
     loss: Annotated[float, Meta(ge=0, lt=1, description="packet loss rate")] = 0.0
 
 

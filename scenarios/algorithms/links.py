@@ -17,6 +17,7 @@ from ..sim.event_queue import EventQueue
 from ..sim.inputs_and_results import NetworkConditions
 from ..sim.link_model import LinkModel
 from ..sim.network import Barrier
+from .messages import HEADER_BYTES
 
 MAX_PENDING_MESSAGES: Final = 2_000_000
 """The number of undelivered messages that takes about a gigabyte. An algorithm that answers every
@@ -42,7 +43,6 @@ class MessageLinks:
     def __init__(
         self, conditions: NetworkConditions, queue: EventQueue, random: Random, n_peers: int
     ) -> None:
-        self._bytes_per_s = conditions.bytes_per_s
         self._model = LinkModel(conditions, random)
         self._queue = queue
         self._random = random
@@ -92,10 +92,13 @@ class MessageLinks:
         if self._barriers and self.is_blocked(source, target):
             channel.held.append((size_bytes, deliver))
             return
-        departure = self._queue.now
-        if self._bytes_per_s is not None:
-            departure = max(departure, channel.sent_until) + size_bytes / self._bytes_per_s
-            channel.sent_until = departure
+        # A real uplink interleaves the packets of its connections, so a request or an announcement
+        # does not wait for the models that go to other peers.
+        has_payload = size_bytes > HEADER_BYTES
+        departure = self._model.reserve_bandwidth(
+            source, size_bytes, self._queue.now, channel.sent_until, uses_uplink=has_payload
+        )
+        channel.sent_until = departure
         delay_s = self._model.draw_retransmission_delay(size_bytes)
         if delay_s is None:
             self._n_pending -= 1

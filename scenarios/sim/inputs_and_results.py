@@ -53,6 +53,7 @@ class NetworkConditions:
     `loss` is the fraction of packets lost. Each loss causes a retransmission, and repeated losses
     break the connection. `topology` lists the undirected edges, or is None for a complete graph.
     `blocked_dials` lists the (dialler, listener) pairs whose dials a firewall drops.
+    `bytes_per_s` limits each link, and `uplink_bytes_per_s` all outgoing links of a peer together.
     """
 
     latency_ms: Latency = field(default_factory=Latency)
@@ -60,6 +61,7 @@ class NetworkConditions:
     loss: float = 0.0
     topology: tuple[tuple[int, int], ...] | None = None
     blocked_dials: tuple[tuple[int, int], ...] = ()
+    uplink_bytes_per_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""The latency and packet loss of simulated links, which connections and single messages share."""
+"""The bandwidth, latency and packet loss of simulated links, for connections and for messages."""
 
 from __future__ import annotations
 
@@ -29,6 +29,32 @@ class LinkModel:
         self._random = random
         self._seed = random.getrandbits(64)
         self._pair_factors: dict[tuple[int, int], float] = {}
+        self._uplink_free_at: dict[int, float] = {}
+
+    def reserve_bandwidth(
+        self,
+        source: int,
+        size_bytes: int,
+        now: float,
+        link_free_at: float,
+        *,
+        uses_uplink: bool = True,
+    ) -> float:
+        """Queue a write, and return the time at which its last byte leaves `source`.
+
+        The write waits for the earlier writes of `source` on all its links, and for its own link,
+        which is busy until `link_free_at`. The slower of the two bandwidths sets its duration.
+        """
+        conditions = self._conditions
+        start = now
+        end = now
+        if conditions.uplink_bytes_per_s is not None and uses_uplink:
+            start = max(now, self._uplink_free_at.get(source, 0.0))
+            end = start + size_bytes / conditions.uplink_bytes_per_s
+            self._uplink_free_at[source] = end
+        if conditions.bytes_per_s is None:
+            return end
+        return max(end, max(start, link_free_at) + size_bytes / conditions.bytes_per_s)
 
     def draw_latency(self, source: int, target: int) -> float:
         """Draw the one-way delay of a packet, in seconds."""

@@ -95,7 +95,9 @@ class SimulatedNetwork:
         random: Random,
         hosts: Sequence[SimulatedHost],
     ) -> None:
-        self._conditions, self._queue, self._random, self._hosts = conditions, queue, random, hosts
+        self._queue = queue
+        self._random = random
+        self._hosts = hosts
         self.links: dict[LinkId, SimulatedLink] = {}
         self._links_by_host: list[dict[LinkId, SimulatedLink]] = [{} for _ in hosts]
         self.barriers: list[Barrier] = []
@@ -356,12 +358,12 @@ class SimulatedNetwork:
         if link.held[direction] or (self.barriers and self.is_stopped(source, target)):
             link.held[direction].append(data)
             return
-        conditions, now = self._conditions, self._queue.now
-        departure = now
-        if conditions.bytes_per_s is not None and data is not None:
-            departure = link.sent_until[direction] = (
-                max(now, link.sent_until[direction]) + len(data) / conditions.bytes_per_s
+        departure = self._queue.now
+        if data is not None:
+            departure = self._model.reserve_bandwidth(
+                source, len(data), self._queue.now, link.sent_until[direction]
             )
+            link.sent_until[direction] = departure
         wait = self._model.draw_retransmission_delay(len(data or b""))
         if wait is None:
             self._break(link)

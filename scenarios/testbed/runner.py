@@ -95,6 +95,7 @@ def find_unsupported_reason(world: World, on: Literal["processes", "lan"]) -> st
         "a model of text": KINDS[world.model].has_texts,
         "packet loss": world.weather.loss > 0 and on != "lan",
         "a bandwidth limit": world.weather.bytes_per_s is not None and on != "lan",
+        "[network] uplink_bytes_per_s": world.weather.uplink_bytes_per_s is not None,
         "a slow processor": any(plan.cpu != 1 for plan in world.peers),
         "a Byzantine peer": any(plan.liar for plan in world.peers),
         "a first peer that is late or has no rows": world.peers[0].joins_at > 0

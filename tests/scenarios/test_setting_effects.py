@@ -81,6 +81,7 @@ CHANGES = {
         "latency_spread": 1.0,
         "latency_across": 1.0,
         "bytes_per_s": 5000,
+        "uplink_bytes_per_s": 5000,
         "loss": 0.2,
     },
     "churn": {
