@@ -123,9 +123,25 @@ def test_example_has_at_most_forty_lines_of_code(path):
     assert len([line for line in lines if line.strip()]) <= 40
 
 
-def test_copy_of_the_comparison_includes_its_files(tmp_path):
-    assert chinwag.main(["scenario", "new", str(tmp_path / "mine"), "--from", "algorithms"]) == 0
-    cells = expand_cells(load(tmp_path / "mine.toml"))
-    check_functions(cells)
-    assert list_files(cells) == sorted(tmp_path.glob("algorithms/*.py"))
-    assert len(list_files(cells)) == len(list(LIBRARY.glob("*.py")))
+def test_copies_of_the_comparisons_include_their_files(tmp_path):
+    copied = set()
+    for name in ("algorithms", "exponential-graphs"):
+        folder = tmp_path / name
+        folder.mkdir()
+        assert chinwag.main(["scenario", "new", str(folder / "mine"), "--from", name]) == 0
+        cells = expand_cells(load(folder / "mine.toml"))
+        check_functions(cells)
+        assert list_files(cells) == sorted(folder.glob("algorithms/*.py"))
+        copied |= {path.name for path in list_files(cells)}
+    assert copied == {path.name for path in LIBRARY.glob("*.py")}
+
+
+@pytest.mark.parametrize(("rounds", "is_exact"), [(3, False), (4, True)])
+def test_one_peer_exponential_graph_averages_exactly_in_one_cycle(rounds, is_exact, run_quadratic):
+    run = run_quadratic(
+        {"partners": f"{LIBRARY}/exponential_graphs.py:choose_partners", "rounds": rounds},
+        is_averaging=True,
+        peers={"count": 16, "topology": "exponential"},
+        parameters={"fanout": 1},
+    )
+    assert (run.error < 1e-6) == is_exact

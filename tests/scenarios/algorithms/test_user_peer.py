@@ -38,6 +38,45 @@ def test_size_determines_bytes_and_transfer_time(run_quadratic):
     assert np.diff(arrivals) == pytest.approx(0.3)
 
 
+@pytest.mark.parametrize(
+    ("limits", "delays_s"),
+    [
+        ({"bytes_per_s": 4000}, [0.25, 0.25, 0.25]),
+        ({"uplink_bytes_per_s": 4000}, [0.25, 0.5, 0.75]),
+        ({"uplink_bytes_per_s": 4000, "bytes_per_s": 8000}, [0.25, 0.5, 0.75]),
+        ({"uplink_bytes_per_s": 4000, "bytes_per_s": 2000}, [0.5, 0.75, 1.0]),
+    ],
+)
+def test_links_share_the_uplink(limits, delays_s, run_quadratic):
+    arrivals = []
+
+    class Broadcast(Peer):
+        def step(self):
+            if self.number == 0 and self.round == 1:
+                self.send(self.neighbours, sent_s=self.time_s, padding=np.zeros(976, np.uint8))
+
+        def receive(self, message):
+            arrivals.append(self.time_s - float(message["sent_s"]))
+
+    network = {"latency_ms": 0, **limits}
+    run_quadratic({"peer": Broadcast}, peers={"count": 4}, network=network, stop={"seconds": 3})
+    assert arrivals == pytest.approx(delays_s, abs=1e-3)
+
+
+@pytest.mark.parametrize("n_partners", [1, 4])
+def test_round_of_a_merge_rule_takes_one_upload_per_partner(n_partners, run_quadratic):
+    def choose(peer, neighbours):
+        return [(peer + hop) % 8 for hop in range(1, n_partners + 1)]
+
+    run = run_quadratic(
+        {"partners": choose, "rounds": 10},
+        size=246,  # A model has 998 bytes.
+        peers={"count": 8},
+        network={"uplink_bytes_per_s": 998, "latency_ms": 1},
+    )
+    assert run.outcome.seconds == pytest.approx(10 * (1 + n_partners), rel=0.02)
+
+
 @pytest.mark.parametrize(("kind", "n_received"), [("partition", 20), ("stop", 15), ("crash", 15)])
 def test_partition_delays_messages_and_absence_loses_them(kind, n_received, run_quadratic):
     arrivals = []

@@ -82,6 +82,7 @@ def test_loopback_daemons_reach_pooled_model(tmp_path: Path, monkeypatch) -> Non
     [
         ('[attack]\nkind = "sign_flip"\nshare = 0.4\n', "a Byzantine peer"),
         ("[network]\nloss = 0.1\n", "packet loss"),
+        ("[network]\nuplink_bytes_per_s = 5000\n", "uplink_bytes_per_s"),
         (
             '[[fault]]\nkind = "clock_jump"\nat_s = 1\npeers = [0]\nvalue = 9\n',
             "the fault clock_jump",
