@@ -279,6 +279,7 @@ def replay(what: str, seed: int | None, cell: str | None, last: int) -> int | No
     """
     _limit_blas_threads()
     from .experiment_rerun import format_event, load_source, replay_cell
+    from .result_comparison import describe_misses
 
     out = get_output()
     _announce_code(out, load_source(what))
@@ -310,6 +311,8 @@ def replay(what: str, seed: int | None, cell: str | None, last: int) -> int | No
                 out.print_info(out.good("identical to the stored results"))
             else:
                 out.print_info(out.bad("differs from the stored results"))
+    for warning in describe_misses([result]):
+        out.note(f"warning: {warning}")
     for name, message in result.faults_found.items():
         out.note(f"{name}: {message}")
     return 1 if result.faults_found or rerun.is_same is False else None
@@ -367,6 +370,8 @@ def _print_comparison(
         out.print_result({}, *out.table(compare.format_comparison(lines)))
         for note in compare.list_notes(lines):
             out.note(note)
+    for warning in compare.list_misses(lines):
+        out.note(f"warning: {warning}")
 
 
 def _print_failures(out: CommandOutput, result: CellResult, source: str, folder: Path) -> None:
@@ -375,8 +380,8 @@ def _print_failures(out: CommandOutput, result: CellResult, source: str, folder:
     """
     from .experiment_rerun import format_event
 
-    for name, message in result.faults_found.items():
-        out.note(f"{result.cell}, seed {result.seed}: {name}: {message}")
+    for failure in result.describe_failures():
+        out.note(failure)
     for violation in result.violations[:1]:
         for event in violation["events"]:
             out.note(format_event(event, result))

@@ -9,7 +9,7 @@ subtract.
 
 Measures are taken at the end of the run, at time `at_s`, or when each peer has completed
 `after_exchanges` exchanges. `peers` restricts them to the late peers, the slow peers, the others,
-or those `present` (online) at that time.
+or those `present` (online) at that time. An expectation whose moment never came does not hold.
 
 A peer without a model scores 0. An offline peer is scored with its persisted model.
 """
@@ -22,16 +22,12 @@ from typing import Final
 
 import msgspec
 
-from .results import HOLDS, NOT_OBSERVED, CellResult, Sample
+from .results import HOLDS, NOT_OBSERVED, OFFLINE_FAULTS, CellResult, Sample, is_online
 from .scenario import Cell, assign_peer_roles
 from .settings import Expectation
 
 AGREEMENT_TOLERANCE: Final = 0.005
 """A peer counts as agreeing if its score is at most this far below the pooled baseline."""
-
-
-OFFLINE_FAULTS: Final = ("crash", "restart", "stop")
-"""The fault kinds during which a peer is offline."""
 
 
 def check(cell: Cell, result: CellResult) -> dict[str, str]:
@@ -59,8 +55,8 @@ def check(cell: Cell, result: CellResult) -> dict[str, str]:
 
 def _evaluate(expectation: Expectation, cell: Cell, result: CellResult) -> str:
     samples = select_samples(expectation, cell, result)
-    if not samples:
-        return "The expectation applies to no peer."
+    if reason := _explain_missed_moment(expectation, samples, result):
+        return reason
     needed = {
         "pooled" if name == "agreeing" else name
         for name in (expectation.measure, expectation.minus)
@@ -84,6 +80,42 @@ def _evaluate(expectation: Expectation, cell: Cell, result: CellResult) -> str:
     if expectation.at_most is not None and not value <= expectation.at_most:
         return f"{name} is {value:.4g}; at most {expectation.at_most:g} was expected."
     return HOLDS
+
+
+def _explain_missed_moment(
+    expectation: Expectation, samples: list[Sample], result: CellResult
+) -> str | None:
+    """Return the reason why the selected `samples` are not from the moment that an expectation
+    names, or None if they are.
+    """
+    times = [sample[0] for sample in result.samples]
+    end_s = max(times, default=0.0)
+    at_s = expectation.at_s
+    if at_s is not None and at_s > end_s:
+        return f"at_s = {at_s:g} never came: the run ended at {end_s:.6g} s."
+    if at_s is not None and at_s < min(times, default=0.0):
+        return f"at_s = {at_s:g} is before the first sample. Lower [stop] sample_every_s."
+    if not samples:
+        return "The expectation applies to no peer."
+    at, peer, exchanges, _, _ = min(samples, key=lambda sample: sample[2])
+    if expectation.after_exchanges is not None and exchanges < expectation.after_exchanges:
+        return (
+            f"after_exchanges = {expectation.after_exchanges} never came: "
+            f"{result.peers[peer].name} had completed {exchanges} at {at:.6g} s."
+        )
+    if expectation.peers == "late" and max(result.join_times.values(), default=0.0) >= end_s:
+        return f"A late peer never joined: the run ended at {end_s:.6g} s."
+    moment_s = _find_moment(expectation, samples)
+    if expectation.measure == "spread" and all(when > moment_s for when, _ in result.spread):
+        return f"No spread was measured by {moment_s:.6g} s."
+    return None
+
+
+def _find_moment(expectation: Expectation, samples: list[Sample]) -> float:
+    """Return the time at which to take a measure of the whole network."""
+    if expectation.at_s is not None:
+        return expectation.at_s
+    return max(sample[0] for sample in samples)
 
 
 def _omit_sleepers(cell: Cell, result: CellResult) -> CellResult:
@@ -123,8 +155,7 @@ def select_samples(expectation: Expectation, cell: Cell, result: CellResult) -> 
     count that it names, or else at the end.
     """
     count = len(result.peers)
-    join_times = result.join_times
-    member = assign_peer_roles(cell, count, join_times)
+    member = assign_peer_roles(cell, count, result.join_times)
     selected = member[expectation.peers] if expectation.peers in member else frozenset(range(count))
     latest: dict[int, Sample] = {}
     is_done: set[int] = set()
@@ -143,22 +174,7 @@ def select_samples(expectation: Expectation, cell: Cell, result: CellResult) -> 
     samples = [latest[peer] for peer in sorted(latest)]
     if expectation.peers != "present":
         return samples
-    return [sample for sample in samples if _is_online(sample, result, join_times)]
-
-
-def _is_online(sample: Sample, result: CellResult, join_times: dict[int, float]) -> bool:
-    """Return True if the peer had joined and was online at the time of the sample."""
-    at, peer, *_ = sample
-    if at < join_times.get(peer, 0.0):
-        return False
-    off = (
-        fault
-        for fault in result.faults
-        if fault["kind"] in OFFLINE_FAULTS and peer in fault["peers"]
-    )
-    return not any(
-        fault["at"] <= at and (fault["until"] is None or at < fault["until"]) for fault in off
-    )
+    return [sample for sample in samples if is_online(sample[1], sample[0], result.faults)]
 
 
 def compute_measure(
@@ -168,6 +184,7 @@ def compute_measure(
     look up the baseline of that name.
     """
     scores = [score or 0.0 for _, _, _, _, score in samples]
+    moment_s = _find_moment(expectation, samples)
     match measure:
         case "mean":
             return fmean(scores)
@@ -184,19 +201,9 @@ def compute_measure(
         case "kilobytes":
             return fmean(sent for _, _, _, sent, _ in samples) / 1000.0
         case "spread":
-            if expectation.at_s is None:
-                at = max(sample[0] for sample in samples)
-            else:
-                at = expectation.at_s
-            return next(
-                (value for when, value in reversed(result.spread) if when <= at), float("inf")
-            )
+            return next(value for when, value in reversed(result.spread) if when <= moment_s)
         case "devices" | "rows":
-            earlier = [
-                point
-                for point in result.coverage
-                if expectation.at_s is None or point[0] <= expectation.at_s
-            ]
+            earlier = [point for point in result.coverage if point[0] <= moment_s]
             _, devices, rows = earlier[-1] if earlier else (0.0, 0.0, 0.0)
             return devices if measure == "devices" else rows
     return result.baselines[measure]

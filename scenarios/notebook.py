@@ -93,6 +93,9 @@ class Scenario:
     ) -> Run:
         """Run every parameter combination with every seed, and write the results and report.html to
         the directory `out`.
+
+        Each failed expectation or invariant causes a `UserWarning`, and so do missed deadlines and
+        scheduled events that did not happen.
         """
         from . import report
 
@@ -106,7 +109,9 @@ class Scenario:
         )
         report.write(run_results, Path(out) / "report.html")
         _warn(list_run_warnings(self._scenario, run_results))
-        return Run(Path(out), run_results)
+        run = Run(Path(out), run_results)
+        _warn(run._list_problems())
+        return run
 
     def __repr__(self) -> str:
         return f"<Scenario {self._scenario.name}: cells {len(scenario.expand_cells(self._scenario))}, seeds {list(self._scenario.seeds)}>"
@@ -156,12 +161,24 @@ class Run:
             "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
             for row in rows
         ]
-        return "\n".join([*lines, *result_comparison.list_notes(self._compare_cells())])
+        lines += result_comparison.list_notes(self._compare_cells())
+        lines += [f"warning: {problem}" for problem in self._list_problems()]
+        return "\n".join(lines)
 
     def _repr_html_(self) -> str:
         from . import report
 
-        return report.render_comparison_table(self._compare_cells())
+        table = report.render_comparison_table(self._compare_cells())
+        return table + report.render_warnings(self._list_problems())
+
+    def _list_problems(self) -> list[str]:
+        """Return the missed events and deadlines, followed by the failed checks."""
+        problems = result_comparison.list_misses(self._compare_cells())
+        for result in self.results.cells:
+            problems += [
+                f"A check failed in the cell {line}" for line in result.describe_failures()
+            ]
+        return problems
 
     def _compare_cells(self) -> list[result_comparison.ComparedCell]:
         return result_comparison.compare({str(self.folder): self.results})

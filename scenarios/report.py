@@ -30,6 +30,7 @@ from .result_comparison import (
     format_cell_label,
     format_comparison,
     group_by_cell,
+    list_misses,
     list_notes,
 )
 from .results import HOLDS, INVARIANTS, QUARTERS, CellResult, Results, Sample, is_failure
@@ -125,11 +126,17 @@ def _render_header(results: Results) -> str:
         _render_tile("invariants", *_count_verdicts(invariants)),
     ]
     about = f"<p>{escape(results.about)}</p>" if results.about else ""
+    warnings = render_warnings(list_misses(compare({results.scenario: results})))
     return (
         f'<header><p class="note">Chinwag scenario · {on.get(results.on, escape(results.on))}</p>'
         f"<h1>{escape(results.scenario)}</h1>{about}"
-        f'<div class="tiles">{"".join(tiles)}</div></header>'
+        f'<div class="tiles">{"".join(tiles)}</div>{warnings}</header>'
     )
+
+
+def render_warnings(warnings: Sequence[str]) -> str:
+    """Render each warning as a highlighted paragraph."""
+    return "".join(f'<p class="attention">Warning: {escape(text)}</p>' for text in warnings)
 
 
 def _count_verdicts(verdicts: Sequence[str]) -> tuple[str, str]:

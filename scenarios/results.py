@@ -84,6 +84,9 @@ NOT_OBSERVED: Final = "not observed: "
 a pass nor a failure.
 """
 
+OFFLINE_FAULTS: Final = ("crash", "restart", "stop")
+"""The fault kinds during which a peer is offline."""
+
 Sample = tuple[float, int, int, int, float | None]
 """One measurement of a peer, as (at, peer, exchanges, bytes_sent, score)."""
 
@@ -160,6 +163,7 @@ class CellResult(msgspec.Struct, frozen=True):
     findings: dict[str, str]
     """The verdict for each expectation, keyed by its description."""
     faults: tuple[FaultRecord, ...] = ()
+    """The schedule of faults and joins, including any in `missed_events`."""
     talked: tuple[tuple[int, int, tuple[int, ...]], ...] = ()
     """The number of exchanges that each pair of peers completed in each quarter of the run."""
     spread: tuple[tuple[float, float], ...] = ()
@@ -174,6 +178,10 @@ class CellResult(msgspec.Struct, frozen=True):
     """The baselines that were left out, and the ways in which the run differs from its script
     or from daemons.
     """
+    missed_events: dict[str, str] = {}
+    """The reason for each scheduled event that did not happen, keyed by its name."""
+    missed_deadlines: int = 0
+    """The number of times that a peer of the user's algorithm gave up waiting for a neighbour."""
 
     @property
     def key(self) -> tuple[str, int]:
@@ -219,6 +227,13 @@ class CellResult(msgspec.Struct, frozen=True):
             if is_failure(verdict)
         }
 
+    def describe_failures(self) -> list[str]:
+        """Return a line for each entry of `faults_found`, which names the cell and the seed."""
+        return [
+            f"{self.cell}, seed {self.seed}: {name}: {message}"
+            for name, message in self.faults_found.items()
+        ]
+
 
 class Results(msgspec.Struct, frozen=True):
     """The results of a scenario for all completed parameter combinations and seeds, in the order of
@@ -238,6 +253,20 @@ def is_failure(verdict: str) -> bool:
     return verdict != HOLDS and not verdict.startswith(NOT_OBSERVED)
 
 
+def is_online(peer: int, at: float, faults: Iterable[FaultRecord]) -> bool:
+    """Return True if, according to `faults`, a peer has joined and is running at the time `at`."""
+    for fault in faults:
+        if peer not in fault["peers"]:
+            continue
+        if fault["kind"] == "join" and at < fault["at"]:
+            return False
+        # A fault without an end is permanent, except that a restart is then immediate.
+        is_over = fault["kind"] == "restart" if fault["until"] is None else fault["until"] <= at
+        if fault["kind"] in OFFLINE_FAULTS and fault["at"] <= at and not is_over:
+            return False
+    return True
+
+
 def store_cell(folder: Path, result: CellResult, trace: bytes) -> None:
     """Save the result and trace of one experiment configuration and seed. result.json is written
     last and marks the files as complete.
@@ -254,7 +283,7 @@ def cell_files(result: CellResult, trace: bytes) -> dict[str, bytes]:
     return {
         "trace.msgpack": trace,
         "metrics.csv": encode_metrics([result]),
-        "result.json": _encode_json(_without_samples(result)),
+        "result.json": _encode_json(_prepare_for_json(result)),
     }
 
 
@@ -287,7 +316,7 @@ def load_cell(folder: Path, key: tuple[str, int]) -> CellResult | None:
 
 def write(folder: Path, results: Results) -> None:
     """Write the result, metrics and trace files that combine all experiments of a scenario."""
-    bare = msgspec.structs.replace(results, cells=tuple(map(_without_samples, results.cells)))
+    bare = msgspec.structs.replace(results, cells=tuple(map(_prepare_for_json, results.cells)))
     traces = b"".join(_read_labeled_trace(folder, result.key) for result in results.cells)
     replace_files(
         {
@@ -364,8 +393,17 @@ def _encode_json(value: object) -> bytes:
     return msgspec.json.format(msgspec.json.encode(value, order="deterministic"), indent=1) + b"\n"
 
 
-def _without_samples(result: CellResult) -> CellResult:
-    return msgspec.structs.replace(result, samples=())
+def _prepare_for_json(result: CellResult) -> CellResult:
+    """Drop the samples, which metrics.csv holds, and omit the keys of misses if there are none.
+
+    A run without misses then has the same bytes as in earlier releases, which `replay` compares.
+    """
+    return msgspec.structs.replace(
+        result,
+        samples=(),
+        missed_events=result.missed_events or msgspec.UNSET,
+        missed_deadlines=result.missed_deadlines or msgspec.UNSET,
+    )
 
 
 def _with_samples(cells: tuple[CellResult, ...], text: str) -> tuple[CellResult, ...]:

@@ -255,6 +255,7 @@ def _run_any_kind(
     cell: Cell, seed: int, on: RunBackend, cache: BaselineCache
 ) -> tuple[CellResult, list[TraceEvent]]:
     from .baselines import compute_baselines
+    from .missed_events import find_missed_events
 
     if cell.data.partition == "vertical":
         from .vertical import run_vertical_cell
@@ -300,8 +301,10 @@ def _run_any_kind(
             *_describe_joins(world, outcome, seed),
             *baseline_results.notes,
         ),
+        missed_deadlines=outcome.missed_deadlines,
     )
-    return result, outcome.trace
+    missed = find_missed_events(cell, world, outcome, result)
+    return msgspec.structs.replace(result, missed_events=missed), outcome.trace
 
 
 def _list_faults(world: World, outcome: Outcome) -> tuple[results.FaultRecord, ...]:

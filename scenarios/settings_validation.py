@@ -2,7 +2,8 @@
 
 Sweeping an unused setting repeats the same cell. Duplicate axis values count one run twice and
 narrow the confidence interval. A fault or late join scheduled after the end of the run never
-happens. `ineffective_settings.py` warns of the other settings without effect.
+happens. `ineffective_settings.py` warns of the other settings without effect, and
+`missed_events.py` finds the events that a run did not reach.
 """
 
 from __future__ import annotations

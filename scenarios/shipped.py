@@ -56,14 +56,14 @@ class ShippedRun:
 
     @property
     def has_passed(self) -> bool:
-        """Return True if the command succeeded, no check failed and every expectation was evaluated
-        at least once.
+        """Return True if the command succeeded, no check failed, every scheduled event happened and
+        every expectation was evaluated at least once.
         """
         return (
             self.code == 0
             and self.found is not None
             and not self.missing
-            and not any(r.faults_found for r in self.found.cells)
+            and not any(r.faults_found or r.missed_events for r in self.found.cells)
         )
 
     @property

@@ -32,7 +32,8 @@ class Environment:
     """The parts of a simulation that all devices share.
 
     `n_unfinished` counts the devices that have not yet completed their last round or diverged, and
-    `n_short` those with fewer than `enough_rounds` completed rounds.
+    `n_short` those with fewer than `enough_rounds` completed rounds. `n_missed_deadlines` counts
+    the times that a device gave up waiting for a neighbour.
     """
 
     settings: Algorithm
@@ -46,6 +47,7 @@ class Environment:
     random: Random
     n_unfinished: int
     n_short: int
+    n_missed_deadlines: int = 0
     trace: Trace = field(default_factory=Trace)
     devices: list[Device] = field(default_factory=list)
 
@@ -261,6 +263,9 @@ class Device(ABC):
     def _on_deadline(self, number: int) -> None:
         if self._awaited is None or number != self.round:
             return
+        # Without any wait, the scenario asks for asynchronous rounds.
+        if self.environment.settings.deadline_s > 0:
+            self.environment.n_missed_deadlines += len(self._awaited)
         for other in self._awaited:
             self._stalled[other] = self._announced.get(other, 0)
         self._stop_waiting()

@@ -115,6 +115,7 @@ class MergeRuleDevice(Device):
         if any(links.is_transmitting(partner, self.number) for partner in self._missing):
             self._watch_downloads()
         else:
+            self.environment.n_missed_deadlines += len(self._missing)
             self._missing = set()
             self._merge()
 

@@ -100,8 +100,16 @@ class AlgorithmSimulation:
         if environment.settings.peer is None:
             # Scripts that were written for earlier releases read these keys.
             verdicts |= dict.fromkeys(("total", "bounded"), f"{NOT_OBSERVED}no core runs.")
-        events = environment.trace.events
-        return Outcome(self._samples, events, verdicts, peers, self._spread, queue.now, ())
+        return Outcome(
+            self._samples,
+            environment.trace.events,
+            verdicts,
+            peers,
+            self._spread,
+            queue.now,
+            violations=(),
+            missed_deadlines=environment.n_missed_deadlines,
+        )
 
     def _is_over(self) -> bool:
         return self._environment.n_unfinished == 0 or self._environment.n_short == 0

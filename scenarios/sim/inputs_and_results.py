@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -226,3 +227,9 @@ class Outcome:
     """
     join_times: dict[int, float] = field(default_factory=dict)
     """The time at which each late daemon had joined the task. Simulated peers join on schedule."""
+    first_skipped_s: float = math.inf
+    """The time of the first scheduled step that real daemons did not take. On a busy machine, it
+    can lie before the end of the run.
+    """
+    missed_deadlines: int = 0
+    """The number of times that a peer of the user's algorithm gave up waiting for a neighbour."""

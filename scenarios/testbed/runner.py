@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import csv
 import json
+import math
 import subprocess
 import tempfile
 import time
@@ -182,6 +183,7 @@ class _Testbed:
         self.began_at = 0.0
         """The start of the run as a Unix time, for comparison with log timestamps."""
         self.ended = 0.0
+        self._first_skipped_s = math.inf
         self.statuses: list[dict[str, Any]] = [{} for _ in self.devices]
         self.samples: list[Sample] = []
         self._expected_up: set[int] = set()
@@ -235,6 +237,7 @@ class _Testbed:
                         break
                 time.sleep(POLL_INTERVAL_S)
         self.ended = self._now()
+        self._first_skipped_s = min((at for at, _ in steps), default=math.inf)
         self._sample(self.ended)
         for k in sorted(self._expected_up):
             if not self.devices[k].is_up:
@@ -291,6 +294,7 @@ class _Testbed:
             self.ended,
             violations,
             join_times=self._join_times,
+            first_skipped_s=self._first_skipped_s,
         )
 
     # Internals

@@ -18,6 +18,7 @@ from peer.worker.jobs import fit_local_model
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 
 from ..datasets import concatenate_rows
+from ..missed_events import find_missed_upkeep
 from ..results import HOLDS, CellResult, PeerScore, Sample, serialize_fault
 from ..scenario import Cell, ScenarioError
 from ..sim.coverage import measure_coverage
@@ -57,6 +58,7 @@ def run_upkeep_cell(cell: Cell, seed: int, on: str) -> CellResult:
         faults=tuple(serialize_fault(fault) for fault in run.faults),
         samples=tuple(recorder.samples),
         coverage=tuple(recorder.coverage),
+        missed_events=find_missed_upkeep(cell, run.faults),
     )
 
 

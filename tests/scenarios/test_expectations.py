@@ -43,6 +43,7 @@ def verdict(finding: str) -> str:
         findings={},
         spread=((1.0, 0.5), (3.0, 1e-9)),
         samples=SAMPLES,
+        coverage=((2.0, 0.5, 0.5), (3.0, 1.0, 1.0)),
         faults=FAULTS,
     )
     found = check(cell, result)
@@ -78,6 +79,40 @@ def test_measures_are_computed_over_honest_peers(finding: str, value: float) -> 
     assert verdict(f"{finding}\nat_least = {value - near}\nat_most = {value + near}") == HOLDS
     assert "at least" in verdict(f"{finding}\nat_least = {value + 2 * near + 1e-6}")
     assert "at most" in verdict(f"{finding}\nat_most = {value - 2 * near - 1e-6}")
+
+
+@pytest.mark.parametrize(
+    ("moment", "cause"),
+    [
+        ("at_s = 3.1", "at_s = 3.1 never came"),
+        ("at_s = 0.5", "before the first sample"),
+        ("after_exchanges = 10", "peer-2 had completed 9"),
+        ("after_exchanges = 8\nat_s = 2", "peer-2 had completed 6"),
+    ],
+)
+@pytest.mark.parametrize("measure", ["mean", "pooled", "spread", "devices"])
+def test_expectation_whose_moment_never_came_fails(measure: str, moment: str, cause: str) -> None:
+    assert cause in verdict(f"measure = '{measure}'\nat_least = 0\n{moment}")
+
+
+@pytest.mark.parametrize(
+    "moment", ["at_s = 3", "after_exchanges = 9", "after_exchanges = 12\npeers = 'others'"]
+)
+def test_last_sample_counts_as_a_moment(moment: str) -> None:
+    assert verdict(f"measure = 'mean'\nat_least = 0\n{moment}") == HOLDS
+
+
+def test_share_of_devices_is_taken_after_the_given_exchanges() -> None:
+    assert verdict("measure = 'devices'\nat_most = 0.5\nafter_exchanges = 6") == HOLDS
+    assert "at most" in verdict("measure = 'devices'\nat_most = 0.5")
+
+
+def test_peer_is_present_after_an_immediate_restart() -> None:
+    result = run_scenario(
+        "[[fault]]\nkind = 'restart'\nat_s = 1\nshare = 1\n"
+        "[[finding]]\nsays = 's'\npeers = 'present'\nmeasure = 'mean'\nat_least = 0\n"
+    )
+    assert result.findings == {"s": HOLDS}
 
 
 def test_expectation_applies_only_to_matching_cells() -> None:

@@ -1,0 +1,164 @@
+"""Detection of the events that a scenario schedules but that did not happen in a run.
+
+A run can end before `[stop] seconds`, because its peers have completed enough rounds or exchanges,
+or have diverged. A fault can also be due in time and find nothing to act on. The results would then
+appear to show that the peers survived it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from .cells import Cell
+from .dataset_edits import EDIT_KINDS
+from .results import CellResult, is_online
+from .sim.inputs_and_results import Fault, Outcome, World
+
+
+class Trigger(NamedTuple):
+    """The kind of trace event that shows a fault's effect, and the explanation if there is none."""
+
+    event_kind: str
+    explanation: str
+
+
+TRIGGERS: Final = {
+    "crash": Trigger("fault.power_failed", "its peers wrote no exchange to disk"),
+    "full_disk": Trigger("fault.disk_full", "its peers wrote nothing to disk"),
+    "approve": Trigger("approval.given", "its peers had no request to approve"),
+}
+"""The kinds of faults that can depend on an action of the peer."""
+
+ONLINE_FAULTS: Final = ("crash", "restart", "cut", "leave")
+"""The kinds of faults that act only on a running peer."""
+
+UPKEEP_EVENTS: Final = {
+    "sleeps": "sleep",
+    "rotations": "rotation",
+    "locks": "lock",
+    "partitions": "partition",
+    "restores": "restore",
+    "replacements": "replacement",
+}
+"""The kind of fault that each count in `[upkeep]` stands for."""
+
+
+def find_missed_events(
+    cell: Cell, world: World, outcome: Outcome, result: CellResult
+) -> dict[str, str]:
+    """Return the reason for each scheduled event that did not happen, keyed by its name."""
+    # A skipped step lies after the end, even if the daemons were stopped later than it was due.
+    end_s = min(outcome.seconds, math.nextafter(outcome.first_skipped_s, -math.inf))
+    reason = f"the run ended at {outcome.seconds:.6g} s"
+    missed = dict.fromkeys(_list_events_after(cell, world, end_s), reason)
+    for fault in world.faults:
+        if fault.at < end_s and (cause := _explain_idle_fault(cell, world, outcome, result, fault)):
+            missed[_name_fault(fault.kind, fault.at)] = cause
+    return missed | _find_dropped_faults(cell, world)
+
+
+def find_missed_upkeep(cell: Cell, faults: Sequence[Fault]) -> dict[str, str]:
+    """Return the reason for each count in `[upkeep]` that the `faults` of a run fall short of."""
+    counts = Counter(fault.kind for fault in faults)
+    missed = {}
+    for setting, kind in UPKEEP_EVENTS.items():
+        planned = getattr(cell.upkeep, setting)
+        if counts[kind] < planned:
+            reason = f"only {counts[kind]} of {planned} fitted into [upkeep] days"
+            missed[f"One of the [upkeep] {setting}"] = reason
+    return missed
+
+
+def _name_fault(kind: str, at_s: float) -> str:
+    return f"[[fault]] {kind} at {at_s:g} s"
+
+
+def _find_dropped_faults(cell: Cell, world: World) -> dict[str, str]:
+    """Return the reason for each join or edit that applies to none of its peers."""
+    join_times = {plan.joins_at for plan in world.peers}
+    edit_times = {
+        fault.at
+        for fault in world.faults
+        if fault.kind == "rows_change"
+        and any(world.peers[peer].rows is not None for peer in fault.peers)
+    }
+    dropped = {}
+    for fault in cell.faults:
+        name = _name_fault(fault.kind, fault.at_s)
+        if fault.kind == "join" and fault.at_s not in join_times:
+            dropped[name] = "its peers had joined earlier"
+        elif fault.kind in (*EDIT_KINDS, "rows_change") and fault.at_s not in edit_times:
+            dropped[name] = "its peers have no rows"
+    return dropped
+
+
+def _list_events_after(cell: Cell, world: World, end_s: float) -> Iterator[str]:
+    """Yield the names of the events that were due too late for a run that ended at `end_s`."""
+    for fault in cell.faults:
+        name = _name_fault(fault.kind, fault.at_s)
+        if fault.at_s >= end_s:
+            yield name
+        elif fault.until_s is not None and fault.until_s > end_s:
+            yield f"The end at {fault.until_s:g} s of {name}"
+    if cell.peers.late and cell.peers.late_at_s >= end_s:
+        yield f"The join at [peers] late_at_s = {cell.peers.late_at_s:g}"
+    has_late_edit = any(fault.kind == "rows_change" and fault.at >= end_s for fault in world.faults)
+    if cell.data.grows_every_s is not None and has_late_edit:
+        yield "The last append of [data] grows_every_s"
+    if cell.churn.kind == "none":
+        return
+    # Each absence is a `stop`, and so are some of the file's own faults.
+    n_stops = sum(fault.kind == "stop" and fault.at < end_s for fault in world.faults)
+    n_scripted = sum(fault.kind == "stop" and fault.at_s < end_s for fault in cell.faults)
+    if n_stops == n_scripted:
+        yield "The first absence of [churn]"
+    elif cell.churn.until_s is not None and cell.churn.until_s > end_s:
+        yield f"The return of all peers at [churn] until_s = {cell.churn.until_s:g}"
+
+
+def _explain_idle_fault(
+    cell: Cell, world: World, outcome: Outcome, result: CellResult, fault: Fault
+) -> str | None:
+    """Return the reason why a fault acted on none of its peers, or None if it acted on one."""
+    if fault.kind in ONLINE_FAULTS and not _has_running_peer(fault, result):
+        return "its peers were offline"
+    if _needs_trigger(cell, fault) and not _was_triggered(fault, world, outcome):
+        return TRIGGERS[fault.kind].explanation
+    return None
+
+
+def _has_running_peer(fault: Fault, result: CellResult) -> bool:
+    """Return True if one of a fault's peers was online when it began."""
+    earlier = [each for each in result.faults if each["at"] < fault.at or each["kind"] == "join"]
+    return any(is_online(peer, fault.at, earlier) for peer in fault.peers)
+
+
+def _needs_trigger(cell: Cell, fault: Fault) -> bool:
+    """Return True if a fault takes effect only through an action of the peer."""
+    if fault.kind == "approve":
+        # All cells share the faults, including those of a sweep that are meant to ask nobody.
+        is_immediate = cell.axes.get("protocol.updates") == "immediate"
+        return cell.protocol.privacy == "sums" and not is_immediate
+    if fault.kind == "full_disk":
+        return not cell.algorithm.has_rule  # A peer without a disk stops at once.
+    return fault.kind == "crash" and fault.value == 1
+
+
+def _was_triggered(fault: Fault, world: World, outcome: Outcome) -> bool:
+    """Return True if the trace shows the effect of a fault on one of its peers."""
+    kind = TRIGGERS[fault.kind].event_kind
+    for event in outcome.trace:
+        if event["kind"] != kind or event["peer"] not in fault.peers:
+            continue
+        # The effect belongs to the latest such fault of that peer.
+        starts = [
+            other.at
+            for other in world.faults
+            if other.kind == fault.kind and event["peer"] in other.peers and other.at <= event["at"]
+        ]
+        if max(starts, default=None) == fault.at:
+            return True
+    return False
