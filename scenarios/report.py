@@ -98,7 +98,9 @@ def write(results: Results, path: Path) -> None:
 def render_report(results: Results) -> str:
     """Render the complete report as an HTML document."""
     cells = group_by_cell(results.cells)
-    body = [_render_header(results), _render_checks(results.cells), _render_comparison(results)]
+    warnings = render_warnings(list_misses(compare({results.scenario: results})))
+    header = _render_header(results) + warnings
+    body = [header, _render_checks(results.cells), _render_comparison(results)]
     if 1 < len(cells) <= MAX_OVERVIEW_CELLS:
         body.append(_render_section("All cells", _plot_overviews(list(cells.values()))))
     for seed_results in cells.values():
@@ -126,17 +128,19 @@ def _render_header(results: Results) -> str:
         _render_tile("invariants", *_count_verdicts(invariants)),
     ]
     about = f"<p>{escape(results.about)}</p>" if results.about else ""
-    warnings = render_warnings(list_misses(compare({results.scenario: results})))
     return (
         f'<header><p class="note">Chinwag scenario · {on.get(results.on, escape(results.on))}</p>'
         f"<h1>{escape(results.scenario)}</h1>{about}"
-        f'<div class="tiles">{"".join(tiles)}</div>{warnings}</header>'
+        f'<div class="tiles">{"".join(tiles)}</div></header>'
     )
 
 
 def render_warnings(warnings: Sequence[str]) -> str:
-    """Render each warning as a highlighted paragraph."""
-    return "".join(f'<p class="attention">Warning: {escape(text)}</p>' for text in warnings)
+    """Render the warnings as a highlighted list, or return nothing if there are none."""
+    if not warnings:
+        return ""
+    items = "".join(f"<li>{escape(text)}</li>" for text in warnings)
+    return html_layout.render_html_section("Warnings", f'<ul class="attention">{items}</ul>')
 
 
 def _count_verdicts(verdicts: Sequence[str]) -> tuple[str, str]:
