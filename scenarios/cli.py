@@ -116,6 +116,7 @@ def run(
     from .baseline_cache import open_cache
     from .ineffective_settings import list_run_warnings, list_warnings
     from .progress import Progress
+    from .result_comparison import describe_misses
     from .scenario import expand_cells, load
 
     out = get_output()
@@ -155,7 +156,7 @@ def run(
         raise
     report.write(run_results, folder / "report.html")
     _print_comparison(out, {str(folder): run_results}, None)
-    for warning in list_run_warnings(chosen, run_results):
+    for warning in (*list_run_warnings(chosen, run_results), *describe_misses(run_results.cells)):
         out.note(f"warning: {warning}")
     for result in run_results.cells:
         if result.n_without_model == len(result.scores) > 0 and not result.violations:
@@ -370,8 +371,6 @@ def _print_comparison(
         out.print_result({}, *out.table(compare.format_comparison(lines)))
         for note in compare.list_notes(lines):
             out.note(note)
-    for warning in compare.list_misses(lines):
-        out.note(f"warning: {warning}")
 
 
 def _print_failures(out: CommandOutput, result: CellResult, source: str, folder: Path) -> None:
@@ -380,8 +379,8 @@ def _print_failures(out: CommandOutput, result: CellResult, source: str, folder:
     """
     from .experiment_rerun import format_event
 
-    for failure in result.describe_failures():
-        out.note(failure)
+    for name, message in result.faults_found.items():
+        out.note(f"{result.cell}, seed {result.seed}: {name}: {message}")
     for violation in result.violations[:1]:
         for event in violation["events"]:
             out.note(format_event(event, result))

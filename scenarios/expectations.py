@@ -88,15 +88,11 @@ def _explain_missed_moment(
     """Return the reason why the selected `samples` are not from the moment that an expectation
     names, or None if they are.
     """
-    times = [sample[0] for sample in result.samples]
-    end_s = max(times, default=0.0)
-    at_s = expectation.at_s
-    if at_s is not None and at_s > end_s:
-        return f"at_s = {at_s:g} never came: the run ended at {end_s:.6g} s."
-    if at_s is not None and at_s < min(times, default=0.0):
-        return f"at_s = {at_s:g} is before the first sample. Lower [stop] sample_every_s."
+    end_s = max((sample[0] for sample in result.samples), default=0.0)
+    if expectation.at_s is not None and expectation.at_s > end_s:
+        return f"at_s = {expectation.at_s:g} never came: the run ended at {end_s:.6g} s."
     if not samples:
-        return "The expectation applies to no peer."
+        return "The expectation applies to no peer, or its moment is before the first sample."
     at, peer, exchanges, _, _ = min(samples, key=lambda sample: sample[2])
     if expectation.after_exchanges is not None and exchanges < expectation.after_exchanges:
         return (

@@ -79,9 +79,8 @@ def _ignores_alpha(cell: Cell) -> bool:
 
 def _is_undisturbed(cell: Cell) -> bool:
     has_absences = cell.faults or cell.churn.kind != "none" or cell.upkeep.days is not None
-    network = cell.network
-    has_poor_links = network.loss or network.bytes_per_s or network.uplink_bytes_per_s
-    return not (has_absences or has_poor_links or cell.attack.kind != "none")
+    is_limited = cell.network.bytes_per_s or cell.network.uplink_bytes_per_s
+    return not (has_absences or is_limited or cell.network.loss or cell.attack.kind != "none")
 
 
 def _stays_connected(cell: Cell) -> bool:

@@ -13,7 +13,6 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from .cells import Cell
-from .dataset_edits import EDIT_KINDS
 from .results import CellResult, is_online
 from .sim.inputs_and_results import Fault, Outcome, World
 
@@ -57,7 +56,7 @@ def find_missed_events(
     for fault in world.faults:
         if fault.at < end_s and (cause := _explain_idle_fault(cell, world, outcome, result, fault)):
             missed[_name_fault(fault.kind, fault.at)] = cause
-    return missed | _find_dropped_faults(cell, world)
+    return missed
 
 
 def find_missed_upkeep(cell: Cell, faults: Sequence[Fault]) -> dict[str, str]:
@@ -74,25 +73,6 @@ def find_missed_upkeep(cell: Cell, faults: Sequence[Fault]) -> dict[str, str]:
 
 def _name_fault(kind: str, at_s: float) -> str:
     return f"[[fault]] {kind} at {at_s:g} s"
-
-
-def _find_dropped_faults(cell: Cell, world: World) -> dict[str, str]:
-    """Return the reason for each join or edit that applies to none of its peers."""
-    join_times = {plan.joins_at for plan in world.peers}
-    edit_times = {
-        fault.at
-        for fault in world.faults
-        if fault.kind == "rows_change"
-        and any(world.peers[peer].rows is not None for peer in fault.peers)
-    }
-    dropped = {}
-    for fault in cell.faults:
-        name = _name_fault(fault.kind, fault.at_s)
-        if fault.kind == "join" and fault.at_s not in join_times:
-            dropped[name] = "its peers had joined earlier"
-        elif fault.kind in (*EDIT_KINDS, "rows_change") and fault.at_s not in edit_times:
-            dropped[name] = "its peers have no rows"
-    return dropped
 
 
 def _list_events_after(cell: Cell, world: World, end_s: float) -> Iterator[str]:
@@ -148,17 +128,8 @@ def _needs_trigger(cell: Cell, fault: Fault) -> bool:
 
 
 def _was_triggered(fault: Fault, world: World, outcome: Outcome) -> bool:
-    """Return True if the trace shows the effect of a fault on one of its peers."""
-    kind = TRIGGERS[fault.kind].event_kind
-    for event in outcome.trace:
-        if event["kind"] != kind or event["peer"] not in fault.peers:
-            continue
-        # The effect belongs to the latest such fault of that peer.
-        starts = [
-            other.at
-            for other in world.faults
-            if other.kind == fault.kind and event["peer"] in other.peers and other.at <= event["at"]
-        ]
-        if max(starts, default=None) == fault.at:
-            return True
-    return False
+    """Return True if the trace shows a fault's effect before the same fault is repeated."""
+    repeats = [f.at for f in world.faults if f.kind == fault.kind and f.peers == fault.peers]
+    next_at = min((at for at in repeats if at > fault.at), default=math.inf)
+    effects = [event for event in outcome.trace if event["kind"] == TRIGGERS[fault.kind].event_kind]
+    return any(each["peer"] in fault.peers and fault.at <= each["at"] < next_at for each in effects)

@@ -173,12 +173,12 @@ class Run:
 
     def _list_problems(self) -> list[str]:
         """Return the missed events and deadlines, followed by the failed checks."""
-        problems = result_comparison.list_misses(self._compare_cells())
-        for result in self.results.cells:
-            problems += [
-                f"A check failed in the cell {line}" for line in result.describe_failures()
-            ]
-        return problems
+        failures = [
+            f"A check failed in the cell {result.cell} with seed {result.seed}: {name}: {message}"
+            for result in self.results.cells
+            for name, message in result.faults_found.items()
+        ]
+        return [*result_comparison.describe_misses(self.results.cells), *failures]
 
     def _compare_cells(self) -> list[result_comparison.ComparedCell]:
         return result_comparison.compare({str(self.folder): self.results})

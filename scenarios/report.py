@@ -26,11 +26,11 @@ from .result_comparison import (
     BASELINES,
     ComparedCell,
     compare,
+    describe_misses,
     estimate,
     format_cell_label,
     format_comparison,
     group_by_cell,
-    list_misses,
     list_notes,
 )
 from .results import HOLDS, INVARIANTS, QUARTERS, CellResult, Results, Sample, is_failure
@@ -98,7 +98,7 @@ def write(results: Results, path: Path) -> None:
 def render_report(results: Results) -> str:
     """Render the complete report as an HTML document."""
     cells = group_by_cell(results.cells)
-    warnings = render_warnings(list_misses(compare({results.scenario: results})))
+    warnings = render_warnings(list(describe_misses(results.cells)))
     header = _render_header(results) + warnings
     body = [header, _render_checks(results.cells), _render_comparison(results)]
     if 1 < len(cells) <= MAX_OVERVIEW_CELLS:

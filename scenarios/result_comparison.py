@@ -11,7 +11,7 @@ from __future__ import annotations
 import csv
 import io
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import NormalDist, fmean, stdev
 from typing import Any, Final, NotRequired, TypedDict
@@ -96,8 +96,6 @@ class ComparedCell:
     without_model: float = 0.0
     """The mean number of honest peers without a model, each of which scores 0."""
     notes: tuple[str, ...] = ()
-    warnings: tuple[str, ...] = ()
-    """The descriptions of the events that did not happen, and of missed deadlines."""
 
 
 class EstimateRecord(TypedDict):
@@ -121,7 +119,6 @@ class ComparisonRecord(TypedDict):
     differences: dict[str, EstimateRecord]
     seeds_with_faults: int
     notes: NotRequired[list[str]]
-    warnings: NotRequired[list[str]]
 
 
 def t_quantile(degrees: int) -> float:
@@ -232,25 +229,7 @@ def _summarize_cell(
         faults,
         fmean(result.n_without_model for result in seed_results),
         tuple(dict.fromkeys(note for result in seed_results for note in result.notes)),
-        tuple(describe_misses(seed_results)),
     )
-
-
-def describe_misses(seed_results: Sequence[CellResult]) -> Iterator[str]:
-    """Yield one warning for each event that a cell's runs missed, and one for their deadlines."""
-    runs = plural(len(seed_results), "run")
-    for event in dict.fromkeys(event for result in seed_results for event in result.missed_events):
-        affected = [result for result in seed_results if event in result.missed_events]
-        first = affected[0]
-        yield (
-            f"{event} never happened in {len(affected)} of {runs}. "
-            f"With seed {first.seed}, {first.missed_events[event]}."
-        )
-    if count := sum(result.missed_deadlines for result in seed_results):
-        yield (
-            f"Peers missed {plural(count, 'deadline')} in {runs}, so not all rounds were synchronous. "
-            "To wait longer for slow neighbours, raise [algorithm] deadline_s."
-        )
 
 
 def _index_scores_by_seed(seed_results: Iterable[CellResult]) -> dict[int, float]:
@@ -275,20 +254,9 @@ def format_cell_label(axes: Mapping[str, Any]) -> str:
 
 def list_notes(lines: Sequence[ComparedCell]) -> list[str]:
     """Return each distinct note of a comparison, with its cells unless it applies to all."""
-    return _label_by_cell(lines, lambda line: line.notes)
-
-
-def list_misses(lines: Sequence[ComparedCell]) -> list[str]:
-    """Return the warnings about missed events and deadlines, labelled like the notes."""
-    return _label_by_cell(lines, lambda line: line.warnings)
-
-
-def _label_by_cell(
-    lines: Sequence[ComparedCell], get_notes: Callable[[ComparedCell], Sequence[str]]
-) -> list[str]:
     labels_by_note: dict[str, list[str]] = {}
     for line in lines:
-        for note in get_notes(line):
+        for note in line.notes:
             labels_by_note.setdefault(note, []).append(format_cell_label(line.axes))
     notes = []
     for note, labels in labels_by_note.items():
@@ -296,6 +264,23 @@ def _label_by_cell(
             note = f"{', '.join(labels)}: {note}"
         notes.append(note)
     return notes
+
+
+def describe_misses(runs: Sequence[CellResult]) -> Iterator[str]:
+    """Yield a warning for each event that a run missed, and for each cell with missed deadlines."""
+    for event in dict.fromkeys(event for run in runs for event in run.missed_events):
+        affected = [run for run in runs if event in run.missed_events]
+        first = affected[0]
+        yield (
+            f"{event} never happened in {len(affected)} of {plural(len(runs), 'run')}. "
+            f"In the cell {first.cell} with seed {first.seed}, {first.missed_events[event]}."
+        )
+    for cell, seed_results in group_by_cell(runs).items():
+        if count := sum(run.missed_deadlines for run in seed_results):
+            yield (
+                f"Peers missed {plural(count, 'deadline')} in the cell {cell}, so not all rounds were "
+                "synchronous. To wait longer for slow neighbours, raise [algorithm] deadline_s."
+            )
 
 
 def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
@@ -366,8 +351,6 @@ def to_records(lines: Sequence[ComparedCell]) -> list[ComparisonRecord]:
         )
         if line.notes:
             record["notes"] = list(line.notes)
-        if line.warnings:
-            record["warnings"] = list(line.warnings)
         records.append(record)
     return records
 

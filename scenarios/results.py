@@ -227,13 +227,6 @@ class CellResult(msgspec.Struct, frozen=True):
             if is_failure(verdict)
         }
 
-    def describe_failures(self) -> list[str]:
-        """Return a line for each entry of `faults_found`, which names the cell and the seed."""
-        return [
-            f"{self.cell}, seed {self.seed}: {name}: {message}"
-            for name, message in self.faults_found.items()
-        ]
-
 
 class Results(msgspec.Struct, frozen=True):
     """The results of a scenario for all completed parameter combinations and seeds, in the order of

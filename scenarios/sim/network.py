@@ -95,9 +95,7 @@ class SimulatedNetwork:
         random: Random,
         hosts: Sequence[SimulatedHost],
     ) -> None:
-        self._queue = queue
-        self._random = random
-        self._hosts = hosts
+        self._queue, self._random, self._hosts = queue, random, hosts
         self.links: dict[LinkId, SimulatedLink] = {}
         self._links_by_host: list[dict[LinkId, SimulatedLink]] = [{} for _ in hosts]
         self.barriers: list[Barrier] = []

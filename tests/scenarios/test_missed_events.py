@@ -1,6 +1,8 @@
 """Tests that a run reports the events that did not happen, and its missed deadlines."""
 
+import inspect
 import json
+import re
 import warnings
 from typing import get_args, get_type_hints
 from unittest.mock import Mock
@@ -85,16 +87,13 @@ def test_late_peer_that_never_joined_fails_its_expectation():
     [
         ([{"kind": "stop", "at_s": 1}, {"kind": "leave"}], "offline"),
         ([{"kind": "join", "at_s": 9}, {"kind": "cut"}], "offline"),
-        ([{"kind": "join", "at_s": 1}, {"kind": "join"}], "joined earlier"),
         ([{"kind": "crash", "value": 1, "until_s": 8}], "no exchange"),
         ([{"kind": "full_disk", "until_s": 8}], "wrote nothing"),
         ([{"kind": "approve"}], "no request"),
-        ([{"kind": "append", "value": 0.5, "peers": [4]}], "no rows"),
     ],
 )
 def test_fault_without_anything_to_act_on_is_missed(faults, cause):
     result = simulate(
-        peers={"count": 5, "relays": 0.2},
         protocol={"privacy": "sums"},
         fault=[{"at_s": 8, "peers": [1]} | fault for fault in faults],
         stop={"seconds": 10},
@@ -156,10 +155,12 @@ def test_problems_show_in_every_output(tmp_path, capsys):
         run._repr_html_(),
         (tmp_path / "report.html").read_text("utf-8"),
     ]
-    for output in outputs:
+    (tmp_path / "rule.py").write_text(inspect.getsource(average))
+    again = tmp_path / "again.toml"
+    again.write_text(re.sub(r'"\S+:average"', '"rule.py:average"', scenario.text))
+    assert chinwag.main(["scenario", "run", str(again), "--out", str(tmp_path / "again")]) == 1
+    for output in [*outputs, capsys.readouterr().err]:
         assert all(part in output for part in ("crash at 30 s", "3 deadlines", "at_s = 40"))
-    assert chinwag.main(["scenario", "compare", str(tmp_path)]) == 0
-    assert capsys.readouterr().err.count("warning:") == 2
     [cell] = json.loads((tmp_path / "result.json").read_text("utf-8"))["cells"]
     assert list(cell["missed_events"]) == ["[[fault]] crash at 30 s"]
     assert cell["missed_deadlines"] == 3
