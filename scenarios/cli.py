@@ -116,6 +116,7 @@ def run(
     from .baseline_cache import open_cache
     from .ineffective_settings import list_run_warnings, list_warnings
     from .progress import Progress
+    from .result_comparison import describe_misses
     from .scenario import expand_cells, load
 
     out = get_output()
@@ -155,7 +156,7 @@ def run(
         raise
     report.write(run_results, folder / "report.html")
     _print_comparison(out, {str(folder): run_results}, None)
-    for warning in list_run_warnings(chosen, run_results):
+    for warning in (*list_run_warnings(chosen, run_results), *describe_misses(run_results.cells)):
         out.note(f"warning: {warning}")
     for result in run_results.cells:
         if result.n_without_model == len(result.scores) > 0 and not result.violations:
@@ -279,6 +280,7 @@ def replay(what: str, seed: int | None, cell: str | None, last: int) -> int | No
     """
     _limit_blas_threads()
     from .experiment_rerun import format_event, load_source, replay_cell
+    from .result_comparison import describe_misses
 
     out = get_output()
     _announce_code(out, load_source(what))
@@ -310,6 +312,8 @@ def replay(what: str, seed: int | None, cell: str | None, last: int) -> int | No
                 out.print_info(out.good("identical to the stored results"))
             else:
                 out.print_info(out.bad("differs from the stored results"))
+    for warning in describe_misses([result]):
+        out.note(f"warning: {warning}")
     for name, message in result.faults_found.items():
         out.note(f"{name}: {message}")
     return 1 if result.faults_found or rerun.is_same is False else None

@@ -26,6 +26,7 @@ from .result_comparison import (
     BASELINES,
     ComparedCell,
     compare,
+    describe_misses,
     estimate,
     format_cell_label,
     format_comparison,
@@ -97,7 +98,9 @@ def write(results: Results, path: Path) -> None:
 def render_report(results: Results) -> str:
     """Render the complete report as an HTML document."""
     cells = group_by_cell(results.cells)
-    body = [_render_header(results), _render_checks(results.cells), _render_comparison(results)]
+    warnings = render_warnings(list(describe_misses(results.cells)))
+    header = _render_header(results) + warnings
+    body = [header, _render_checks(results.cells), _render_comparison(results)]
     if 1 < len(cells) <= MAX_OVERVIEW_CELLS:
         body.append(_render_section("All cells", _plot_overviews(list(cells.values()))))
     for seed_results in cells.values():
@@ -130,6 +133,14 @@ def _render_header(results: Results) -> str:
         f"<h1>{escape(results.scenario)}</h1>{about}"
         f'<div class="tiles">{"".join(tiles)}</div></header>'
     )
+
+
+def render_warnings(warnings: Sequence[str]) -> str:
+    """Render the warnings as a highlighted list, or return nothing if there are none."""
+    if not warnings:
+        return ""
+    items = "".join(f"<li>{escape(text)}</li>" for text in warnings)
+    return html_layout.render_html_section("Warnings", f'<ul class="attention">{items}</ul>')
 
 
 def _count_verdicts(verdicts: Sequence[str]) -> tuple[str, str]:

@@ -11,10 +11,12 @@ from __future__ import annotations
 import csv
 import io
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import NormalDist, fmean, stdev
 from typing import Any, Final, NotRequired, TypedDict
+
+from peer.text.formatting import plural
 
 from .results import CellResult, Results
 
@@ -262,6 +264,23 @@ def list_notes(lines: Sequence[ComparedCell]) -> list[str]:
             note = f"{', '.join(labels)}: {note}"
         notes.append(note)
     return notes
+
+
+def describe_misses(runs: Sequence[CellResult]) -> Iterator[str]:
+    """Yield a warning for each event that a run missed, and for each cell with missed deadlines."""
+    for event in dict.fromkeys(event for run in runs for event in run.missed_events):
+        affected = [run for run in runs if event in run.missed_events]
+        first = affected[0]
+        yield (
+            f"{event} never happened in {len(affected)} of {plural(len(runs), 'run')}. "
+            f"In the cell {first.cell} with seed {first.seed}, {first.missed_events[event]}."
+        )
+    for cell, seed_results in group_by_cell(runs).items():
+        if count := sum(run.missed_deadlines for run in seed_results):
+            yield (
+                f"Peers missed {plural(count, 'deadline')} in the cell {cell}, so not all rounds were "
+                "synchronous. To wait longer for slow neighbours, raise [algorithm] deadline_s."
+            )
 
 
 def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -53,6 +54,7 @@ class NetworkConditions:
     `loss` is the fraction of packets lost. Each loss causes a retransmission, and repeated losses
     break the connection. `topology` lists the undirected edges, or is None for a complete graph.
     `blocked_dials` lists the (dialler, listener) pairs whose dials a firewall drops.
+    `bytes_per_s` limits each link, and `uplink_bytes_per_s` all outgoing links of a peer together.
     """
 
     latency_ms: Latency = field(default_factory=Latency)
@@ -60,6 +62,7 @@ class NetworkConditions:
     loss: float = 0.0
     topology: tuple[tuple[int, int], ...] | None = None
     blocked_dials: tuple[tuple[int, int], ...] = ()
+    uplink_bytes_per_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,3 +227,9 @@ class Outcome:
     """
     join_times: dict[int, float] = field(default_factory=dict)
     """The time at which each late daemon had joined the task. Simulated peers join on schedule."""
+    first_skipped_s: float = math.inf
+    """The time of the first scheduled step that real daemons did not take. On a busy machine, it
+    can lie before the end of the run.
+    """
+    missed_deadlines: int = 0
+    """The number of times that a peer of the user's algorithm gave up waiting for a neighbour."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import csv
 import json
+import math
 import subprocess
 import tempfile
 import time
@@ -95,6 +96,7 @@ def find_unsupported_reason(world: World, on: Literal["processes", "lan"]) -> st
         "a model of text": KINDS[world.model].has_texts,
         "packet loss": world.weather.loss > 0 and on != "lan",
         "a bandwidth limit": world.weather.bytes_per_s is not None and on != "lan",
+        "[network] uplink_bytes_per_s": world.weather.uplink_bytes_per_s is not None,
         "a slow processor": any(plan.cpu != 1 for plan in world.peers),
         "a Byzantine peer": any(plan.liar for plan in world.peers),
         "a first peer that is late or has no rows": world.peers[0].joins_at > 0
@@ -181,6 +183,7 @@ class _Testbed:
         self.began_at = 0.0
         """The start of the run as a Unix time, for comparison with log timestamps."""
         self.ended = 0.0
+        self._first_skipped_s = math.inf
         self.statuses: list[dict[str, Any]] = [{} for _ in self.devices]
         self.samples: list[Sample] = []
         self._expected_up: set[int] = set()
@@ -234,6 +237,7 @@ class _Testbed:
                         break
                 time.sleep(POLL_INTERVAL_S)
         self.ended = self._now()
+        self._first_skipped_s = min((at for at, _ in steps), default=math.inf)
         self._sample(self.ended)
         for k in sorted(self._expected_up):
             if not self.devices[k].is_up:
@@ -290,6 +294,7 @@ class _Testbed:
             self.ended,
             violations,
             join_times=self._join_times,
+            first_skipped_s=self._first_skipped_s,
         )
 
     # Internals
