@@ -3,8 +3,8 @@
     python -m benchmarks.scale_check
 
 All sites of a table use the same units, so every alarm is false. For the detections, one site's
-column is multiplied by a factor. A study compares the sites' rounded scales with each other, and a
-secure task compares each site with the pooled others.
+column is multiplied by a factor. A study compares the sites' rounded scales with each other.
+`data_warnings` measures the check of tasks.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Final
 import numpy as np
 
 from peer.analytics.queries.scale_check import summarize_scale
-from peer.learning.stats.scale_comparison import Scale, are_distant, find_distant_sites
+from peer.learning.stats.scale_comparison import find_distant_sites
 from peer.learning.stats.sufficient_statistics import Floats
 
 from .real_sites import MAX_SITE_ROWS, MAX_SITES, MIN_SITE_ROWS, TABLES, SiteTable
@@ -53,39 +53,29 @@ def check_study(samples: Sequence[Floats]) -> list[int]:
     return find_distant_sites([summarize_scale(values, MIN_CELL) for values in samples])
 
 
-def check_task(samples: Sequence[Floats]) -> list[int]:
-    distant = []
-    for index, values in enumerate(samples):
-        others = np.concatenate([*samples[:index], *samples[index + 1 :]])
-        if are_distant(Scale(values.mean(), values.std()), Scale(others.mean(), others.std())):
-            distant.append(index)
-    return distant
-
-
 def main() -> None:
     columns = [(table.name, *column) for table in TABLES for column in draw_columns(table)]
     n_pairs = sum(len(samples) for *_, samples in columns)
-    for title, check in (("Studies", check_study), ("Tasks", check_task)):
-        alarms: Counter[str] = Counter()
-        alarmed_draws = set()
-        detections: Counter[float] = Counter()
-        for table, seed, name, samples in columns:
-            for _ in check(samples):
-                alarms[f"{table} {name}"] += 1
-                alarmed_draws.add((table, seed))
-            for factor in FACTORS:
-                detections[factor] += 0 in check([factor * samples[0], *samples[1:]])
-        n_tables = len({table for table, _ in alarmed_draws})
-        print(
-            f"{title}: false alarms for {alarms.total()} of {n_pairs} pairs of a site and a column ({alarms.total() / n_pairs:.1%}),"
-        )
-        print(
-            f"  in {len(alarmed_draws)} of {N_DRAWS * len(TABLES)} draws and {n_tables} of {len(TABLES)} tables: {dict(alarms)}"
-        )
+    alarms: Counter[str] = Counter()
+    alarmed_draws = set()
+    detections: Counter[float] = Counter()
+    for table, seed, name, samples in columns:
+        for _ in check_study(samples):
+            alarms[f"{table} {name}"] += 1
+            alarmed_draws.add((table, seed))
         for factor in FACTORS:
-            print(
-                f"  a factor of {factor:g} is detected in {detections[factor] / len(columns):.0%} of {len(columns)} columns"
-            )
+            detections[factor] += 0 in check_study([factor * samples[0], *samples[1:]])
+    n_tables = len({table for table, _ in alarmed_draws})
+    print(
+        f"False alarms for {alarms.total()} of {n_pairs} pairs of a site and a column ({alarms.total() / n_pairs:.1%}),"
+    )
+    print(
+        f"  in {len(alarmed_draws)} of {N_DRAWS * len(TABLES)} draws and {n_tables} of {len(TABLES)} tables: {dict(alarms)}"
+    )
+    for factor in FACTORS:
+        print(
+            f"  a factor of {factor:g} is detected in {detections[factor] / len(columns):.0%} of {len(columns)} columns"
+        )
 
 
 if __name__ == "__main__":

@@ -118,10 +118,11 @@ def demo(
             out.print_result({"peers": [_summarize_peer(p, network.pooled) for p in network.peers]})
     if is_kept:
         out.note(f"kept: {network.folder}")
-    out.next(
-        "chinwag init --data FILE --target COLUMN",
-        "to make this device a peer with rows of its own",
-    )
+    if count > 1:
+        out.print_info(
+            "The peers found each other over mDNS, and averaged their models' parameters by gossip. No row was sent."
+        )
+    out.next("chinwag setup --data FILE", "to make this device a peer with rows of its own")
 
 
 def _has_learned(peer: DemoPeer, count: int) -> bool:
