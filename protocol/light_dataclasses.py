@@ -3,7 +3,8 @@
 The standard decorator compiles six methods for every frozen class, which is nine tenths of its
 time. A daemon imports about 400 such classes and uses few of them. Here the standard decorator only
 collects the fields at first. Each method is later taken from a twin class that it processes, so the
-methods are the standard ones. Type checkers see the standard decorator.
+methods are the standard ones. Type checkers see the standard decorator. Another record type would
+break `dataclasses.replace`, pickles and the classes that extensions declare.
 
 Use this decorator in the modules that every daemon imports.
 """

@@ -3,6 +3,11 @@
 An offline root key certifies signing keys, and a signing key signs the hashes of a release's
 wheels. A device trusts only the root key that its owner configured, so it can safely download a
 release from any peer.
+
+The metadata of The Update Framework (TUF) would add little. One signed manifest already prevents
+mixing the files of different releases, and TUF's guarantee that an update is recent would need the
+publisher to sign timestamps frequently. TUF becomes worthwhile with several publishers or threshold
+signatures.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 A reference is "FILE.py:NAME", or the key of a function that was passed from Python. Parsing a
 scenario runs no code. The files are executed afresh for every run, so that their global variables
 cannot carry anything from one seed to the next.
+
+A scenario takes functions and not a script, so that it can partition the rows itself and train the
+baselines with the same model.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ No coordination is needed: peers that see the same members in the same epoch der
 schedule. If their views differ, or a member is slow or gone, they wait for one to eight seconds and
 then fall back to random gossip. A peer that has fallen back later repeats the schedule. The others
 join that repetition when it reaches them, so that all retry at the same time.
+
+Once one peer falls back, the mean is no longer exact, and every peer needs several times as many
+exchanges. The wait therefore grows with the number of members.
 """
 
 from __future__ import annotations

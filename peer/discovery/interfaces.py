@@ -315,6 +315,9 @@ def rank_dial_addresses(addresses: Iterable[str], choices: Sequence[InterfaceCho
     reflect announcements between VLANs. This device's own addresses come last but are allowed, for
     peers on the same computer. IPv4 is preferred to IPv6, and ties keep the given order. Only
     addresses that cannot lead to the neighbour are omitted.
+
+    Discarding implausible addresses would lose the only working one on some VPNs and VLANs. The
+    price is that a forged announcement can make a peer dial any unicast address, at a limited rate.
     """
     own = list_local_addresses(choices)
     ranks: dict[str, tuple[bool, bool, bool, int]] = {}

@@ -1,4 +1,8 @@
-"""The settings of a new media dataset, and its registration, for the commands and the page."""
+"""The settings of a new media dataset, and its registration, for the commands and the page.
+
+Only `task new`, `task accept` and the page create one, because the task chooses the encoder, and
+its download needs the owner's consent.
+"""
 
 from __future__ import annotations
 

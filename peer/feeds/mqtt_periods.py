@@ -1,9 +1,10 @@
 """Merging of the messages of each period into one row, for `--every`. This module performs no I/O
 and takes time as an argument.
 
-The readings are gone afterwards, so a row must not hide anything that the reader of the log would
-have set aside or refused. Error codes stay out of means, numbers without a meaningful mean keep one
-real reading, and sensors that share a topic get separate rows.
+Tasks rely on one row per period, and keeping only one reading of each would miss a heater that runs
+for a few minutes. The readings are gone afterwards, so a row must not hide anything that the reader
+of the log would have set aside or refused. Error codes stay out of means, numbers without a
+meaningful mean keep one real reading, and sensors that share a topic get separate rows.
 """
 
 from __future__ import annotations

@@ -1,5 +1,8 @@
 """Read-only connections to databases, with drivers set up to return the database's own values. Only
 `sql_export.py` imports this.
+
+The driver for PostgreSQL is psycopg, despite its LGPL licence, because it takes libpq's TLS options
+in the address.
 """
 
 from __future__ import annotations

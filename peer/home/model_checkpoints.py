@@ -2,6 +2,9 @@
 
 A file holds the size of the `Progress`, the number of rows of the state and a CRC-32, followed by
 the progress and the raw values. It is replaced atomically and written without copying the state.
+
+A file is read on request and never mapped into memory, because Windows cannot replace a mapped
+file.
 """
 
 from __future__ import annotations

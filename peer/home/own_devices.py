@@ -4,6 +4,10 @@ The answer is short for three choices: immediate updates, standing consent to th
 includes open tasks and later columns, and invites that pass on the right to invite. Those are
 stored and revoked as usual. This record only tells commands and the page that the owner has seen
 the form. It names the network, so that it lapses when the device joins another one.
+
+Open tasks are included because two devices are too few for a secure task. The form already permits
+everything that they and later columns reveal. Any other standing consent, such as that of
+`--allow`, was given for less and is never widened.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The ranges of the values from which a model has learned, and the note on inputs beyond them.
 
-Training may clip such a value, but a prediction extrapolates from it. The ranges follow from the
-pooled mean and deviation, which every participant holds anyway.
+Training may clip such a value, but a prediction extrapolates from it, because no device knows the
+others' extremes. The ranges follow from the pooled mean and deviation, which every participant
+holds anyway.
 """
 
 from __future__ import annotations

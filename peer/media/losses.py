@@ -1,6 +1,7 @@
 """Warnings that vectors lack the content of their examples, each with its remedy.
 
-The decoders report the losses that they know of. Any other shows in nearly equal vectors.
+The decoders report the losses that they know of. Any other shows in nearly equal vectors. Such a
+vector is still used, because refusing it would stop programs that predict many inputs at once.
 """
 
 from __future__ import annotations

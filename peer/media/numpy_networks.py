@@ -3,6 +3,9 @@
 They read the publishers' own safetensors files, and compute the features of `torch_networks.py`
 up to rounding. A device therefore needs no PyTorch for the default encoders, and can pool its
 vectors with those of a device that uses it.
+
+PyTorch would make the installation far larger. ONNX Runtime would need ONNX files of the encoders,
+and for two of them only third parties provide those.
 """
 
 from __future__ import annotations

@@ -1,5 +1,8 @@
 """Connections to a wss broker through a web proxy, by HTTP CONNECT. The proxy sees only the
 broker's name and encrypted traffic.
+
+This module uses the standard library, because aiomqtt's proxy option needs PySocks and its own
+socket, which would prevent certificate pinning.
 """
 
 from __future__ import annotations

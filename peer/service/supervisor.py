@@ -6,6 +6,9 @@ restarts it after a failure.
 The Task Scheduler discards a task's output, and restarts a task only if it could not be started.
 This module supplies the policy of the systemd unit instead. It stays in memory beside the daemon,
 so it imports as little as possible.
+
+A trigger that repeats every minute would restart the daemon too, but would also undo `chinwag stop`
+and repeat a start with invalid settings.
 """
 
 from __future__ import annotations

@@ -9,8 +9,9 @@ The noise covers the contribution of one row to a sum, and nothing else. Two rul
    whether a device takes part. An unusable cell counts as missing, and only the owner is told. The
    readers apply this rule wherever `MappedTable.is_noisy` is true.
 
-The format is settled on the whole table, before any formula or filter, so an author cannot direct a
-refusal at one person's row.
+An ambiguous format is the one exception to the second rule, because a wrong guess would spend the
+budget on misread rows. The format is settled on the whole table, before any formula or filter, so
+an author cannot direct a refusal at one person's row.
 """
 
 from __future__ import annotations

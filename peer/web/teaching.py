@@ -1,5 +1,8 @@
 """The steps that all changes to a task's taught examples share: finding the dataset, agreeing on
 the name of a class, refitting the model, and erasing the copies of deleted examples.
+
+An example of a new class is stored only after the owner has agreed to disclose the class's name,
+because a task cannot learn from a label that it does not know.
 """
 
 from __future__ import annotations

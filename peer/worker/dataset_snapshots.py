@@ -2,7 +2,8 @@
 
 A *snapshot* is a copy of a dataset's files with its split settings. A *view* is the set of training
 rows that one task or study reads from a snapshot, stored as cell hashes. The core's ledger refers
-to rows only by view id, and neither kind of id leaves the device.
+to rows only by view id, and neither kind of id leaves the device, because no other device could
+verify it.
 """
 
 from __future__ import annotations

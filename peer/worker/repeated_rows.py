@@ -5,6 +5,9 @@ A table is represented by the hashes of its rows, or by the smallest of them if 
 (a bottom-k sketch; Cohen and Kaplan 2007). Two such sets are compared below the lower of their
 limits, where both are complete. The home folder's `row-hashes/` has one set for each dataset. It
 includes rows that have since left the file, because their privacy cost remains.
+
+One budget per device would be simpler, but unrelated tables would exhaust it together. All rows are
+hashed, because a sample would miss a small extract of a large table.
 """
 
 from __future__ import annotations

@@ -48,6 +48,9 @@ class Forecast(Structure):
     counter. Without it, they are levels.
     `is_mixed` tells devices to serve a mixture of the model and simple forecasts. It does not
     change what they send.
+
+    A device adds readings up as amounts only if the card or its owner says so. If each device
+    inferred that from a column's name, an upgrade could change rows that a task has released.
     """
 
     step: int = wire(UInt(MINUTE_S, DAY_S))

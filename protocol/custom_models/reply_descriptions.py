@@ -3,6 +3,9 @@
 The numbers of a masked reply are its weight, its number of examples, one product for each metric
 value, and one flag for each metric value. Devices may report different metrics, so the description
 names them, and a step sums only those that all contributors have.
+
+With `--open-metrics`, the description also carries the device's metrics. The others already
+download it through the egress gate, so that mode needs no message of its own.
 """
 
 from __future__ import annotations

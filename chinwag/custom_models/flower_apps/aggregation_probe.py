@@ -4,6 +4,9 @@ The app's own loop runs on dummy replies, and again on the replies that masked s
 instead. It must send the same messages, save the same arrays, return the same result and record no
 single device's scores. The test can find a dependence on single replies, but it cannot prove that
 there is none.
+
+Comparing the attributes of the strategy would need fewer processes, but would refuse an app that
+merely times its rounds, and would miss state in other objects.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
 """The process in which a client script runs: `python -m
 chinwag.custom_models.flower_apps.script_client COMMAND_LINE`.
 
-As in Flower, the script has an interpreter of its own. Its call of `start_client` answers the
-requests that arrive on standard input, and returns when the server has finished.
-`client_process.py` is the other end of the pipes.
+As in Flower, the script has an interpreter of its own. In the server's process, it would share
+modules, arguments and random state with the server script, and its code after `start_client` could
+not wait for the end of the training. Its call of `start_client` answers the requests that arrive on
+standard input, and returns when the server has finished. `client_process.py` is the other end of
+the pipes.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ It runs only in an exact per-site study, whose owners have agreed that answers m
 give its results. Each site publishes a rough mean and standard deviation of the numeric columns
 that a question reads. They describe all its rows whatever the filter, so every question repeats the
 same figures, and two questions cannot be subtracted.
+
+The check runs with each question, so that its warning stands beside every result that it affects,
+and the messages that start or refresh a study need no field for it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
 """The work of `chinwag data add`, `refresh` and `remove` for datasets that a feed keeps up to date.
 
 The commands import this module only for such datasets. They store the feed's settings themselves,
-so a password or a query never passes through the REST API.
+so a password or a query never passes through the REST API. The API cannot add such a feed at all,
+because the page can be opened from other computers, and a feed can connect to any address and run
+any query.
 """
 
 from __future__ import annotations

@@ -1,5 +1,8 @@
 """`chinwag model use` for forecast tasks, which switches a task of version 0.5 to the mixture on
 this device.
+
+Each owner switches for their own device. Only the author could revise the task, and a revision
+would repeat the secure sum and change the numbers that other owners' automations read.
 """
 
 from __future__ import annotations

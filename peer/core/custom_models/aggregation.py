@@ -3,6 +3,10 @@
 The members agree on keys and compute a small secure sum of their example counts, metrics and
 per-tensor scales. The summed scales give a common unit in which the total cannot overflow. A masked
 reduce-scatter then adds the updates.
+
+Each round has new keys, because keeping them would save little time and would need rules against
+the reuse of masks. Chunks are masked and sent on the event loop: a round is limited by CPU time,
+which a worker thread would not reduce.
 """
 
 from __future__ import annotations

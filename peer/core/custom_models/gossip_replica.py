@@ -17,6 +17,11 @@ exchanges. The sum of n h is then no longer zero, so all control variates start 
 
 Running statistics have no control variate. They only move between values that devices measured, so
 a variance stays positive.
+
+A script starts each round from the device's actual weights. Adding part of h beforehand would help
+a little on skewed data, but the script would then validate or save weights that are no device's
+model. The averaged updates get neither momentum nor extrapolation, which speed up slow learners but
+harm scripts whose optimizer already has momentum.
 """
 
 from __future__ import annotations

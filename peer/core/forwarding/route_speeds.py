@@ -1,7 +1,9 @@
 """The replacement of a slow route by a faster one (SPEC 23.2.4).
 
 Only a transfer reveals the speed of a route. A device whose data queues up on a slow one therefore
-tries each other route once, and then keeps the fastest that it has measured.
+tries each other route once, and then keeps the fastest that it has measured. Such a trial can
+interrupt one transfer, but measuring every route regularly would cost traffic on the links that can
+least afford it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The numbers of devices and rows in a task's model, as status and exported models report them."""
+"""The numbers of devices and rows in a task's model, as status and exported models report them.
+
+Gossip estimates the rows as the count of devices times their mean number of rows. A total that is
+always exact would need each device's row count to be forwarded, which would be a new disclosure in
+tasks without stored statistics.
+"""
 
 from __future__ import annotations
 

@@ -3,7 +3,8 @@
 
 A client reports its state with `update` and forms a session when `get_permit` returns a permit. It
 calls `commit` before its first masked input leaves, and `complete` or `abort` afterwards. Every
-change to the ledger is persisted before it is announced.
+change to the ledger is persisted before it is announced. A single write both reserves a device's
+rows for a session and records their release, which saves a flush and a round trip.
 """
 
 from __future__ import annotations

@@ -5,7 +5,8 @@ sums of the contributors that do not gossip. A device therefore shares nothing i
 each of them has accepted it, has approved a waiver, or has been given up as lost.
 
 It does not suffice that a quorum of contributors stays out, because several of them could accept
-at the same moment, each relying on the others.
+at the same moment, each relying on the others. Accepting is no waiver, because a waiver would also
+cover the dataset's other columns and tasks.
 """
 
 from __future__ import annotations

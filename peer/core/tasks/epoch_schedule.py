@@ -80,7 +80,8 @@ class EpochSchedule:
         """Return True if averaging should restart now, either on request or because the periodic
         restart is due.
 
-        A peer that can reach no partner never restarts, because it would lose the federated model.
+        A peer that can reach no partner never restarts. It is probably the one that is offline, and
+        it would lose the federated model.
         """
         if not (self._statistics.is_taking_part and self._statistics.begins_epochs):
             return False

@@ -1,8 +1,10 @@
 """The wait between a deletion of rows and the fresh fit that removes them (SPEC 7.7.3 and 7.9.8).
 
 A fresh fit lacks every device that is away. The device that deleted rows therefore asks for it only
-when an epoch that began after the deletion has reached as many devices as the model holds. Training
-goes on meanwhile. The wait is local, so peers of earlier releases need not know of it.
+when an epoch that began after the deletion has reached as many devices as the model holds. Open
+connections would not prove that, because one can look open for a minute after its other end was
+switched off. Training goes on meanwhile, since a frozen model would learn nothing for days. The
+wait is local, so other peers need not know of it.
 
 A departure starts a fresh fit without any wait, and every fresh fit removes the deleted rows too.
 """

@@ -4,6 +4,9 @@ A model that is fitted from sums loses a row when the sums change. One that goss
 step keeps its influence, so it has to be trained afresh. Appending or reordering rows must not
 cause that, because a fresh start loses what absent devices have taught. Nor does a changed label in
 a gradient-trained task: the row is still there, and further training learns its new label.
+
+Rows are compared by their hashes. A count would miss a deletion that comes with an addition, and a
+hash of the whole file would change with a mere reordering.
 """
 
 from __future__ import annotations

@@ -1,9 +1,10 @@
 """Quantization of a custom model's weights for gossip (SPEC 14.10).
 
-The codec rounds the change since the initial weights, which all devices hold. The error is
-therefore a fraction of what has been learned, however small that is beside pretrained weights.
-Rounding is stochastic, so the error has no bias. Two devices that use the same seed round similar
-weights alike, so the error of their difference vanishes as they converge.
+The codec rounds the change since the initial weights, which all devices hold, so no neighbour needs
+a reference model of its own. The error is a fraction of what has been learned, however small that
+is beside pretrained weights. Rounding is stochastic, so the error has no bias. Two devices that use
+the same seed round similar weights alike, so the error of their difference vanishes as they
+converge.
 
 Running statistics are sent exactly. A variance can fall to a thousandth of its initial value, which
 is less than the rounding error of that change. So are small tensors, whose values often differ by

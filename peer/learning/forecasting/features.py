@@ -8,6 +8,9 @@ reading after the forecast's origin.
 The features exist with a short and a long memory, and each has its own regression. The average of
 three days is noisier than that of three weeks and knows no weekdays, so a new device needs other
 coefficients than an established one. Established devices train both.
+
+Calendar features gain little for hourly readings, and refitting the model on a device's first weeks
+raises the error.
 """
 
 from __future__ import annotations

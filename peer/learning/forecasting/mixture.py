@@ -1,5 +1,9 @@
 """A weighted mean of the simple forecasts and the fleet's model, kept within the sensor's limits.
 It is computed on the device alone.
+
+Choosing the best forecast would be worse, because on a few days of readings the wrong one often
+looks best by chance. Features for weekdays gain less, and would change the statistics that devices
+sum.
 """
 
 from __future__ import annotations

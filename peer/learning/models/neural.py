@@ -5,7 +5,9 @@ into the output layer.
 
 A ReLU network extrapolates without limit, so one wild value can give an absurd prediction. With
 `auto_tune`, inputs are clipped at √n standard deviations from the mean of the n pooled rows. No
-training row lies further out (Samuelson's inequality), so training needs no such step.
+training row lies further out (Samuelson's inequality), so training needs no such step. A tighter
+bound in training gains little, would alter an owner's rare values, and would not survive a change
+of the feature scaling exactly.
 """
 
 from __future__ import annotations

@@ -106,7 +106,8 @@ def admit_targets(
     another's.
 
     Return the remaining rows and the number of devices that had labels for each target. If this
-    device sits out, no rows remain, and `partition` records that.
+    device sits out, no rows remain, and `partition` records that. Keeping the target's earlier
+    model instead would let it become outdated and retain deleted rows.
     """
     rows = rows.take(np.flatnonzero(~find_rare_patterns(rows)))
     is_labelled = [bool(column.any()) for column in _find_labels(rows).T]

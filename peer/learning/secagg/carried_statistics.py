@@ -10,7 +10,9 @@ that started it from zero.
 
 Later rows may lie far outside that scaling, so an update sends three 64-bit limbs per statistic. In
 a total from zero the scaling fits the rows, and one word suffices (SPEC 20.1.6). Snapshots and
-totals are stored as limbs in both cases.
+totals are stored as limbs in both cases. Not every peer knows the short encoding, so the members
+vote on it in the first step of the sum. A capability would reach only a peer's neighbours, and a
+requirement on the card would exclude the peers that lack it.
 """
 
 from __future__ import annotations

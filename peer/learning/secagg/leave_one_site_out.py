@@ -4,6 +4,11 @@ After the task's own model, the cohort trains one further model without each sit
 adds zeros to those sums, so it receives the model like every other member, and scores it on the
 rows that it contributes to the task. Its held-out rows are not used, because the release rule does
 not cover them. A last sum gives each site's scores to all members.
+
+Accepting validation therefore turns a site's default test rows into training rows, which the
+release rule treats as new. That change is saved with the consent, so an upgrade alone releases
+nothing. A site whose owner chose a split keeps it, and does not tell the others, because that would
+be a further disclosure.
 """
 
 from __future__ import annotations

@@ -274,7 +274,9 @@ class _Booster:
 def _draw_rows(rows: Rows, seed: int) -> _RowDraws:
     """Derive each row's draws from a hash of its values, whatever the order of the rows.
 
-    Each device chooses its validation rows alone, so releases may differ in this rule.
+    Each device chooses its validation rows alone, so releases may differ in this rule. A minimum
+    number of boosting rounds would also help tables with few distinct rows, but all devices would
+    have to agree on it.
     """
     blocks = zip(split_into_blocks(rows.X), split_into_blocks(rows.y), strict=True)
     values = np.concatenate([hash_columns([*X.T, y], len(y), seed) for X, y in blocks])

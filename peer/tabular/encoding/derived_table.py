@@ -1,8 +1,8 @@
 """The table that a task's definitions make of a mapped table: the rows of its population, with the
 derived columns appended.
 
-The source columns are read exactly as a study reads them. The encoders then treat a derived column
-like any column of a file.
+The source columns are read exactly as a study reads them, which costs one more pass over the file.
+Profiling, encoding and previews then treat a derived column like any column of a file.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 `data_row_detection.py` finds the data first. The header is the row above it with the most distinct
 names; earlier rows are a preamble, and rows between the two describe the columns. A row that
 resembles the data is never a header, because column names are published on task cards.
+
+A file without a header is refused until `--header` is given, because generated names would match
+columns across devices by position.
 """
 
 from __future__ import annotations

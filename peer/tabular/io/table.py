@@ -2,6 +2,11 @@
 
 `file_formats.py` determines the file type. A table holds one block in memory at a time. Problems
 raise a DataError that names the file and line and, where possible, suggests a command to fix it.
+
+A task reads a table in two passes. The first settles how each column writes its numbers and dates,
+which any row can change. The second collects the values, the keys of the train/test split and the
+hashes for the release rule. The first task on a file needs a third pass, because it chooses the
+columns of the split from the values.
 """
 
 from __future__ import annotations

@@ -1,5 +1,10 @@
 """The columns that a task or study requests from a table, in the form that the loader uses for
 both.
+
+Tasks and studies differ in three rules. A study converts between units with an exact factor without
+asking, whereas a task asks first. A study may read one column under two names. A study refuses a
+cell of a date column that is not a date, whereas a task counts it as missing. Removing a difference
+would change rows that have been released, or stop work that is running.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 
 The owner's setting for the series comes first, and then a kind that the card binds. Otherwise the
 name and the numbers are compared. A guess that they do not both support carries a doubt, which
-every interface turns into a question or a warning.
+every interface turns into a question or a warning. The guess in a doubtful case must stay the same
+in every release, because scripts and existing tasks rely on it.
 """
 
 from __future__ import annotations

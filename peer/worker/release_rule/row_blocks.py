@@ -7,7 +7,9 @@ cannot be cancelled, and of each block that it divides, only one part can. So th
 smaller parts are *hidden*: no combination that ends with this release isolates fewer rows.
 
 Rows whose exposure the owner has approved form *approved* blocks. They make no snapshot fresh, but
-they stay protected as a group. Every operation is linear in the rows that it is given.
+they stay protected as a group: if they were public, deleting one of them later could reveal it. The
+count of hidden rows also gives the smallest group that a correction exposes, so no record of all
+earlier totals is needed. Every operation is linear in the rows that it is given.
 """
 
 from __future__ import annotations
