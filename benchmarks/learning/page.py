@@ -15,8 +15,7 @@ An exact model, such as `lda` or `ridge`, is fitted from sums over the rows. Thi
 exchanges of those sums an open task needs until even its worst peer matches the pooled model.
 [GOSSIP.md](GOSSIP.md) covers the models that are trained with gradients.
 
-`python -m benchmarks.learning run` measured these figures with release {release}. They do not depend
-on the hardware.
+`python -m benchmarks.learning run` measured these figures. They do not depend on the hardware.
 
 | model | data | peers | lost | pooled | gap at 8 | at 14 | at 20 | error at 20 | at 40 | KB |
 |---|---|---|---|---|---|---|---|---|---|---|
@@ -46,7 +45,7 @@ can, both of which give the exact result.
 def render_page(records: Sequence[Mapping[str, Any]]) -> str:
     """Return the page for the records of results.jsonl."""
     rows = "\n".join(_render_row(record) for record in records)
-    return PAGE.format(release=records[0]["release"], rows=rows)
+    return PAGE.format(rows=rows)
 
 
 def _render_row(record: Mapping[str, Any]) -> str:

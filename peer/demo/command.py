@@ -73,7 +73,7 @@ def demo(
     """
     from ..cli.system.open_web_page import has_display, open_browser
     from .digits import assign_digits
-    from .peer_processes import NAMES, DemoNetwork
+    from .peer_processes import MIN_SECURE_PEERS, NAMES, DemoNetwork
     from .server import DemoPage
 
     out = get_output()
@@ -119,9 +119,10 @@ def demo(
     if is_kept:
         out.note(f"kept: {network.folder}")
     if count > 1:
-        out.print_info(
-            "The peers found each other over mDNS, and averaged their models' parameters by gossip. No row was sent."
-        )
+        exchanged = "averaged their parameters by gossip"
+        if count >= MIN_SECURE_PEERS:
+            exchanged = "added up masked sums over their rows by secure aggregation"
+        out.print_info(f"The peers found each other over mDNS, and {exchanged}. No row was sent.")
     out.next("chinwag setup --data FILE", "to make this device a peer with rows of its own")
 
 

@@ -31,6 +31,9 @@ if TYPE_CHECKING:
     from ..web.responses import Status
 
 
+MIN_SECURE_PEERS: Final = 3
+"""Two peers could subtract their own sums from a total, so they gossip instead."""
+
 NAMES: Final = ("ada", "bob", "cleo", "dan", "eve", "fay", "gus", "hal", "ida", "joe", "kim", "leo")
 """Names of the demo peers. There are twelve, because that many daemons and trainers saturate two
 cores.
@@ -345,7 +348,7 @@ def build_task_card(model: str, count: int = 1) -> dict[str, Any]:
     """Build the definition of the demo's digit classification task for `count` peers. Three or more
     peers use secure aggregation.
     """
-    is_private = count >= 3
+    is_private = count >= MIN_SECURE_PEERS
     return {
         "name": TASK,
         "about": "handwritten digits, 8 × 8 pixels",
