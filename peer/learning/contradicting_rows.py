@@ -3,8 +3,8 @@
 Columns that change places, a stuck sensor and exchanged labels have one symptom: a linear model of
 the earlier rows stops predicting the target, and does not recover. The change may be real, so the
 owner is only told. In a log, the errors also drift with the seasons, so there the change must be
-abrupt. `benchmarks/data_warnings` measures the false alarms. The cost does not grow with the
-table, because a sample of the rows is used.
+abrupt and stay. `benchmarks/data_warnings` measures the false alarms. The cost does not
+grow with the table, because a sample of the rows is used.
 """
 
 from __future__ import annotations
@@ -59,8 +59,11 @@ MAX_NOTES: Final = 3
 HISTORY_ROWS: Final = 2000
 """Number of consecutive rows before a change that show how the errors usually move."""
 
-MIN_AUTOCORRELATION: Final = 0.3
+MIN_AUTOCORRELATION: Final = 0.15
 """Correlation of consecutive errors from which they are taken to drift."""
+
+MIN_LASTING_SHARE: Final = 0.7
+"""Share of the later rows that a fault spoils in a log. The days and seasons come back."""
 
 MIN_JUMP: Final = 2.0
 MIN_SHIFT: Final = 5.0
@@ -170,31 +173,40 @@ def find_contradiction(
         if n_classes > 0:
             is_useful = not _is_explained_by_mix(is_wrong, Y_sample, size, start)
         if is_useful and size <= start <= next_size and _is_lasting(is_wrong, start, min_share):
+            # Exchanging two of many labels spoils only their rows.
+            later_share = is_wrong[start:].mean() * max(n_classes / 2, 1.0)
             nearby = np.arange(rows[start - MIN_LATER_ROWS], rows[start + MIN_LATER_ROWS - 1] + 1)
             nearby, X_nearby, Y_nearby = _select(X, features, y, n_classes, nearby)
             is_wrong = model.mark_mispredicted(X_nearby, Y_nearby)
             row = int(nearby[_find_start(is_wrong, min_share)])
-            if n_classes > 0 or not _is_drift(X, features, y, row):
+            window = np.arange(max(row - HISTORY_ROWS, 0), min(row + SAMPLE_ROWS, len(y)))
+            window, X_window, Y_window = _select(X, features, y, n_classes, window)
+            if not _is_drift(X_window, Y_window, int(np.searchsorted(window, row)), later_share):
                 return row
     return None
 
 
-def _is_drift(X: Floats, features: list[int], y: NDArray[Any], row: int) -> bool:
-    """Return True if the errors of a numeric target drift, and nothing abrupt happens at `row`."""
-    window = np.arange(max(row - HISTORY_ROWS, 0), min(row + SAMPLE_ROWS, len(y)))
-    rows, X_window, Y_window = _select(X, features, y, 0, window)
-    start = int(np.searchsorted(rows, row))
-    if start < 2 * MIN_LATER_ROWS or start == len(rows):
+def _is_drift(X: Floats, Y: Floats, start: int, later_share: float) -> bool:
+    """Return True if the errors of consecutive rows drift, and the change at `start` is gradual or
+    passes. `later_share` is the share of all later rows that are mispredicted.
+    """
+    if start < 2 * MIN_LATER_ROWS or start == len(Y):
         return False
-    # A stuck sensor keeps its last value, so it causes no jump.
-    moves = np.diff(np.hstack([X_window, Y_window]), axis=0) != 0.0
+    model = _EarlierModel.fit(X[:start], Y[:start])
+    errors = Y - model.predict(X)
+    if np.mean(errors[1:start] * errors[: start - 1]) <= MIN_AUTOCORRELATION * model.loss:
+        return False
+    # A stuck sensor keeps its last value, so it causes no jump. Many sensors rest at 0.
+    values = np.hstack([X, Y])
+    moves = np.diff(values, axis=0) != 0.0
     is_stuck = (moves[:start].mean(axis=0) > 0.5) & ~moves[start:].any(axis=0)
-    model = _EarlierModel.fit(X_window[:start], Y_window[:start])
-    errors = (Y_window - model.predict(X_window)).ravel()
-    covariance = np.mean(errors[1:start] * errors[: start - 1])
-    if is_stuck.any() or covariance <= MIN_AUTOCORRELATION * model.loss:
+    if (is_stuck & (values[-1] != 0.0)).any():
         return False
-    steps = np.abs(np.diff(errors))
+    if later_share < MIN_LASTING_SHARE:
+        return True
+    if Y.shape[1] > 1:
+        return False  # Every change of the class is a jump.
+    steps = np.abs(np.diff(errors.ravel()))
     usual_step = np.quantile(steps[: start - MIN_LATER_ROWS], 0.99)
     jump = steps[start - MIN_LATER_ROWS : start + MIN_LATER_ROWS].max()
     shift = np.median(np.abs(errors[start : start + MIN_LATER_ROWS]))

@@ -46,6 +46,9 @@ ALARM_STANDARD_ERRORS: Final = 3.0
 scores.
 """
 
+MIN_ALARM_DROP: Final = 0.05
+"""Smallest drop that counts. A nearly perfect score has a tiny standard error."""
+
 MIN_ERROR_GROWTH: Final = 2.0
 """Smallest factor by which the unexplained variance must grow. The R² of a log moves with the
 seasons by many standard errors, because its rows are not independent.
@@ -181,7 +184,7 @@ class ScoreTracker:
         # A regression that explained nothing cannot become useless.
         if not is_accuracy and (before <= 0.0 or 1.0 - after < MIN_ERROR_GROWTH * (1.0 - before)):
             return False
-        return before - after > compute_noise_margin(before, rows, is_accuracy)
+        return before - after > max(compute_noise_margin(before, rows, is_accuracy), MIN_ALARM_DROP)
 
     def take_evaluation(self) -> tuple[Epoch, Arrays] | None:
         """Remove and return the local evaluation statistics that await sharing, with the identifier

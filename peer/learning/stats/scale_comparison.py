@@ -36,8 +36,14 @@ DISTANT_SPARSE_SPREADS: Final = 30.0
 then depends on a few rows, and the ratio must be this large.
 """
 
-MAX_SHAPE_RATIO: Final = 2.0
+MAX_SHAPE_RATIO: Final = 1.5
 """Ratio within which a change of unit preserves the mean divided by the deviation."""
+
+MAX_MIXTURE_MEAN: Final = 1.6
+"""Mean, in deviations, below which a column may hold values in two units."""
+
+MAX_SPREAD_ERROR: Final = 0.35
+"""Share by which the deviations of temperatures may differ once they are in the same unit."""
 
 TEMPERATURE_SCALES: Final = ((1.8, 32.0), (1.0, 273.15))
 """The factors and offsets from degrees Celsius to Fahrenheit and to kelvins."""
@@ -82,11 +88,18 @@ def suggest_other_unit(first: Scale, second: Scale, *, has_other_ranges: bool = 
     """
     if not are_distant(first, second):
         return False
-    narrow, wide = sorted(scale.deviation for scale in (first, second))
+    if _are_temperatures(first, second):
+        return True
+    narrow, wide = sorted((first, second), key=lambda scale: scale.deviation)
+    ratio = wide.deviation / narrow.deviation
     smaller, larger = sorted(abs(scale.mean) / scale.deviation for scale in (first, second))
     if smaller < MIN_STANDARDIZED_MEAN:
-        return wide > DISTANT_SPARSE_SPREADS * narrow or _are_temperatures(first, second)
-    if wide > DISTANT_SCALES * narrow or _are_temperatures(first, second):
+        return ratio > DISTANT_SPARSE_SPREADS
+    low, high = sorted((abs(first.mean), abs(second.mean)))
+    if ratio > DISTANT_SCALES:
+        is_mixture = abs(wide.mean) < MAX_MIXTURE_MEAN * wide.deviation
+        return is_mixture or high > DISTANT_SCALES / 2 * low
+    if high > DISTANT_SCALES * low and ratio > DISTANT_SCALES / 2:
         return True
     return larger < MAX_SHAPE_RATIO * smaller and not has_other_ranges
 
@@ -96,7 +109,7 @@ def _are_temperatures(first: Scale, second: Scale) -> bool:
     low, high = sorted((first, second))
     return any(
         abs(factor * low.mean + offset - high.mean) < high.deviation
-        and 1.0 / MIN_UNIT_RATIO < high.deviation / (factor * low.deviation) < MAX_SHAPE_RATIO
+        and abs(high.deviation / (factor * low.deviation) - 1.0) < MAX_SPREAD_ERROR
         for factor, offset in TEMPERATURE_SCALES
     )
 

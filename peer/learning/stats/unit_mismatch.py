@@ -24,7 +24,6 @@ from .pooled_moments import zero_small_variances
 from .scale_comparison import (
     Scale,
     ScaleRule,
-    are_distant,
     describe_distant_sites,
     format_scale,
     suggest_other_unit,
@@ -110,12 +109,12 @@ def describe_distant_devices(
 
 def _choose_rule(columns: Mapping[str, Sequence[Scale]]) -> ScaleRule:
     """Return the comparison of two scales, which is stricter if some column's mean differs between
-    the devices clearly, but less than a unit would make it.
+    the devices clearly, but not as a unit would make it.
     """
     has_other_ranges = False
     for scales in columns.values():
         varying = sorted(scale for scale in scales if scale.deviation > 0.0)
-        if varying and not are_distant(varying[0], varying[-1]):
+        if varying and not suggest_other_unit(varying[0], varying[-1]):
             low = varying[0]
             high = varying[-1]
             has_other_ranges |= high.mean - low.mean > MIN_SHIFT * (low.deviation + high.deviation)

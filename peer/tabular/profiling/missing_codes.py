@@ -197,7 +197,7 @@ class MissingCodeDetector:
             distance = 2 * NEAR_DISTANCE if self.inner_low == low else NEAR_DISTANCE
             if count < MIN_SPIKE:
                 distance = 1.0
-            is_usual = 2 * count > self.count
+            is_usual = 3 * count > self.count
             if code != 0.0 or is_usual or not is_measured or gap <= distance * span:
                 return False
             # A few values that are spread evenly above zero, such as start times, leave a gap by
