@@ -4,7 +4,7 @@ with them.
 The tracker keeps a checksum of each block of each text file. When a file grows, its last known
 block is checked at once, which reveals every edit that has moved any text. A file that was
 replaced, as editors do, is checked in full. That leaves text that was overwritten in place while
-the file also grew. A sweep over the other blocks finds it, at a limited rate.
+the file grew or kept its date. A sweep over the other blocks finds it, at a limited rate.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class _TrackedFile:
         self.is_text = True
         self.n_lines = 0
         self.n_unswept = 0
-        """The number of blocks that the sweep has yet to check since the file last grew."""
+        """The number of blocks that the sweep has yet to check since the file last changed."""
         self._checksums: list[int] = []
         self._next_block = 0
         self._checked_bytes = 0
@@ -71,7 +71,12 @@ class _TrackedFile:
         """
         is_replaced = status.st_ino != self.status.st_ino
         if status.st_size == self.status.st_size:
-            return not is_replaced and status.st_mtime_ns == self.status.st_mtime_ns
+            is_same = not is_replaced and status.st_mtime_ns == self.status.st_mtime_ns
+            if status.st_ctime_ns != self.status.st_ctime_ns:
+                # The file was renamed, or overwritten by a program that restored its date.
+                self.n_unswept = len(self._checksums)
+            self.status = status
+            return is_same
         if status.st_size < self.status.st_size or not self.is_text:
             return False
         blocks = range(len(self._checksums))

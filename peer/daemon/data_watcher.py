@@ -53,7 +53,7 @@ months left.
 """
 
 FileStamp = tuple[int, int, int] | None
-"""A file's modification time in nanoseconds, size and inode, or None if it is inaccessible."""
+"""The result of `Source.stat`, which is None if the files are inaccessible."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,13 +44,18 @@ BURST_S: Final = 3600.0
 
 
 class ServingInputs(NamedTuple):
-    """A task's signed card, the owner's settings for it, and the arrays of its shared model."""
+    """A task's signed card, the owner's settings for it, and the arrays of its shared model.
+
+    `is_learning` is False while the task may not share or has ended. The core then leaves changes
+    of its file unread.
+    """
 
     card: bytes
     table: TaskTable
     settings: ReadSettings
     arrays: Arrays
     is_media: bool
+    is_learning: bool
 
 
 class _Read(NamedTuple):
@@ -156,8 +161,8 @@ class ServedModels:
         if follows_read and bool(index.problem) != bool(job.problem):
             return True
         growth_bytes = job.basis.rows.size_bytes - index.basis.rows.size_bytes
-        if not follows_read and growth_bytes > 0 and not index.problem:
-            # The task is paused, or about to read its file. A log must not be read twice.
+        if inputs.is_learning and not follows_read and growth_bytes > 0 and not index.problem:
+            # The task is about to read its file. A log must not be read twice.
             return False
         return index.basis != job.basis and (is_rested or inputs.is_media or growth_bytes < 0)
 
@@ -176,6 +181,8 @@ def _plan_renewal(state: _TaskState, inputs: ServingInputs) -> RenewModel:
     """Return the job that would store the present model, with the trainer's rows if they apply."""
     rows = RowsVersion.observe(inputs.table)
     basis = Basis(Serving(**inputs.table.serving), rows, state.hash_model(inputs.arrays))
+    if state.read is not None and state.read.rows != rows and not inputs.is_learning:
+        state.read = None  # The trainer's rows are outdated, and nothing will replace them.
     read = state.read
     if read is None or read.rows.settings != rows.settings:
         return RenewModel(inputs.card, basis, inputs.settings)

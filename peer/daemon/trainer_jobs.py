@@ -253,7 +253,10 @@ class TrainerJobs:
         table = self._sources.table(task_id, task.name)
         settings = self._build_settings(task_id, table)
         is_media = find_embedding(task) is not None
-        return ServingInputs(self._node.card(task_id), table, settings, arrays, is_media)
+        participation = self._node.ledger.context.table.supported[task_id]
+        is_learning = participation.may_share and not participation.has_ended(self._clock.now())
+        card = self._node.card(task_id)
+        return ServingInputs(card, table, settings, arrays, is_media, is_learning)
 
     def _build_settings(self, task: TaskId, table: TaskTable) -> ReadSettings:
         first_revision = [task, *self._node.lineage.list_former(task)][-1]

@@ -10,6 +10,7 @@ reader.
 from __future__ import annotations
 
 import csv
+import hashlib
 import os
 import re
 from collections.abc import Mapping
@@ -28,8 +29,8 @@ TOO_FEW_ROWS: Final = "too-few-rows"
 """The cause in the message of an `EmptyTable`. The daemon needs it without the readers."""
 
 FileStamp = tuple[int, int, int]
-"""The latest modification time in nanoseconds, the total size in bytes and the first inode of a
-source's files.
+"""The latest modification time in nanoseconds, the total size in bytes, and a digest of each file's
+name, size, inode and times. Copying with `cp -p` or `rsync -t` may change only the digest.
 """
 
 
@@ -110,18 +111,24 @@ class Source:
     def stat(self) -> FileStamp | None:
         """Return a stamp that changes with the source's files, or None if it has none."""
         try:
-            stats = [file.stat() for file in list_files(self.path) or [self.path]]
+            files = list_files(self.path) or [self.path]
+            stats = [file.stat() for file in files]
+            versions = [
+                (file.name, stat.st_size, stat.st_ino, stat.st_mtime_ns, stat.st_ctime_ns)
+                for file, stat in zip(files, stats, strict=True)
+            ]
             # SQLite appends new rows to a write-ahead log and leaves the database file unchanged
-            # until a checkpoint.
+            # until a checkpoint. A mere reader can alter the log's change time, so it has no digest.
             log = f"{self.path}-wal"
             if os.path.isfile(log) and os.path.getsize(log):
                 stats.append(os.stat(log))
         except (OSError, ValueError):
             return None
+        digest = hashlib.sha256(repr(versions).encode()).digest()
         return (
             max(stat.st_mtime_ns for stat in stats),
             sum(stat.st_size for stat in stats),
-            stats[0].st_ino,
+            int.from_bytes(digest[:7], "big"),
         )
 
 

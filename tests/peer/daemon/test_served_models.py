@@ -48,7 +48,7 @@ class Device:
         self.table = msgspec.structs.replace(self.table, **fields)
 
     def get_inputs(self, task):
-        return ServingInputs(b"", self.table, {"source": str(self.path)}, self.arrays, False)
+        return ServingInputs(b"", self.table, {"source": str(self.path)}, self.arrays, False, True)
 
     async def run_job(self, request):
         self.n_renewals += 1
