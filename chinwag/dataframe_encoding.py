@@ -19,6 +19,7 @@ from peer.learning.encoded_dataset import InputConventions
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.dates.date_coverage import explain_uncovered_cycles
 from peer.tabular.dates.date_formats import DateFormat, DateFormatDetector
+from peer.tabular.dates.new_dates import NewDateDetector
 from peer.tabular.dates.time_zones import add_time_zones
 from peer.tabular.encoding.encoders import add_conventions, build_encoders, collect_conventions
 from peer.tabular.io.fast_numbers import NumberCells
@@ -179,13 +180,13 @@ class FrameReader:
             state = dict(zip(("columns", "forms"), state, strict=True))
         self.__dict__.update(state)
 
-    def encode(self, X: Any) -> tuple[Floats, list[str]]:
+    def encode(self, X: Any, *, is_new: bool = True) -> tuple[Floats, list[str]]:
         """Encode a data frame as an (n, len(columns)) array with NaN for missing values, and return
-        it with any warnings.
+        it with any warnings. `is_new` is False for training rows.
 
         Raises ValueError if a column is absent or a numeric column holds other values.
         """
-        encoded, notes, _ = self._encode(X, add_conventions({}, self.conventions))
+        encoded, notes, _ = self._encode(X, add_conventions({}, self.conventions), is_new=is_new)
         return encoded, notes
 
     def learn_conventions(self, X: Any) -> FrameReader:
@@ -197,7 +198,7 @@ class FrameReader:
             for name in getattr(X, "columns", ())
             if (zone := find_time_zone(X[name]))
         }
-        conventions = self._encode(X, add_time_zones({}, named_zones))[2]
+        conventions = self._encode(X, add_time_zones({}, named_zones), is_new=False)[2]
         names = {remove_controls(str(name)): name for name in X.columns}
         spellings = {
             source: _add_raw_spellings(X[names[source]], known)
@@ -206,7 +207,7 @@ class FrameReader:
         return replace(self, conventions=conventions._replace(spellings=spellings))
 
     def _encode(
-        self, X: Any, mapping: Mapping[str, str]
+        self, X: Any, mapping: Mapping[str, str], *, is_new: bool
     ) -> tuple[Floats, list[str], InputConventions]:
         names = {remove_controls(str(name)): name for name in getattr(X, "columns", ())}
         if missing := [c.origin for c in self.columns if c.origin not in names]:
@@ -223,7 +224,13 @@ class FrameReader:
             if source is not None
         }
         dated = {c.origin for c in self.columns if c.part is not None}
-        forms = {source: self._infer_date_format(source, cells[source]) for source in dated}
+        forms = {}
+        for source in dated:
+            detector = DateFormatDetector()
+            if is_new:
+                detector = NewDateDetector(source, mapping, allow_unix=False)
+            detector.add(cells[source])
+            forms[source] = self._choose_date_format(source, detector.form)
         encoders = build_encoders(
             self.columns, mapping, [forms.get(c.origin) for c in self.columns]
         )
@@ -249,13 +256,8 @@ class FrameReader:
             raise ValueError(f"{name} is {cells[invalid[0]]!r} where a number is needed")
         return values
 
-    def _infer_date_format(self, name: str, cells: Sequence[str]) -> DateFormat | None:
-        """Infer the date format of a column's values. If it is ambiguous, return the format that
-        the column had in the training data.
-        """
-        detector = DateFormatDetector()
-        detector.add(cells)
-        form = detector.form
+    def _choose_date_format(self, name: str, form: DateFormat | None) -> DateFormat | None:
+        """Return the format detected in a column, or that of the training data if it is unclear."""
         return self.forms.get(name, form) if form is None or form.is_unclear else form
 
 

@@ -12,7 +12,7 @@ from peer.client.forecast_tasks import load_forecast_task
 from peer.client.models import VARIANTS, ExportedModel, StoredModel, load_served_model
 from peer.client.raw_rows import RawRowEncoder
 from peer.client.task_lookup import describe_model_caveat, has_saved_task, load_saved_task
-from peer.client.training_rows import load_date_conventions
+from peer.client.training_rows import load_conventions
 from peer.home.config import ConfigError, Home
 from peer.home.store import StoreError
 from peer.learning.embeddings import find_embedding
@@ -112,8 +112,10 @@ def _wrap(
         raise ValueError(f"{task.name} has no encoder")
     if isinstance(model, ForecastModel):
         return GossipForecaster()._load_exported(model)
-    dates = load_date_conventions(stored)
-    conventions = dates
+    conventions = load_conventions(stored)
+    raw_encoder = RawRowEncoder(
+        model, add_conventions({}, conventions), add_conventions(stored.mapping, conventions)
+    )
     peers = model.about.get("peers") or 1
     targets = []
     if isinstance(stored, StoredModel):
@@ -135,9 +137,7 @@ def _wrap(
     estimator._reader = None
     if any(column.source is not None for column in task.columns):
         estimator._reader = FrameReader(task.columns, {}, conventions=conventions)
-    estimator._raw_encoder = RawRowEncoder(
-        model, add_conventions({}, dates), add_conventions(stored.mapping, dates)
-    )
+    estimator._raw_encoder = raw_encoder
     if embedding is not None:
         from .media_inputs import MediaInputs
 

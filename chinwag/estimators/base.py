@@ -27,7 +27,7 @@ from sklearn.utils import estimator_html_repr
 from sklearn.utils.validation import check_is_fitted, check_non_negative
 
 from peer.client.output_files import OutputWriter
-from peer.learning.encoded_dataset import Rows
+from peer.learning.encoded_dataset import InputConventions, Rows
 from peer.learning.export.formats import (
     EXPORT_FORMATS,
     can_reveal_rows,
@@ -43,6 +43,7 @@ from peer.learning.models.boosted import BoostedModel, compute_gain_importance
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.learning.training.local_baseline import fit_local_baseline
 from peer.learning.trees.features import list_features
+from peer.tabular.profiling.number_conventions import learn_feature_conventions
 from protocol.cards.task_record import DEFAULT_STRATEGY
 from protocol.cards.tasks import Task
 from protocol.cards.tree_settings import accepts_sample_weights
@@ -212,7 +213,10 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             # These ranges are only the extremes of the training rows. `chinwag predict` would
             # refuse values beyond them.
             card["columns"] = [column | {"low": None, "high": None} for column in card["columns"]]
-        content = serialize_model(model, form, card, None if reader is None else reader.conventions)
+        conventions = getattr(reader, "conventions", None) or InputConventions({}, {})
+        # Only a local fit has these, so a shared model's file gains nothing about the numbers.
+        numbers = getattr(self, "_number_conventions", {})
+        content = serialize_model(model, form, card, conventions._replace(numbers=numbers))
         writer = OutputWriter(getattr(self.network, "home", None))
         writer.write({Path(path): content}, is_private=can_reveal_rows(model))
         encoded = [
@@ -397,6 +401,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         self._store_result(
             fit(card, statistics, weights), card, TrainingResult(statistics, weights), is_own=True
         )
+        if not is_partial:
+            self._number_conventions = learn_feature_conventions(card.columns, rows.X)
         if self.personalize == "auto":  # The other variants of a local fit are that fit itself.
             self.model_ = adapt_model(self.model_, self.model_, ordered) or self.model_
 
@@ -506,6 +512,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             "site_models_",
             "site_clusters_",
             "target_models_",
+            "_number_conventions",
             "_raw_encoder",
             "_media_inputs",
         ):

@@ -171,24 +171,34 @@ class InputValidationMixin:
         X = self._validate_input(
             pop_site_column(X, getattr(self, "_site_column", None))[0], is_first=False
         )
-        return inmemory.encode_categories(X, self.model_.words()) if self._is_categorical() else X
+        if self._is_categorical():
+            return inmemory.encode_categories(X, self.model_.words())
+        encoder: RawRowEncoder | None = getattr(self, "_raw_encoder", None)
+        if encoder is not None:
+            X, notes = encoder.remove_codes(X)
+            for note in notes:
+                warn_caller(note, UserWarning)
+        return X
 
     def _encode_raw_rows(self, X: Any) -> Any:
         """Map and derive the columns of a frame for a model from `load_model`. Return None if X has
-        the model's inputs as they are.
+        the model's inputs as they are, with no text in place of numbers.
         """
         encoder: RawRowEncoder | None = getattr(self, "_raw_encoder", None)
         if encoder is None or not hasattr(X, "columns"):
             return None
         names = set(map(str, X.columns))
         has_inputs = names.issuperset(self.feature_names_in_)
-        must_derive = encoder.model.task.definitions is not None and encoder.has_sources(names)
-        if has_inputs and not must_derive and not encoder.has_mapping:
+        task = encoder.model.task
+        numeric = [c.name for c in task.columns if c.source is None and not c.is_category]
+        has_text = has_inputs and any(np.asarray(X[name]).dtype.kind in "OU" for name in numeric)
+        must_read = (has_text or task.definitions is not None) and encoder.has_sources(names)
+        if has_inputs and not must_read and not encoder.has_mapping:
             return None
         columns = {str(name): _to_cells(X[name]) for name in X.columns}
         if encoder.is_ambiguous(columns):
             warn_caller(AMBIGUOUS_COLUMNS, UserWarning)
-        if has_inputs and not must_derive:
+        if has_inputs and not must_read:
             return None
         try:
             features, notes = encoder.encode(columns)
@@ -260,7 +270,7 @@ class InputValidationMixin:
         if not is_first and set(names) == set(getattr(X, "columns", ())):
             X = X[names]
         validate_data(self, X, reset=is_first, skip_check_array=True)
-        numbers, notes = reader.encode(X)
+        numbers, notes = reader.encode(X, is_new=not is_first and not y)
         for note in notes:
             warn_caller(note, UserWarning)
         if y:

@@ -53,7 +53,7 @@ class StoredModel:
     total: Total | None = None
     """The total of a summed classifier."""
     conventions: InputConventions | None = None
-    """The way in which the training file writes its categories and times."""
+    """The way in which the training file writes its categories, times and numbers."""
     fallback_note: str | None = None
     """The note that says what is served while the training file cannot be used."""
 
@@ -238,10 +238,11 @@ def store_chosen_model(home: Path, name: str) -> None:
 def _add_conventions(home: Path, shared: _SharedResult, stored: StoredModel) -> StoredModel:
     """Add the conventions of the training file, for which even an older stored model will do."""
     from ..home.served_files import RowsVersion, ServedFile
+    from ..learning.embeddings import find_embedding
     from ..worker.served_model import read_served_model
     from .served_models import obtain_served_model
 
-    if shared.task.forecast is not None or all(c.source is None for c in shared.task.columns):
+    if shared.task.forecast is not None or find_embedding(shared.task) is not None:
         return stored
     file = ServedFile(home, shared.task_id)
     index = file.read_index()

@@ -10,12 +10,15 @@ from typing import Final
 
 import numpy as np
 
+from ..learning.encoded_dataset import MAX_VALUE
 from ..learning.errors import DataError
 from ..learning.fitted_models import Model
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.io.memory_source import MemorySource
 from ..tabular.loader import encode_for_prediction
 from ..tabular.mapping.column_request import request_task_columns
+from ..tabular.profiling.number_conventions import list_missing_codes, parse_conventions
+from ..text.formatting import plural
 
 AMBIGUOUS_COLUMNS: Final = (
     "X has the task's column names, so it was read in the task's units and categories. "
@@ -27,7 +30,7 @@ AMBIGUOUS_COLUMNS: Final = (
 class RawRowEncoder:
     """Turns named columns into a model's features.
 
-    `conventions` states the time zones and dates of the training rows, and `mapping` adds the
+    `conventions` states how the training rows wrote dates and numbers, and `mapping` adds the
     device's own column names and units.
     """
 
@@ -53,6 +56,23 @@ class RawRowEncoder:
         if not self.has_sources(columns):
             return self._read(columns, self.mapping)
         return self._read(columns, self.conventions)
+
+    def remove_codes(self, X: Floats) -> tuple[Floats, list[str]]:
+        """Return features (n, d) with NaN for the numbers that a file's reader takes for missing,
+        and notes on them.
+        """
+        conventions = parse_conventions(self.conventions)
+        is_missing = np.abs(X) > MAX_VALUE
+        notes = []
+        for k, column in enumerate(self.model.task.columns):
+            if column.name in conventions:
+                codes = list_missing_codes(conventions[column.name])
+                is_missing[:, k] |= np.isin(X[:, k], list(codes))
+            removed = X[is_missing[:, k], k]
+            if len(removed):
+                rows = plural(len(removed), "row")
+                notes.append(f"{column.name}: {removed[0]:.12g} counts as missing ({rows}).")
+        return np.where(is_missing, np.nan, X), notes
 
     def is_ambiguous(self, columns: Mapping[str, Sequence[str]]) -> bool:
         """Return True if the columns fit both the task and the device's mapping, and the two

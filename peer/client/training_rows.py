@@ -18,6 +18,7 @@ from ..home.config import ConfigError
 from ..home.datasets import DatasetRegistry
 from ..learning.encoded_dataset import InputConventions, Rows
 from ..learning.errors import DataError
+from ..learning.export.formats import read_number_formats
 from ..learning.fitted_models import Classifier
 from ..learning.holdout import Hashes, hash_columns
 from ..learning.metrics import get_positive_class
@@ -48,16 +49,14 @@ def restore_input_header(home: Path, loaded: StoredModel | ExportedModel, source
 
 
 def build_input_mapping(loaded: StoredModel | ExportedModel) -> dict[str, str]:
-    """Return the column mapping for new rows, which also states the time zones, and the range and
-    order of the dates of the training rows.
+    """Return the column mapping for new rows, which also states how the training rows wrote their
+    dates and numbers.
     """
-    return add_conventions(loaded.mapping, load_date_conventions(loaded))
+    return add_conventions(loaded.mapping, load_conventions(loaded))
 
 
-def load_date_conventions(loaded: StoredModel | ExportedModel) -> InputConventions | None:
-    """Return the time zones, and the range and order of the dates of a model's training rows, or
-    None if they are unknown or not needed.
-    """
+def load_conventions(loaded: StoredModel | ExportedModel) -> InputConventions | None:
+    """Return how a model's training rows wrote their dates and numbers, or None if unknown."""
     if isinstance(loaded, ExportedModel):
         about = loaded.model.about
         return InputConventions(
@@ -65,9 +64,9 @@ def load_date_conventions(loaded: StoredModel | ExportedModel) -> InputConventio
             time_zones=about.get("time_zones", {}),
             date_ranges=about.get("date_ranges", {}),
             date_orders=about.get("date_orders", {}),
+            numbers=read_number_formats(about),
         )
-    has_dates = any(column.part is not None for column in loaded.task.columns)
-    conventions = loaded.conventions if has_dates else None
+    conventions = loaded.conventions
     updated_at = ModelUpdateTimes(loaded.saved).get(loaded.task_id.hex())
     if conventions is not None and updated_at is not None:
         now = time.time()

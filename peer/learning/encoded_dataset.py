@@ -24,9 +24,22 @@ WEIGHT_KEY: Final = "(sample weight)"
 """The key under which a column mapping names the file's column of sample weights."""
 
 
+class NumberConvention(NamedTuple):
+    """How the source of a dataset writes the numbers of one column."""
+
+    decimal: str
+    """The decimal mark, or "" if the source shows none."""
+    has_semicolons: bool
+    codes: tuple[float, ...]
+    """The numbers that stand for a missing value there."""
+    low: float
+    high: float
+    """The lowest and the highest of the usual codes that could be a measurement."""
+
+
 class InputConventions(NamedTuple):
-    """How the source of a dataset writes its categories and times, by column name. New rows are
-    expected to follow the same conventions.
+    """How the source of a dataset writes its categories, times and numbers, by column name. New
+    rows are expected to follow the same conventions.
     """
 
     spellings: Mapping[str, Mapping[str, str]]
@@ -35,7 +48,8 @@ class InputConventions(NamedTuple):
     date_ranges: Mapping[str, str] = {}
     """The first and last date, such as "2026-03-01 to 2026-03-14"."""
     date_orders: Mapping[str, str] = {}
-    """Either "month first" or "year first", for the columns whose dates are written that way."""
+    """The order, such as "day first", of the dates whose notation allows several."""
+    numbers: Mapping[str, NumberConvention] = {}
 
 
 @dataclass(frozen=True, slots=True, eq=False)

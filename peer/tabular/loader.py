@@ -21,15 +21,16 @@ from ..learning.contradicting_rows import note_contradiction
 from ..learning.differential_privacy.adaptive_clipping import describe_clipped_tail
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows, keep_in_place
 from ..learning.errors import DataError
-from ..text.formatting import plural
+from ..text.cell_text import parse_float
 from ..text.user_messages import add_hint
-from .dates.date_formats import detect_date_format
+from .dates.date_formats import ORDER_KEY_SUFFIX
 from .encoding.clipping import clip_to_range
 from .encoding.derived_table import derive_table
 from .encoding.feature_builder import FeatureBuilder
 from .encoding.sample_weights import add_sample_weights
 from .encoding.target_encoding import TargetBuilder
 from .encoding.winsorizing import Winsorizer
+from .io.fast_numbers import NumberCells
 from .io.growing_file_reader import ProgressCallback
 from .io.memory_source import MemorySource
 from .io.non_data_row_filter import IrregularLines
@@ -44,10 +45,12 @@ from .mapping.column_mapping import (
 )
 from .mapping.column_names import match_ignoring_case
 from .mapping.column_request import MapCommand, request_task_columns
-from .mapping.mapped_table import DateFormats, MappedTable, map_table
+from .mapping.mapped_table import MappedTable, map_table
 from .mapping.target_columns import find_target_tasks
 from .private_reading import check_private_source
+from .profiling.number_conventions import FORMAT_KEY_SUFFIX
 from .profiling.number_format_inference import split_progress
+from .refused_rows import RefusedRows
 from .series.series_selection import map_first_series
 
 Purpose = Literal["training", "scoring", "prediction"]
@@ -259,8 +262,15 @@ def prepare_table(
         absent_targets=absent_targets,
     )
     check_distinct_columns(request, table, mapping)
-    mapped = map_table(request, table, mapping, on_progress, is_shared=purpose == "training")
-    return _apply_definitions(task, mapped, is_shared=purpose == "training")
+    is_shared = purpose == "training"
+    # A file of test rows is read like training rows, but its mapping has their conventions. A
+    # forecast has no new rows, because it learns from the log that it continues.
+    is_test = task.epsilon is None and any(
+        key.endswith((ORDER_KEY_SUFFIX, FORMAT_KEY_SUFFIX)) for key in mapping
+    )
+    is_new = task.forecast is None and (is_test or not is_shared)
+    mapped = map_table(request, table, mapping, on_progress, is_shared=is_shared, is_new=is_new)
+    return _apply_definitions(task, mapped, is_shared=is_shared)
 
 
 def _apply_definitions(task: Task, mapped: MappedTable, *, is_shared: bool) -> PreparedTable:
@@ -492,7 +502,8 @@ def open_to_predict(
 class PredictionInput:
     """Maps, derives and encodes the features of an open table, one block at a time.
 
-    `table` has the formats that were inferred from all its rows.
+    `table` has the formats that were inferred from all its rows. A row that the task does not
+    allow raises DataError, unless there is a record `refused` for such rows.
     """
 
     def __init__(
@@ -502,27 +513,44 @@ class PredictionInput:
         mapping: Mapping[str, str],
         words: Sequence[Sequence[str]] = (),
         on_progress: ProgressCallback | None = None,
+        refused: RefusedRows | None = None,
     ) -> None:
         inferring, self._on_progress = split_progress(on_progress)
         prepared = prepare_table(task, table, mapping, inferring, purpose="prediction")
         self.table = prepared.source
         self._mapped = prepared.mapped
-        self._features = FeatureBuilder(prepared.task, self._mapped, words, allow_missing=True)
+        self._refused = refused or RefusedRows()
+        self._features = FeatureBuilder(
+            prepared.task, self._mapped, words, allow_missing=True, refused=refused
+        )
         self._irregular = IrregularLines()
 
     def encode_blocks(self) -> Iterator[tuple[Block, NDArray[np.float64]]]:
-        """Yield each block of `table` with its features of shape (n, d)."""
+        """Yield each block of `table` with its features of shape (n, d). The rows before a gap
+        only supply formats, and are left out.
+        """
+        last_known = self.table.dialect.gap.line if self.table.dialect else 0
         for block in self._mapped.table.blocks(self._on_progress, self._irregular):
+            if block.lines[0] <= last_known:
+                block = block.select([line > last_known for line in block.lines])
             self._features.add(block)
-            without_derived = Block(block.lines, block.columns[: len(self.table.names)])
-            yield without_derived, self._features.matrix()
+            X = self._features.matrix()
+            if self._refused.lines:
+                is_kept = [line not in self._refused.lines for line in block.lines]
+                block = block.select(is_kept)
+                X = X[is_kept]
+            if block.lines:
+                yield Block(block.lines, block.columns[: len(self.table.names)]), X
 
     def list_notes(self) -> tuple[str, ...]:
         """Return the notes on how the blocks so far were read."""
-        notes = [*self._mapped.describe(), *self._features.notes()]
-        if self._irregular.n_empty:
-            notes.append(f"The predictions omit {plural(self._irregular.n_empty, 'empty row')}.")
-        return tuple(notes)
+        omitted = self._irregular.describe_omitted()
+        return (
+            *self._mapped.describe(),
+            *self._features.notes(),
+            *omitted,
+            *self._refused.describe(self.table),
+        )
 
 
 def encode_for_prediction(
@@ -547,8 +575,8 @@ def read_manual_row(
     the user.
 
     `values` is keyed by source column and uses the task's units; omitted columns are missing.
-    `words` lists the model's known categories, and `mapping` may declare time zones. Raises
-    DataError for an unknown column or an invalid value.
+    `words` lists the model's known categories, and `mapping` may state the conventions of the
+    training rows. Raises DataError for an unknown column or a value that the task does not allow.
     """
     request = request_task_columns(task, needs_target=False, has_population=False)
     names = request.names
@@ -558,17 +586,14 @@ def read_manual_row(
             f"The task {task.name} has no column {quote_cell(unknown[0])}.",
             "check the column's name",
         )
-    cells = {}
-    date_formats: DateFormats = {}
+    cells: dict[str, Sequence[str]] = {}
+    numeric = {column.name for column in request.select("number")}
     for name in names:
         value = values.get(name)
-        cells[name] = ("" if value is None else str(value).strip(),)
-        date_formats[name] = detect_date_format(cells[name], allow_unix=True)
-    # One row is too few to infer formats from, so its numbers are read as plain ones.
+        text = "" if value is None else str(value).strip()
+        # A point is a decimal point here, whatever it is in the training file.
+        number = parse_float(text) if name in numeric else None
+        cells[name] = (text,) if number is None else NumberCells(np.array([number]))
     table = MemorySource("the entered values", columns=cells).open()
-    locations = {name: place for place, name in enumerate(names)}
-    mapped = MappedTable(request, table, mapping or {}, locations, {}, date_formats)
-    mapped = _apply_definitions(task, mapped, is_shared=False).mapped
-    features = FeatureBuilder(task, mapped, words, allow_missing=True)
-    features.add(next(mapped.table.blocks()))
-    return features.matrix(), [*mapped.table.notes, *features.notes()]
+    X, table = encode_for_prediction(task, table, mapping or {}, words)
+    return X, list(table.notes)

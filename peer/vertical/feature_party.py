@@ -22,7 +22,7 @@ from protocol.wire import WireError
 from ..core.vertical.stored_state import VerticalTask
 from ..core.vertical.task_builder import check_width
 from ..learning.stats.sufficient_statistics import Floats
-from ..tabular.io.source_spec import stat_source
+from ..tabular.io.file_validation import source_version
 from ..text.formatting import plural
 from . import privacy_checks, psi
 from .bfv import Multiplier, compute_scale
@@ -84,8 +84,8 @@ class Partner(Party):
         super().__init__(root, task)
         self._key = psi.BlindingKey()
         self._table = KeyedTable([], {})
-        self._table_version: object = None
-        """The settings and the file's stamp with which the table was loaded."""
+        self._table_version = task.table, -1.0
+        """The settings and the `source_version` with which the table was loaded."""
         self._identifiers: dict[bytes, str] = {}
         """The identifier behind each token."""
         self._tokens: bytes | None = None
@@ -149,7 +149,7 @@ class Partner(Party):
 
         The blinded values are sorted to hide the order of the rows in the file.
         """
-        version = self.task.table, stat_source(self.task.table.source)
+        version = self.task.table, source_version(self.task.table.source)
         if version == self._table_version:
             return
         table = load_table(self.task.table, self.card.join)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from pathlib import Path
 from typing import NamedTuple
@@ -20,8 +20,20 @@ from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.dates.time_zones import add_time_zones
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.output_format import OutputFormat, choose_output_format, make_unique_name
+from ..tabular.io.tokenizer import NO_GAP, Gap
 from ..tabular.loader import PredictionInput, open_to_predict
+from ..tabular.refused_rows import RefusedRows
 from .in_place_prediction import check_rewritable, require_every_line
+
+
+@dataclass(slots=True)
+class RowTally:
+    """What is known of the rows that have been taken from a `PredictedTable`."""
+
+    refused: RefusedRows = field(default_factory=RefusedRows)
+    last_line: int = 0
+    has_values: bool = False
+    """False while every number and date is missing, as in a row of units."""
 
 
 class PredictedTable(NamedTuple):
@@ -35,6 +47,7 @@ class PredictedTable(NamedTuple):
     rows: Iterator[Sequence[str]]
     style: OutputFormat
     notes: list[str]
+    tally: RowTally
     is_in_place: bool = False
     """True if the target is the table's own file, and the rows repeat all of its content."""
 
@@ -49,15 +62,22 @@ def predict_table(
     *,
     with_probabilities: bool = False,
     on_progress: ProgressCallback | None = None,
+    gap: Gap = NO_GAP,
 ) -> PredictedTable:
     """Return a copy of a data file with prediction columns appended, in the format for `target`.
 
     For a multi-target task, `per_target` holds one model per target. `with_probabilities` adds a
-    column for each class.
+    column for each class. `gap` describes a source that is an excerpt of a stream.
+
+    Rows that the task does not allow are left out, and are recorded in the table's `tally`. They
+    raise DataError only if there are no others.
     """
     mapping = add_time_zones(mapping, model.about.get("time_zones", {}))
     opened = open_to_predict(model.task, source, mapping)
-    reader = PredictionInput(model.task, opened, mapping, model.words(), on_progress)
+    if opened.dialect is not None:
+        opened = replace(opened, dialect=replace(opened.dialect, gap=gap))
+    tally = RowTally()
+    reader = PredictionInput(model.task, opened, mapping, model.words(), on_progress, tally.refused)
     table = reader.table
     models = per_target or [model]
     style = choose_output_format(
@@ -69,10 +89,14 @@ def predict_table(
         names = list_output_names(each, with_probabilities)
         header += [make_unique_name(prefix + name, table.names) for name in names]
     notes: list[str] = []
+    is_value = [column.texts is None and not column.is_category for column in model.task.columns]
+    tally.has_values = not any(is_value)
 
     def predict_blocks() -> Iterator[Iterator[Sequence[str]]]:
         unlearned = UnlearnedValues(model)
         for block, X in reader.encode_blocks():
+            tally.last_line = block.lines[-1]
+            tally.has_values = tally.has_values or not np.isnan(X[:, is_value]).all()
             unlearned.add(X)
             columns = [style.texts(cells) for cells in block.columns]
             for each in models:
@@ -82,12 +106,14 @@ def predict_table(
 
     blocks = predict_blocks()
     first = list(islice(blocks, 1))  # A short file then fails before anything is written.
+    if tally.refused.error is not None and not first:
+        raise tally.refused.error
     rows: Iterator[Sequence[str]] = chain.from_iterable(chain(first, blocks))
     is_in_place = target != "-" and os.path.isfile(target) and table.source.includes(Path(target))
     if is_in_place:
         rows = require_every_line(rows, table)
         style = replace(style, sheet=check_rewritable(table))
-    return PredictedTable(list(style.texts(header)), rows, style, notes, is_in_place)
+    return PredictedTable(list(style.texts(header)), rows, style, notes, tally, is_in_place)
 
 
 def list_output_names(model: Model, with_probabilities: bool) -> list[str]:

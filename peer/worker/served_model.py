@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import msgspec
 from safetensors.numpy import load, save
@@ -20,7 +20,7 @@ from protocol.cards.tasks import Task
 
 from ..core.model_jobs import InputForm
 from ..home.served_files import INDEX, ServedFile, ServedIndex, read_metadata
-from ..learning.encoded_dataset import InputConventions
+from ..learning.encoded_dataset import InputConventions, NumberConvention
 from ..learning.export.formats import CARD, build_model, list_arrays
 from ..learning.fitted_models import Model
 from ..learning.stats.sufficient_statistics import Floats
@@ -85,6 +85,8 @@ class _Contents(msgspec.Struct, frozen=True):
     targets: dict[int, _TargetEntry]
     form: InputForm
     conventions: InputConventions | None
+    numbers: Mapping[str, NumberConvention] = {}
+    """The last field of the conventions. After a rollback, an earlier release would refuse it."""
 
 
 def store_served_model(file: ServedFile, served: ServedModel, index: ServedIndex) -> None:
@@ -125,7 +127,9 @@ def _encode(served: ServedModel, index: ServedIndex) -> bytes:
         entries[number] = _TargetEntry(
             model, baseline, target.margin, target.baseline_margin, target.has_labels
         )
-    contents = _Contents(entries, served.form, served.conventions)
+    conventions = served.conventions or InputConventions({}, {})
+    older = cast(InputConventions, conventions[:-1])
+    contents = _Contents(entries, served.form, older, conventions.numbers)
     metadata = {
         CARD: entries[min(entries)].model.card,
         INDEX: msgspec.json.encode(index, enc_hook=str.__str__).decode(),
@@ -153,4 +157,5 @@ def _decode(task: Task, content: bytes) -> ServedModel:
         targets[number] = ServedTarget(
             model, baseline, entry.margin, entry.baseline_margin, entry.has_labels
         )
-    return ServedModel(task, targets, contents.form, contents.conventions)
+    conventions = contents.conventions and contents.conventions._replace(numbers=contents.numbers)
+    return ServedModel(task, targets, contents.form, conventions)

@@ -266,6 +266,11 @@ def export(
             out.note(
                 "It is fitted to this device's rows, so it may reveal them to whoever receives it."
             )
+        has_numbers = stored.conventions is not None and stored.conventions.numbers
+        if has_numbers and stored.task.epsilon is None and form != "lightgbm":
+            out.note(
+                "To read new rows, the file names this device's decimal marks and missing-value codes, and roughly how large each column's values are."
+            )
         if encoded := list_encoded_inputs(stored.task, form):
             out.note(
                 f"Outside Chinwag, the file takes the features of {', '.join(encoded)} that {card_path} lists, not the columns themselves."

@@ -15,11 +15,11 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, islice
+from itertools import chain
 from pathlib import Path
 from queue import Empty, Queue
 from threading import Thread
-from typing import Final
+from typing import Final, NamedTuple, Protocol
 
 import click
 
@@ -27,6 +27,7 @@ from ...client.output_files import OutputWriter
 from ...learning.errors import DataError
 from ...tabular.io.file_validation import join_sheet_source
 from ...tabular.io.output_format import OutputFormat, print_table, write_table
+from ...tabular.io.tokenizer import NO_GAP, Gap
 from ...tabular.mapping.column_mapping import ColumnMismatch
 from ...terminal.output import CommandOutput
 from ...text.formatting import escape_unprintable, plural
@@ -46,6 +47,11 @@ CONTEXT_LINES: Final = 200
 MAX_PREAMBLE_LINES: Final = 50
 """Number of lines after which an input that is still no table is an error."""
 
+MAX_HEADING_LINES: Final = 4
+"""Number of first lines that wait for a row with a value, because they may hold units. Data loggers
+write up to four lines above their readings.
+"""
+
 CHUNK_BYTES: Final = 65_536
 
 WHOLE_FILE_STARTS: Final = (
@@ -64,11 +70,23 @@ arrays and markup.
 """
 
 
-PredictSource = Callable[[str], PredictedTable]
-"""`predict_table` with all arguments but the source."""
+class PredictSource(Protocol):
+    """`predict_table` with all arguments but the source and its gap."""
 
-Predict = Callable[[bytes], PredictedTable]
+    def __call__(self, source: str, /, *, gap: Gap) -> PredictedTable: ...
+
+
+Predict = Callable[[bytes, Gap], PredictedTable]
 """A function that predicts the rows of a file, given its content. It raises DataError."""
+
+SkipLine = Callable[[int, DataError], None]
+
+
+class _Context(NamedTuple):
+    """The first lines of a stream, and their predictions."""
+
+    lines: list[bytes]
+    table: PredictedTable
 
 
 def answer_standard_input(
@@ -81,23 +99,23 @@ def answer_standard_input(
     """
     n_skipped = 0
 
-    def skip_line(error: DataError) -> None:
+    def skip_line(line: int, error: DataError) -> None:
         nonlocal n_skipped
         n_skipped += 1
-        click.echo(escape_unprintable(f"A line was skipped. {error.sentence}"), err=True)
+        click.echo(escape_unprintable(f"Line {line} was skipped. {error.sentence}"), err=True)
 
-    def predict(content: bytes) -> PredictedTable:
+    def predict(content: bytes, gap: Gap) -> PredictedTable:
         path.write_bytes(content)
-        table = predict_source(join_sheet_source(str(path), sheet))
+        table = predict_source(join_sheet_source(str(path), sheet), gap=gap)
         # A batch must fail before any of it is written. As JSON, its rows take little memory.
         encoded = list(map(json.dumps, table.rows))
         return table._replace(rows=map(json.loads, encoded))
 
     with tempfile.TemporaryDirectory(prefix="chinwag-") as folder:
         path = Path(folder) / "standard input"
-        _write_batches(out, predict_stream(predict, skip_line))
-    if n_skipped:
-        raise DataError(f"{plural(n_skipped, 'line')} of the input could not be read.")
+        n_refused = _write_batches(out, predict_stream(predict, skip_line))
+    if n_skipped or n_refused:
+        raise DataError(f"{plural(n_skipped + n_refused, 'line')} of the input could not be read.")
 
 
 def write_rows(
@@ -125,13 +143,13 @@ def write_rows(
     return count
 
 
-def _write_batches(out: CommandOutput, tables: Iterator[PredictedTable]) -> None:
-    """Write batches under the header of the first, without repeating its notes."""
+def _write_batches(out: CommandOutput, tables: Iterator[PredictedTable]) -> int:
+    """Write batches under the header of the first, and return the number of refused rows."""
+    n_refused = 0
     first = next(tables)
     for table in chain([first], tables):
         for note in table.notes:
-            if table is first or note not in first.notes:
-                out.note(note)
+            out.note(note)
         if table is first or out.is_json:
             write_rows(out, "-", table.header, table.rows, table.style)
         else:
@@ -141,6 +159,8 @@ def _write_batches(out: CommandOutput, tables: Iterator[PredictedTable]) -> None
                 ([row.get(name, "") for name in first.header] for row in cells), first.style
             )
         sys.stdout.flush()
+        n_refused += len(table.tally.refused.lines)
+    return n_refused
 
 
 def _append_csv(rows: Iterable[list[str]], style: OutputFormat) -> None:
@@ -151,22 +171,22 @@ def _append_csv(rows: Iterable[list[str]], style: OutputFormat) -> None:
     )
 
 
-def predict_stream(
-    predict: Predict, on_error: Callable[[DataError], None]
-) -> Iterator[PredictedTable]:
+def predict_stream(predict: Predict, on_error: SkipLine) -> Iterator[PredictedTable]:
     """Yield the predictions for standard input in batches. After the first one, a line that cannot
     be read goes to `on_error`.
     """
-    context = b""
-    n_context_rows = 0
+    context = None
     waiting = b""
+    n_lines = 0
     for batch, is_last in read_batches():
-        if context:
-            yield from _predict_lines(predict, context, n_context_rows, batch, on_error)
+        if context is not None:
+            lines = batch.splitlines(keepends=True)
+            yield from _predict_lines(predict, context, lines, n_lines, on_error)
+            n_lines += len(lines)
             continue
         waiting += batch
         try:
-            first = predict(waiting)
+            first = predict(waiting, NO_GAP)
         except DataError as error:
             if (
                 is_last
@@ -175,36 +195,39 @@ def predict_stream(
             ):
                 raise
             continue  # There may be only a header so far.
-        yield first
-        if not is_last:
-            context = (
-                _cut_lines(b"".join(waiting.splitlines(keepends=True)[:CONTEXT_LINES])) or waiting
-            )
-            n_context_rows = sum(1 for _ in predict(context).rows)
+        n_lines = len(waiting.splitlines())
+        if is_last or first.tally.has_values or n_lines > MAX_HEADING_LINES:
+            yield first
+            context = None if is_last else _select_context(predict, waiting)
+
+
+def _select_context(predict: Predict, content: bytes) -> _Context:
+    """Return the first lines, up to one that was answered. A damaged line or an open quotation mark
+    at their end would affect every later batch.
+    """
+    head = _cut_lines(b"".join(content.splitlines(keepends=True)[:CONTEXT_LINES])) or content
+    lines = head.splitlines(keepends=True)[: predict(head, NO_GAP).tally.last_line]
+    return _Context(lines, predict(b"".join(lines), NO_GAP))
 
 
 def _predict_lines(
-    predict: Predict,
-    context: bytes,
-    n_context_rows: int,
-    batch: bytes,
-    on_error: Callable[[DataError], None],
+    predict: Predict, context: _Context, lines: list[bytes], n_before: int, on_error: SkipLine
 ) -> Iterator[PredictedTable]:
-    if not batch.strip():
+    """Predict the lines that follow the first `n_before` of the stream."""
+    if not any(map(bytes.strip, lines)):
         return
+    gap = Gap(context.table.tally.last_line, n_before - len(context.lines))
     try:
-        table = predict(context + batch)
+        table = predict(b"".join([*context.lines, *lines]), gap)
     except DataError as error:
-        lines = batch.splitlines(keepends=True)
         if len(lines) == 1:
-            on_error(error)
+            on_error(n_before + 1, error)
             return
-        for half in (lines[: len(lines) // 2], lines[len(lines) // 2 :]):
-            yield from _predict_lines(predict, context, n_context_rows, b"".join(half), on_error)
+        middle = len(lines) // 2
+        yield from _predict_lines(predict, context, lines[:middle], n_before, on_error)
+        yield from _predict_lines(predict, context, lines[middle:], n_before + middle, on_error)
         return
-    yield PredictedTable(
-        table.header, islice(table.rows, n_context_rows, None), table.style, table.notes
-    )
+    yield table._replace(notes=[note for note in table.notes if note not in context.table.notes])
 
 
 def read_batches() -> Iterator[tuple[bytes, bool]]:
@@ -225,7 +248,7 @@ def read_batches() -> Iterator[tuple[bytes, bool]]:
     while _receive(chunks, pending, pause_s):
         if is_whole_file is None:
             is_whole_file = pending.startswith(WHOLE_FILE_STARTS) or b"\0" in pending[:CHUNK_BYTES]
-        lines = b"" if is_whole_file else _cut_lines(bytes(pending))
+        lines = b"" if is_whole_file else _cut_ready_lines(bytes(pending))
         if lines:
             del pending[: len(lines)]
             pause_s = 0.0
@@ -254,6 +277,18 @@ def _receive(chunks: Queue[bytes], pending: bytearray, pause_s: float) -> bool:
         except Empty:
             return True
     return False
+
+
+def _cut_ready_lines(content: bytes) -> bytes:
+    """Return the lines that can be answered now. An open quoted cell holds its lines back, unless
+    they look like rows. A stray quotation mark would otherwise stop the stream for good.
+    """
+    closed = _cut_lines(content)
+    end = content.rfind(b"\n") + 1
+    held = content[len(closed) : end].splitlines()
+    counts = {max(map(line.count, b",;\t")) for line in held[-2:]}
+    is_table = len(held) > 2 and len(counts) == 1 and 0 not in counts
+    return content[:end] if is_table else closed
 
 
 def _cut_lines(content: bytes) -> bytes:

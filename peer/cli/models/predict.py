@@ -20,6 +20,7 @@ from ...client.models import (
     select_target_model,
 )
 from ...client.responses import unwrap_response
+from ...learning.errors import DataError
 from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import (
     METRIC_NAMES,
@@ -110,7 +111,7 @@ def predict(
     input, whose lines are answered as they arrive unless you pass --out.
 
     Unknown categories get a neutral prediction, and invalid numbers and dates count as missing
-    values. Both are reported.
+    values. Both are reported, and so is the line of each row that gets no prediction.
 
     A model of pictures, sounds or text also takes files and folders, and writes one line per file.
     Its last column, `unfamiliar`, is true for an input that resembles none of the classes. A
@@ -187,6 +188,10 @@ def predict(
                     )
             for note in table.notes:
                 out.note(note)
+            refused = table.tally.refused
+            if refused.error is not None:
+                problem = f"{plural(count, 'row')} predicted, and {len(refused.lines):,} left out."
+                raise DataError(problem, refused.error.next)
     if target != "-":
         result = {
             "task": loaded.task.name,

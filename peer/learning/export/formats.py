@@ -36,7 +36,7 @@ from protocol.wire import WireError
 from ...text.install_advice import format_install_command
 from ..adapted_models import FORM as ADAPTED_FORM
 from ..adapted_models import Adaptation, AdaptedModel
-from ..encoded_dataset import InputConventions
+from ..encoded_dataset import InputConventions, NumberConvention
 from ..errors import DataError
 from ..fitted_models import REGIONS, Classifier, Model, form_of
 from ..personalized_models import restore_correction
@@ -104,6 +104,8 @@ def serialize_model(
         card = {**card, "time_zones": dict(conventions.time_zones)}
     if conventions is not None and conventions.date_orders:
         card = {**card, "date_orders": dict(conventions.date_orders)}
+    if conventions is not None and conventions.numbers and model.task.epsilon is None:
+        card = {**card, "number_formats": dict(conventions.numbers)}
     if conventions is not None and conventions.date_ranges and model.task.epsilon is None:
         # The first and last day belong to single rows, so a file that may be passed on gets only
         # their months.
@@ -162,6 +164,7 @@ def load(path: Path) -> Model:
         arrays, text = READERS.get(path.suffix, _read_safetensors)(path)
         card = json.loads(text[:MAX_CARD_BYTES])
         _require_package(path, card)
+        read_number_formats(card)
         return build_model(_build_task(card), card, _select_about(card), arrays)
     except OSError as error:
         raise DataError(
@@ -181,6 +184,13 @@ def load(path: Path) -> Model:
     ):
         remedy = "chinwag model export TASK -o FILE.safetensors"
         raise DataError(f"{path} is not a model that Chinwag has written.", remedy) from None
+
+
+def read_number_formats(card: Card) -> dict[str, NumberConvention]:
+    """Return the number formats of a model file's training rows. Raises
+    msgspec.ValidationError if they are malformed.
+    """
+    return msgspec.convert(card.get("number_formats", {}), dict[str, NumberConvention])
 
 
 def _require_package(path: Path, card: Card) -> None:

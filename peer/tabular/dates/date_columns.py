@@ -27,6 +27,7 @@ from .date_coverage import (
     list_missing_days,
 )
 from .date_formats import find_stated_order
+from .new_dates import NewDateDetector
 
 
 def parse_dates(
@@ -37,6 +38,7 @@ def parse_dates(
     *,
     infers_order: bool = True,
     counts: Ints | None = None,
+    is_new: bool = False,
 ) -> tuple[Floats, list[str]]:
     """Parse a column of date strings into days since 1970, and return them with warnings about
     ambiguous cells.
@@ -47,12 +49,12 @@ def parse_dates(
     `mapping` holds the user's corrections as {"column:cell": date}, and `command` is the CLI
     command suggested for adding one. Raises DataError for an invalid date. Differential privacy
     needs `infers_order=False`. Such a date is then missing, and no row changes how the others are
-    read.
+    read. It is also missing in rows to predict or score (`is_new`).
     """
     is_noisy = not infers_order
     overrides = select_overrides(mapping, name)
     cells = [overrides.get(cell, cell) for cell in cells]
-    detector = create_date_detector(is_noisy=is_noisy)
+    detector = NewDateDetector(name, mapping) if is_new else create_date_detector(is_noisy=is_noisy)
     detector.add(cells)
     form = resolve_day_order(detector.date_form, overrides)
     dates = form.parse(cells).astype("datetime64[D]")
@@ -62,7 +64,7 @@ def parse_dates(
     for row in np.flatnonzero(is_missing).tolist():
         if cells[row].lower() not in NUMERIC_MISSING:
             invalid.add(cells[row], 1 if counts is None else int(counts[row]))
-    if invalid.count and not is_noisy:
+    if invalid.count and not (is_noisy or is_new):
         cell = invalid.texts[0]
         remedy = f"{command} {shlex.quote(f'{name}:{cell}=NA')}   if it is missing; otherwise give its date instead of NA"
         raise DataError(f"{name} is {quote_cell(cell)} where a date is needed.", remedy)

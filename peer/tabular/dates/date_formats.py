@@ -68,10 +68,7 @@ YEAR_2001_S: Final = range(11_323 * DAY_S, 11_688 * DAY_S)
 ORDER_KEY_SUFFIX: Final = ": training order"
 """Suffix of the mapping key that tells the reader of new rows how the training rows wrote dates."""
 
-ORDER_NAMES: Final = {MONTH_FIRST: "month first", YEAR_FIRST: "year first"}
-"""Names of the orders that new rows inherit. Day first is the default, and is also the order of a
-column whose notation leaves no doubt, so it says nothing about new rows.
-"""
+ORDER_NAMES: Final = {DAY_FIRST: "day first", MONTH_FIRST: "month first", YEAR_FIRST: "year first"}
 
 
 @dataclass(frozen=True)
@@ -96,8 +93,12 @@ class DateFormat:
     """True if the cells are months, quarters or weeks. Each stands for its first day."""
     decisive_cell: str = field(default="", compare=False)
     """The only cell that rules out the other order of day and month, if many others fit both."""
-    possible_orders: tuple[int, ...] = field(default=(), compare=False)
-    """The orders under which at least as many cells are valid as under the chosen one."""
+    has_order: bool = field(default=False, compare=False)
+    """False if the notation has only one reading, as in ISO 8601."""
+    exchanged_cell: str = field(default="", compare=False)
+    """A new row's date that fits only with day and month exchanged. If there is one, all such
+    dates are read that way, as they would be alone.
+    """
 
     def __setstate__(self, state: Any) -> None:
         if isinstance(state, list):
@@ -111,6 +112,11 @@ class DateFormat:
         if self.year_first:
             return YEAR_FIRST
         return DAY_FIRST if self.day_first else MONTH_FIRST
+
+    @property
+    def order_name(self) -> str:
+        """The name of the order that new rows inherit, or "" if the cells have shown none."""
+        return ORDER_NAMES[self.order] if self.has_order else ""
 
     @property
     def parts(self) -> tuple[str, ...]:
@@ -143,21 +149,19 @@ class DateFormat:
             is_unclear=False,
             rival_order=None,
             decisive_cell="",
+            exchanged_cell="",
         )
-
-    def prefer_order(self, name: str) -> DateFormat:
-        """Return this format with the named order, unless its cells rule that order out."""
-        for order in self.possible_orders:
-            if ORDER_NAMES.get(order) == name:
-                return self.with_order(order)
-        return self
 
     def parse(self, cells: Sequence[str]) -> NDArray[np.datetime64]:
         """Parse cells into datetime64[s] values of shape (n,), with NaT for invalid cells. Times
         without a date fall on 1970-01-01.
         """
-        reading = self.order if self.has_date else TIME_ONLY
-        parsed: NDArray[np.datetime64] = parse_date_cells(cells)[reading].view("datetime64[s]")
+        readings = parse_date_cells(cells)
+        seconds = readings[self.order if self.has_date else TIME_ONLY]
+        if self.exchanged_cell:
+            exchanged = readings[MONTH_FIRST if self.day_first else DAY_FIRST]
+            seconds = np.where(seconds == NAT, exchanged, seconds)
+        parsed: NDArray[np.datetime64] = seconds.view("datetime64[s]")
         return parsed
 
     def format_day(self, cell: str) -> str:
@@ -238,6 +242,9 @@ class DateFormatDetector:
     detector also finds the period that the dates cover.
     """
 
+    _may_be_text = True
+    """False if the column is known to hold dates, however many of its cells are invalid."""
+
     def __init__(self, *, allow_unix: bool = False, counts_days: bool = False) -> None:
         self._allow_unix = allow_unix
         self._counts_days = counts_days
@@ -267,7 +274,7 @@ class DateFormatDetector:
         If the column's first values contain no date or time, later batches are ignored.
         """
         self._cells += len(cells)
-        if self._count and not self._match_counts.any():
+        if self._may_be_text and self._count and not self._match_counts.any():
             return
         if not self._count and self._add_text(cells):
             return
@@ -386,7 +393,7 @@ class DateFormatDetector:
     def form(self) -> DateFormat | None:
         """The detected format, or None if too many non-missing cells are not dates or times."""
         reading = self._choose_reading()
-        if not self._fits(reading):
+        if not self._match_counts[reading] or (self._may_be_text and not self._fits(reading)):
             return None
         if reading == TIME_ONLY:
             return DateFormat(has_date=False, has_time=True, has_clock=True)
@@ -404,14 +411,13 @@ class DateFormatDetector:
         decisive = self._decisive.get(order, CellExamples())
         if is_ambiguous and decisive.count == 1 and self._count >= MIN_MEASUREMENTS:
             form = replace(form, decisive_cell=decisive.texts[0])
-        n_valid = self._match_counts[order]
-        possible = tuple(each for each in DATE_ORDERS if self._match_counts[each] >= n_valid)
+        has_order = bool(self._ambiguous_cells) or len(set(self._match_counts[:TIME_ONLY])) > 1
         return replace(
             form,
             is_unclear=rival is not None,
             rival_order=rival,
             is_period=is_period,
-            possible_orders=possible,
+            has_order=has_order,
         )
 
     def _fits(self, reading: int) -> bool:

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
+import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
@@ -29,7 +30,7 @@ from ..dates.date_coverage import (
     list_confirmed_days,
     list_missing_days,
 )
-from ..dates.date_formats import ORDER_KEY_SUFFIX, ORDER_NAMES, DateFormat, find_stated_order
+from ..dates.date_formats import ORDER_KEY_SUFFIX, DateFormat, find_stated_order
 from ..dates.time_zones import (
     MAX_SUMMER_SHIFT_S,
     UTC,
@@ -44,6 +45,7 @@ from ..io.fast_numbers import count_cells, factorize
 from ..io.label_text import shorten_label
 from ..io.number_formats import NUMERIC_MISSING
 from ..mapping.class_label_mapping import card_key, find_equal_number
+from ..profiling.number_conventions import FORMAT_KEY_SUFFIX
 from ..profiling.number_format_inference import CellExamples
 
 WEEKDAYS: Final = DATE_PARTS[:6]
@@ -109,14 +111,18 @@ def collect_conventions(encoders: Iterable[ColumnEncoder]) -> InputConventions:
 def add_conventions(
     mapping: Mapping[str, str], conventions: InputConventions | None
 ) -> dict[str, str]:
-    """Return the column mapping for new rows, which also states the time zones, and the range and
-    order of the dates of the training rows.
+    """Return the column mapping for new rows, which also states how the training rows wrote their
+    dates and numbers.
     """
     if conventions is None:
         return dict(mapping)
     ranges = {name + RANGE_KEY_SUFFIX: text for name, text in conventions.date_ranges.items()}
     orders = {name + ORDER_KEY_SUFFIX: text for name, text in conventions.date_orders.items()}
-    return ranges | orders | add_time_zones(mapping, conventions.time_zones)
+    numbers = {
+        name + FORMAT_KEY_SUFFIX: msgspec.json.encode(convention).decode()
+        for name, convention in conventions.numbers.items()
+    }
+    return ranges | orders | numbers | add_time_zones(mapping, conventions.time_zones)
 
 
 def select_overrides(mapping: Mapping[str, str], column: str) -> dict[str, str]:
@@ -253,8 +259,8 @@ class CategoryEncoder:
 class DateEncoder:
     """Encoder for weekday, time-of-day, season and year features.
 
-    `overrides` maps local cell values to ISO dates, and may declare a time zone and the range and
-    order of the training dates. `form` is the column's date format, or None if none was detected.
+    `overrides` maps local cell values to ISO dates, and may declare a time zone and the range of
+    the training dates. `form` is the column's date format, or None if none was detected.
 
     A placeholder such as 2999-12-31 is reported, but is missing only once the owner maps it.
     Otherwise, rows that a task has already released would change, and a task that allows no missing
@@ -268,11 +274,11 @@ class DateEncoder:
         overrides = dict(overrides)
         self._zone = overrides.pop(ZONE_KEY_SUFFIX.removeprefix(":"), "")
         self._training_dates = overrides.pop(RANGE_KEY_SUFFIX.removeprefix(":"), "")
-        training_order = overrides.pop(ORDER_KEY_SUFFIX.removeprefix(":"), "")
+        overrides.pop(ORDER_KEY_SUFFIX.removeprefix(":"), "")
         self._missing_days = list_missing_days(overrides)
         self._confirmed_days = list_confirmed_days(overrides)
         self.day_counts = DayCounts()
-        self._form = form and resolve_day_order(form.prefer_order(training_order), overrides)
+        self._form = form and resolve_day_order(form, overrides)
         # An override that only settles the day order must not remove its cell's time of day.
         self._overrides = {
             text: day
@@ -295,8 +301,8 @@ class DateEncoder:
 
     @property
     def order_name(self) -> str:
-        """The name of the order in which the dates are read, or "" for the default order."""
-        return ORDER_NAMES.get(self._form.order, "") if self._form else ""
+        """The name of the order in which the dates are read, or "" if they show none."""
+        return self._form.order_name if self._form else ""
 
     def encode(self, cells: Sequence[str]) -> Floats:
         if self._overrides:
@@ -358,6 +364,11 @@ class DateEncoder:
             statement = f"{source}: {written} was read as {taken}{reason}."
             entry = f"{source}:{written}={other}"
             messages.append(_suggest_mapping(statement, f"If it is {other}", task, entry))
+        if self._form is not None and self._form.exchanged_cell:
+            cell = self._form.exchanged_cell
+            messages.append(
+                f"{source}: {cell} was read as {self._form.format_day(cell)}, although the other dates are read {self.order_name}."
+            )
         if self._serial is not None and self._serial[0]:
             messages.append(
                 f"{source}: {self._serial[0]} was read as {self._serial[1]} (a spreadsheet date)."

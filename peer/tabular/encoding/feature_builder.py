@@ -26,6 +26,7 @@ from ..mapping.column_request import list_feature_columns
 from ..mapping.mapped_table import MappedTable, Recoder
 from ..mapping.unit_conversion import guess_unit_from_range
 from ..profiling.number_format_inference import CellExamples
+from ..refused_rows import RefusedRows
 from .clipping import clip_to_range, count_beyond_range, describe_beyond_range
 from .encoders import HOURS, build_encoders, collect_conventions
 
@@ -42,6 +43,8 @@ class FeatureBuilder:
         The categories that a trained model knows for each column. Others are encoded as -1.
     allow_missing : bool
         Allow missing and invalid values in any feature, as in a prediction.
+    refused : RefusedRows, optional
+        Records the rows that the task does not allow. Without it, such a row raises DataError.
     """
 
     def __init__(
@@ -51,7 +54,9 @@ class FeatureBuilder:
         words: Sequence[Sequence[str]] = (),
         *,
         allow_missing: bool = False,
+        refused: RefusedRows | None = None,
     ) -> None:
+        self._refused = refused
         self._task = task
         self._mapped = mapped
         self._table = mapped.table
@@ -82,8 +87,8 @@ class FeatureBuilder:
             task.columns, entries, date_formats, has_decimal_comma=self._table.has_decimal_comma
         )
 
-        self._invalid: dict[str, CellExamples] = {}
-        """Invalid cells that were tolerated as missing, per numeric column."""
+        self._invalid: dict[tuple[str, str], CellExamples] = {}
+        """Invalid cells that were tolerated as missing, by numeric column and fault."""
         self._range_notes: list[str] = []
         """Notes on training values that were clipped to a declared range."""
         self._beyond_range: list[Counter[tuple[str, str]]] = [Counter() for _ in task.columns]
@@ -108,14 +113,20 @@ class FeatureBuilder:
         )
 
     def conventions(self) -> InputConventions:
-        """Return how the rows added so far write their categories and times."""
-        return collect_conventions(encoder for _, encoder in self._encoders)
+        """Return how the rows added so far write their categories, times and numbers."""
+        conventions = collect_conventions(encoder for _, encoder in self._encoders)
+        forms = self._mapped.date_formats
+        orders = {name: form.order_name for name, form in forms.items() if form and form.has_order}
+        return conventions._replace(
+            date_orders={**orders, **conventions.date_orders},
+            numbers=self._mapped.learn_number_conventions(),
+        )
 
     def notes(self) -> list[str]:
         """Return notes for the user on invalid, clipped and unknown values."""
         notes = [
-            f"{name}: {seen} is not a number and counts as missing ({seen.format_count()})."
-            for name, seen in self._invalid.items()
+            f"{name}: {seen} {fault} and counts as missing ({seen.format_count()})."
+            for (name, fault), seen in self._invalid.items()
         ]
         notes += self._range_notes
         for column, counts in zip(self._task.columns, self._beyond_range, strict=True):
@@ -149,14 +160,15 @@ class FeatureBuilder:
 
     def _parse_numbers(self, block: Block, column: Column) -> Floats:
         values, invalid = self._mapped.parse_numbers(block, column.name)
-        if self._mapped.is_noisy:
+        if self._mapped.is_noisy or (self._mapped.is_new and self._allow_missing):
             invalid += np.flatnonzero(np.abs(values) > MAX_VALUE).tolist()
             values = np.where(np.abs(values) > MAX_VALUE, np.nan, values)
         if invalid and self._is_strict:
             raise self._mapped.build_number_error(block, invalid[0], column.name)
         cells = self._mapped.get_cells(block, column.name)
         for k in invalid:
-            self._invalid.setdefault(column.name, CellExamples()).add(cells[k])
+            fault = "is too large" if parse_float(cells[k]) else "is not a number"
+            self._invalid.setdefault((column.name, fault), CellExamples()).add(cells[k])
         self._check_missing(block, column, values)
         self._check_range(block, column, values)
         return values
@@ -206,12 +218,19 @@ class FeatureBuilder:
             if other is not None:
                 command = self._mapped.request.command.format({}, {column.name: other.name})
                 error.next = f"{command}   if it is in {other.name}; or {error.next}"
-            raise error
+            self._refuse(block, outside, error)
         if not KINDS[self._task.model].has_negatives:
             negative = np.flatnonzero(values < 0.0)
             if negative.size:
                 message = f"{column.name} is {values[negative[0]]:g}, and {self._task.model} needs non-negative values"
-                raise self._build_row_error(block, int(negative[0]), column, message)
+                error = self._build_row_error(block, int(negative[0]), column, message)
+                self._refuse(block, negative, error)
+
+    def _refuse(self, block: Block, rows: NDArray[np.intp], error: DataError) -> None:
+        if self._refused is None:
+            raise error
+        self._refused.error = self._refused.error or error
+        self._refused.lines.update(block.lines[row] for row in rows.tolist())
 
     def _check_text(self, block: Block, row: int, column: Column, text: str) -> None:
         try:

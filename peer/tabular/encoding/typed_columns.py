@@ -45,6 +45,7 @@ def read_typed_columns(
                 command,
                 infers_order=not mapped.is_noisy,
                 counts=counts,
+                is_new=mapped.is_new,
             )
         else:
             has_decimal_comma = mapped.table.has_decimal_comma
@@ -80,7 +81,7 @@ def _scan_table(
                 continue
             numbers, invalid = mapped.parse_numbers(block, name)
             invalid = invalid or np.flatnonzero(np.abs(numbers) > NUMBER.high).tolist()
-            if invalid and not mapped.is_noisy:
+            if invalid and not (mapped.is_noisy or mapped.is_new):
                 raise mapped.build_number_error(block, invalid[0], name)
             arrays.append(numbers)
     values = {name: np.concatenate(arrays) for name, arrays in parts.items()}
@@ -89,7 +90,7 @@ def _scan_table(
 
 def _discard_huge_numbers(name: str, values: Floats) -> list[str]:
     """Replace the numbers that no expression can use with NaN, and return a note on them. Only a
-    noisy table still has any.
+    noisy table and new rows still have any.
     """
     is_huge = np.abs(values) > NUMBER.high
     if not is_huge.any():

@@ -97,10 +97,21 @@ def detect_code_page(sample: bytes, blocks: Callable[[], Iterable[bytes]]) -> st
     letters = [letter for letter in sample.decode("utf-8", "replace") if letter > "\x7f"]
     if letters.count("\ufffd") <= MAX_NON_UTF8_FRACTION * len(letters):
         return MIXED
-    for page in (*_rank_code_pages(sample), DEFAULT_CODE_PAGE):
-        if _is_readable(blocks(), page):
-            return page
-    return "latin-1"
+    legacy = b"\n".join(line for line in sample.split(b"\n") if not _is_utf8(line))
+    pages = (*_rank_code_pages(legacy), DEFAULT_CODE_PAGE)
+    if pages[0] == DEFAULT_CODE_PAGE and any(map(_has_utf8_line, blocks())):
+        return MIXED
+    return next((page for page in pages if _is_readable(blocks(), page)), "latin-1")
+
+
+def _is_utf8(line: bytes) -> bool:
+    return line.decode("utf-8", "ignore").encode() == line
+
+
+def _has_utf8_line(block: bytes) -> bool:
+    """Return True if a line is UTF-8 and not ASCII, which text in cp1252 hardly ever is."""
+    lines = () if block.decode("utf-8", "ignore").isascii() else block.splitlines()
+    return any(not line.isascii() and _is_utf8(line) for line in lines)
 
 
 def _rank_code_pages(sample: bytes) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ import numpy as np
 
 from ...learning.errors import DataError
 from ...learning.suspect_cells import DAMAGED_LINES
+from ...text.formatting import plural
 from ...text.user_messages import UserMessage, add_hint, suggest_options
 from .added_cells import RecentRows
 from .cell_type_detection import (
@@ -56,6 +57,9 @@ MAX_COMPARED_LINES: Final = 8
 compared with the rows before them.
 """
 
+MAX_NAMED_LINES: Final = 50
+"""Number of lines without a prediction that a note names. More would fill a terminal."""
+
 UNIX_TIME: Final = re.compile(r"[12]\d{9}")
 """Pattern for a Unix time, in seconds or a smaller unit."""
 
@@ -72,6 +76,7 @@ WRAPPED: Final = "{count:,} line{s} of text wrapped from the row above skipped, 
 TEXT_ONLY: Final = "Line {line} of {file} is empty except for text but was read as a row. If it continues the row above, join the two."
 REMARKS: Final = "{count:,} row{s} read without the text after the last column, starting at line {line} of {file}."
 UNNAMED: Final = "{count:,} row{s} read without the cells that the header does not name, starting at line {line} of {file}."
+QUOTED: Final = "Lines {line} to {last} of {file} look like rows, but were read as one row because quotation marks enclose them. If they are rows, remove the marks."
 TOTALS: Final = "Line {line} is a totals row and was skipped."
 """Templates of the notes on irregular lines."""
 
@@ -84,14 +89,39 @@ class IrregularLines:
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
         self._first: dict[str, dict[str, object]] = {}
-        self.n_empty = 0
-        """The number of skipped rows whose cells are all empty. They hold nothing to learn from,
-        so `describe` omits them.
-        """
+        self._omitted: dict[tuple[str, str], list[int]] = {}
+        self._n_omitted = 0
+        self.last_known = 0
+        """The line up to which a stream has been reported on before."""
 
-    def add(self, template: str, file: str, line: int, count: int = 1) -> None:
-        self._counts[template] += count
-        self._first.setdefault(template, {"file": file, "line": line})
+    def add(self, template: str, file: str, line: int, count: int = 1, last: int = 0) -> None:
+        if line > self.last_known:
+            self._counts[template] += count
+            self._first.setdefault(template, {"file": file, "line": line, "last": last})
+
+    def omit(self, file: str, line: int, *, has_lines: bool = True) -> None:
+        """Record a line that yields no row, although it is not blank. In a file without lines, such
+        as Parquet, the rows are numbered instead.
+        """
+        if line <= self.last_known:
+            return
+        self._n_omitted += 1
+        if self._n_omitted <= MAX_NAMED_LINES:
+            noun, number = ("line", line) if has_lines else ("row", line - 1)
+            self._omitted.setdefault((noun, file), []).append(number)
+
+    def describe_omitted(self) -> list[str]:
+        """Return the notes that name the lines without a prediction."""
+        notes = []
+        for (noun, file), numbers in self._omitted.items():
+            listed = ", ".join(map(str, sorted(numbers)))
+            notes.append(
+                f"No prediction for {noun}{'s' * (len(numbers) > 1)} {listed} of {file} (empty, damaged or not data)."
+            )
+        if self._n_omitted > MAX_NAMED_LINES:
+            n_others = self._n_omitted - MAX_NAMED_LINES
+            notes.append(f"The predictions omit {plural(n_others, 'more line')} of this kind.")
+        return notes
 
     @property
     def n_damaged(self) -> int:
@@ -112,7 +142,7 @@ class IrregularLines:
                 note = add_hint(
                     note, f"If a table starts there, add --header {line}.", options={"header": line}
                 )
-            if template == DAMAGED:
+            if template in (DAMAGED, QUOTED):
                 note = UserMessage(note, cause=DAMAGED_LINES)
             notes.append(note)
         return notes
@@ -298,7 +328,7 @@ class RowFilter:
         )
         if not filled:
             if len(cells) >= self._width:
-                self._irregular.n_empty += 1
+                self._irregular.omit(self._file, line)
             self._follows_blank = True
             return
         if filled == (DAMAGE_MARK,):
@@ -392,6 +422,22 @@ class RowFilter:
             and not used[0][0]
             and not any(cell for cell, kind in used if kind > CellKind.TEXT)
         )
+
+    def note_quoted_rows(self, first: int, lines: Sequence[Sequence[str]]) -> None:
+        """Report a record of several lines if they look like complete rows, as between two ditto
+        marks. `lines` holds the cells of each line, split without regard to quotes.
+
+        A real note leaves at most one of its lines looking like a row. In a table of text alone,
+        only the widths can be compared, so all lines must match.
+        """
+        kinds = self._pattern.kinds
+        complete = [cells for cells in lines if len(cells) == self._width]
+        if max(kinds) > CellKind.TEXT:
+            has_rows = sum(fits_kinds(cells, kinds) for cells in complete) > 1
+        else:
+            has_rows = len(complete) == len(lines)
+        if has_rows:
+            self._irregular.add(QUOTED, self._file, first, last=first + len(lines) - 1)
 
     def note_text_only_rows(self, lines: Sequence[int], columns: Sequence[Sequence[str]]) -> None:
         """Report the rows of a block that may be wrapped text. They are kept, because they may also
@@ -635,6 +681,8 @@ class RowFilter:
 
     def _skip(self, template: str, line: int) -> None:
         self._irregular.add(template, self._file, line)
+        if template not in (REPEATED, TOTALS):
+            self._irregular.omit(self._file, line)
 
     def _skip_pending(self, template: str) -> None:
         for line, cells in self._pending:

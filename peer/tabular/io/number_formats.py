@@ -263,6 +263,10 @@ class ColumnFormat:
     """A cell and its value, such as 1.476=1476, if other cells decided that its separator has an
     unusual meaning.
     """
+    decimal: str = field(default="", compare=False)
+    """The decimal mark, if the file shows one."""
+    value_range: tuple[float, ...] = field(default=(), compare=False)
+    """The lowest and the highest number that is not missing, if there is any."""
 
     def parse(self, cells: Sequence[str], *, is_target: bool = False) -> tuple[Floats, list[int]]:
         """Parse cells and return their values, with NaN where missing, and the indices of invalid

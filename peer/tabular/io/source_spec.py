@@ -118,7 +118,7 @@ class Source:
                 for file, stat in zip(files, stats, strict=True)
             ]
             # SQLite appends new rows to a write-ahead log and leaves the database file unchanged
-            # until a checkpoint. A mere reader can alter the log's change time, so it has no digest.
+            # until a checkpoint. Even a reader alters the log's change time, so it is not hashed.
             log = f"{self.path}-wal"
             if os.path.isfile(log) and os.path.getsize(log):
                 stats.append(os.stat(log))

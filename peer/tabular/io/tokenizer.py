@@ -9,11 +9,11 @@ from __future__ import annotations
 import csv
 import io
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from itertools import chain, islice
-from typing import Final, TextIO
+from itertools import chain, compress, islice
+from typing import Final, NamedTuple, TextIO
 
 import numpy as np
 
@@ -45,6 +45,22 @@ character limit.
 NUL_LINE: Final = re.compile(r"^[^\n\0]*\0.*", re.MULTILINE)
 
 
+class Gap(NamedTuple):
+    """The place where an excerpt of a stream lacks `n_lines`. Its first lines, up to `line`, have
+    been answered before.
+    """
+
+    line: int = 0
+    n_lines: int = 0
+
+    def renumber(self, line: int) -> int:
+        """Convert a line number of the excerpt to that of the stream."""
+        return line + self.n_lines if line > self.line else line
+
+
+NO_GAP: Final = Gap()
+
+
 @dataclass(frozen=True, slots=True)
 class Dialect:
     """The encoding, delimiter and data boundaries of a CSV file."""
@@ -64,6 +80,7 @@ class Dialect:
     database changes.
     """
     convert_line: LineConverter | None = None
+    gap: Gap = NO_GAP
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +89,11 @@ class Block:
 
     lines: Sequence[int]
     columns: tuple[Sequence[str], ...]
+
+    def select(self, is_selected: Sequence[bool]) -> Block:
+        """Return the block with only the marked rows."""
+        columns = tuple(tuple(compress(cells, is_selected)) for cells in self.columns)
+        return Block(list(compress(self.lines, is_selected)), columns)
 
 
 def read_samples(source: Source, dialect: Dialect, separators: Iterable[str]) -> list[Sample]:
@@ -121,6 +143,7 @@ def iter_blocks(
     """Yield blocks of data rows with `width` cells, recording other lines in `irregular`. Raises
     DataError if a row cannot fit.
     """
+    irregular.last_known = dialect.gap.line
     if dialect.pattern is None:
         rows = None
     else:
@@ -142,27 +165,37 @@ def _split_blocks(
     """Split a file into blocks, passing the chunks that may hold irregular lines through the filter
     `rows`.
     """
+    renumber = dialect.gap.renumber
+
+    def check_quoted(first: int, texts: Sequence[str]) -> None:
+        if rows is not None:
+            records = [_split_line(text, dialect.separator) for text in texts]
+            rows.note_quoted_rows(renumber(first), records)
+
     with _open_lines(source, dialect, on_progress) as lines:
         at = sum(1 for _ in islice(lines, dialect.above))
         while text := lines.read_chunk():
-            columns = None if dialect.until else split_plain_columns(text, dialect.separator, width)
+            needs_records = dialect.until or at < dialect.gap.line
+            columns = None if needs_records else split_plain_columns(text, dialect.separator, width)
             if columns is not None and (
                 rows is None or rows.can_skip(text, [cells[-1:][0] for cells in columns])
             ):
                 if rows is not None:
                     rows.recent.restart(columns)
-                yield Block(range(at + 1, at + 1 + len(columns[0])), columns)
+                first = renumber(at + 1)
+                yield Block(range(first, first + len(columns[0])), columns)
                 at += len(columns[0])
                 continue
             batch: list[Record] = []
             end = at + text.count("\n")
             lines.push_back(text)
-            for at, cells in _parse_records(lines, dialect.separator, at):  # noqa: B020 - The next chunk continues from the last record.
+            for at, cells in _parse_records(lines, dialect.separator, at, check_quoted):  # noqa: B020 - The next chunk continues from the last record.
+                line = renumber(at)
                 if rows is None:
-                    batch += _fit_record(source, at, cells, width, irregular)
-                elif at != dialect.until:
+                    batch += _fit_record(source, line, cells, width, irregular)
+                elif line != dialect.until:
                     batch += rows.feed(
-                        at, cells, is_unterminated=at >= end and lines.is_unterminated
+                        line, cells, is_unterminated=at >= end and lines.is_unterminated
                     )
                 if at >= end:
                     break
@@ -189,7 +222,7 @@ def _fit_record(
     """
     if not any(cells) and width > 1:
         if len(cells) >= width:
-            irregular.n_empty += 1
+            irregular.omit(source.label, line, has_lines=False)
         return []
     if len(cells) != width:
         raise DataError(
@@ -312,24 +345,36 @@ def _iter_chunks(file: TextIO, name: str) -> Iterator[str]:
             yield chunk
 
 
-def _parse_records(lines: _LineReader, separator: str, at: int) -> Iterator[Record]:
+def _split_line(line: str, separator: str) -> list[str]:
+    return list(map(str.strip, line.split(None if separator == " " else separator)))
+
+
+def _parse_records(
+    lines: _LineReader,
+    separator: str,
+    at: int,
+    on_several_lines: Callable[[int, Sequence[str]], None] | None = None,
+) -> Iterator[Record]:
     """Yield (line number, stripped cells) for each CSV record, given that `at` lines were read
     before.
 
-    A quoted cell may span several lines.
+    A quoted cell may span several lines. `on_several_lines` then receives the number of the
+    record's first line, and the text of each line.
     """
     for line in lines:
-        if '"' in line:
-            count, cells = _parse_quoted(line, lines, separator)
-        else:
-            count, cells = 1, line.split(None if separator == " " else separator)
-        at += count
+        if '"' not in line:
+            at += 1
+            yield at, _split_line(line, separator)
+            continue
+        taken, cells = _parse_quoted(line, lines, separator)
+        if len(taken) > 1 and on_several_lines is not None:
+            on_several_lines(at + 1, taken)
+        at += len(taken)
         yield at, list(map(str.strip, cells))
 
 
-def _parse_quoted(line: str, lines: _LineReader, separator: str) -> tuple[int, list[str]]:
-    """Parse a CSV record that contains quotes, and return the number of lines that it spans and its
-    cells.
+def _parse_quoted(line: str, lines: _LineReader, separator: str) -> tuple[list[str], list[str]]:
+    """Parse a CSV record that contains quotes, and return the lines that it spans and its cells.
 
     If a quote is not closed properly, only the first line is marked as damaged, and the following
     lines are put back.
@@ -350,5 +395,5 @@ def _parse_quoted(line: str, lines: _LineReader, separator: str) -> tuple[int, l
         if len(taken) == 1 and line.count('"') % 2:
             raise
         lines.push_back("".join(taken[1:]))
-        return 1, [DAMAGE_MARK]
-    return len(taken), cells
+        return [line], [DAMAGE_MARK]
+    return taken, cells

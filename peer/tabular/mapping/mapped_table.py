@@ -16,17 +16,20 @@ from typing import Final
 
 import numpy as np
 
+from ...learning.encoded_dataset import NumberConvention
 from ...learning.errors import DataError
 from ...learning.measurement_units import convert_values
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import MISSING
-from ..dates.date_formats import DateFormat
+from ..dates.date_formats import DateFormat, DateFormatDetector
+from ..dates.new_dates import NewDateDetector
 from ..encoding.encoders import select_overrides
 from ..io.growing_file_reader import ProgressCallback
 from ..io.table import Table, capitalize_first, quote_cell
 from ..io.tokenizer import Block
 from ..private_reading import check_private_table, create_date_detector, fix_private_date_format
 from ..profiling.column_format_detector import BOOLEANS
+from ..profiling.number_conventions import learn_convention
 from ..profiling.number_format_inference import infer_column_formats
 from ..settled_source import SettledSource
 from .class_label_mapping import card_key
@@ -56,6 +59,9 @@ class MappedTable:
     is_noisy : bool
         True if the rows enter noisy sums. No value may then cause an error (see
         `private_reading.py`).
+    is_new : bool
+        True for rows to predict or score. They are read as the training rows were, and a bad cell
+        does not affect other rows.
     """
 
     request: ColumnRequest
@@ -65,6 +71,7 @@ class MappedTable:
     conversions: Mapping[str, Conversion]
     date_formats: DateFormats
     is_noisy: bool = False
+    is_new: bool = False
 
     def get_cells(self, block: Block, name: str) -> Sequence[str]:
         return get_column_cells(block, self.locations[name])
@@ -84,12 +91,33 @@ class MappedTable:
         values, invalid = self.table.parse_numbers(self.locations[name], cells)
         if self.is_noisy:
             self._read_booleans(name, cells, values)
-        if invalid and all(cells[k].lower() in BOOLEAN_CELLS for k in invalid):
-            values[invalid] = [BOOLEAN_CELLS[cells[k].lower()] for k in invalid]
-            invalid = []
+        booleans = [k for k in invalid if cells[k].lower() in BOOLEAN_CELLS]
+        if self.is_new or booleans == invalid:
+            values[booleans] = [BOOLEAN_CELLS[cells[k].lower()] for k in booleans]
+            invalid = sorted(set(invalid).difference(booleans))
         if name in self.conversions:
             values = convert_values(values, *self.conversions[name])
         return values, invalid
+
+    def learn_number_conventions(self) -> dict[str, NumberConvention]:
+        """Return how the table writes each of the card's numeric columns that has any value."""
+        conventions = {}
+        for column in self.request.select("number"):
+            place = self.locations[column.name]
+            if not isinstance(place, int) or not self.table.forms[place].value_range:
+                continue
+            form = self.table.forms[place]
+            values = np.array(form.value_range)
+            if column.name in self.conversions:
+                # New rows come in the file's unit or, as through the REST API, in the card's.
+                values = np.append(values, convert_values(values, *self.conversions[column.name]))
+            conventions[column.name] = learn_convention(
+                values.tolist(),
+                form.sentinels,
+                form.decimal,
+                has_semicolons=self.table.has_decimal_comma,
+            )
+        return conventions
 
     def _read_booleans(self, name: str, cells: Sequence[str], values: Floats) -> None:
         """Fill in the value of each "true" or "false" that the owner has not mapped, whatever the
@@ -162,11 +190,13 @@ def map_table(
     on_progress: ProgressCallback | None = None,
     *,
     is_shared: bool = True,
+    is_new: bool = False,
 ) -> MappedTable:
     """Find the requested columns in a table, and scan it once to settle their formats and units.
 
     `is_shared` is false if nothing that is computed from the rows leaves the device, as in a
-    prediction. The restrictions of differential privacy then do not apply.
+    prediction. The restrictions of differential privacy then do not apply. `MappedTable` explains
+    `is_new`.
 
     Raises
     ------
@@ -179,7 +209,7 @@ def map_table(
     places = {name: place for name, place in locations.items() if isinstance(place, int)}
     is_noisy = request.is_private and is_shared
     table, date_formats = _infer_formats(
-        request, table, mapping, places, on_progress, is_noisy=is_noisy
+        request, table, mapping, places, on_progress, is_noisy=is_noisy, is_new=is_new
     )
     if is_noisy:
         command = request.command.prefix
@@ -194,7 +224,9 @@ def map_table(
                 name, form, select_overrides(mapping, name), command
             )
     conversions = plan_conversions(request, table, mapping, locations)
-    return MappedTable(request, table, mapping, locations, conversions, date_formats, is_noisy)
+    return MappedTable(
+        request, table, mapping, locations, conversions, date_formats, is_noisy, is_new
+    )
 
 
 def _infer_formats(
@@ -205,6 +237,7 @@ def _infer_formats(
     on_progress: ProgressCallback | None,
     *,
     is_noisy: bool,
+    is_new: bool,
 ) -> tuple[Table, DateFormats]:
     """Return the table with its number formats, and the formats of the columns that are read as
     timestamps.
@@ -214,14 +247,21 @@ def _infer_formats(
         return table, {
             name: table.source.date_formats.get(table.names[places[name]]) for name in dated
         }
-    detectors = {name: create_date_detector(is_noisy=is_noisy) for name in dated}
-    declared_numbers = []
-    if is_noisy:
-        declared_numbers = [
-            table.names[places[column.name]]
-            for column in request.select("number")
-            if column.name in places
-        ]
+    if request.definitions is not None and not (is_noisy or is_new):
+        # New rows inherit the order of the dates from which columns are derived.
+        dated += [column.name for column in request.select("date") if column.name in places]
+
+    def create_detector(name: str) -> DateFormatDetector:
+        if is_new:
+            return NewDateDetector(name, mapping)
+        return create_date_detector(is_noisy=is_noisy)
+
+    detectors = {name: create_detector(name) for name in dated}
+    numbers = [
+        table.names[places[column.name]]
+        for column in request.select("number")
+        if column.name in places
+    ]
     inferred = infer_column_formats(
         table,
         mapping,
@@ -230,11 +270,12 @@ def _infer_formats(
         command=request.command.prefix,
         is_private=request.is_private,
         used={table.names[place]: name for name, place in places.items()},
-        declared_numbers=declared_numbers,
+        declared_numbers=numbers if is_noisy else (),
+        new_numbers=numbers if is_new else (),
     )
     if dated and inferred.dialect != table.dialect:
         # A totals row was dropped after the detectors had seen it.
-        detectors = {name: create_date_detector(is_noisy=is_noisy) for name in dated}
+        detectors = {name: create_detector(name) for name in dated}
         for block in inferred.blocks():
             for name, detector in detectors.items():
                 detector.add(block.columns[places[name]])

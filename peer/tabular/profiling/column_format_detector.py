@@ -9,12 +9,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
+from ...learning.encoded_dataset import MAX_VALUE, NumberConvention
 from ...learning.measurement_units import looks_like_unit
 from ...text.cell_text import MISSING, unwrap_cell
 from ...text.formatting import plural
 from ...text.user_messages import UserMessage
 from ..io.durations import is_ambiguous_duration, parse_duration
-from ..io.fast_numbers import count_cells, parse_plain_numbers
+from ..io.fast_numbers import NumberCells, count_cells, parse_plain_numbers
 from ..io.number_formats import (
     AMBIGUOUS,
     CODE,
@@ -27,6 +28,7 @@ from ..io.number_formats import (
 )
 from .column_types import IDENTIFIER_NAME
 from .missing_codes import NINES, MissingCodeDetector
+from .number_conventions import list_missing_codes
 from .outliers import ExtremeValues
 from .override_notes import offer_value
 
@@ -163,6 +165,10 @@ class FormatDetector:
     """True if the column is read as numbers however many of its cells are invalid."""
     is_legacy: bool = False
     """True to let any single cell decide a format, as version 0.8 did."""
+    is_new: bool = False
+    """True for a numeric column of rows to predict or score, which bad cells cannot make text."""
+    training: NumberConvention | None = None
+    """The convention of the training rows, which settles what these cells leave ambiguous."""
     is_text: bool = False
     codes: CellExamples = field(default_factory=CellExamples)
     """The cells that have the form of a code, such as 007."""
@@ -219,11 +225,12 @@ class FormatDetector:
         if not self.units and len(cells) > FIRST_CELLS:
             self.add(cells[:FIRST_CELLS])
             cells = cells[FIRST_CELLS:]
-        if self.is_text or (self.units and self._add_plain(cells)):
+        has_no_notation = self.is_new and isinstance(cells, NumberCells)
+        if self.is_text or ((self.units or has_no_notation) and self._add_plain(cells)):
             return
         for cell, count in count_cells(cells).items():
             self._add(cell, count)
-        if not self.is_declared_number:
+        if not (self.is_declared_number or self.is_new):
             self.is_text = (
                 self.invalid.count > self.units.total() + self.durations.count
                 and not self.has_letter_codes
@@ -235,7 +242,8 @@ class FormatDetector:
 
         Return False, with no effect, for any other batch.
         """
-        known = self.decimals if self.has_semicolons else self.decimals | {"."}
+        expects_comma = self.has_semicolons or (self.training and self.training.decimal == ",")
+        known = self.decimals if expects_comma else self.decimals | {"."}
         values = parse_plain_numbers(cells, min(known) if len(known) == 1 else "")
         if values is None:
             return False
@@ -409,6 +417,8 @@ class FormatDetector:
         """True if nearly all non-missing cells are numbers with the same unit."""
         if self.is_declared_number:
             return True
+        if self.is_new and self.units.total() > self.durations.count:
+            return BOOLEANS.keys().isdisjoint(map(str.lower, self.distinct_words))
         if (
             len(self.footnotes) > 1
             and len(self.distinct_numbers) < MIN_MEASUREMENTS
@@ -426,17 +436,15 @@ class FormatDetector:
     @property
     def is_duration(self) -> bool:
         """True if nearly all non-missing cells are durations or times of day."""
+        if self.is_new:
+            return self.durations.count > self.units.total()
         others = self.invalid.count + self.units.total()
         return self.durations.count > 0 and others <= MAX_INVALID_FRACTION * (
             others + self.durations.count
         )
 
-    def classify_codes(self, file: FileConventions) -> tuple[list[float], list[float]]:
-        """Return two lists of the column's suspected missing-value codes, such as -999: those
-        treated as missing and those only reported.
-
-        Numbers whose meaning the user has specified are omitted.
-        """
+    def _merge_values(self, file: FileConventions) -> MissingCodeDetector:
+        """Return the range and the codes of all numbers, including those such as 1.476."""
         values = replace(self.values, codes=self.values.codes.copy())
         ambiguous = self.ambiguous_values
         if any(self._classify_separator(mark, file).is_thousands for mark in self.ambiguous):
@@ -447,13 +455,27 @@ class FormatDetector:
         for value in filter(math.isfinite, (*ends, *ambiguous.codes)):
             values.add(round(scale * value, 3), ambiguous.codes.get(value, 0))
         values.count = self.values.count + ambiguous.count
+        return values
+
+    def classify_codes(self, file: FileConventions) -> tuple[list[float], list[float]]:
+        """Return two lists of the column's suspected missing-value codes, such as -999: those
+        treated as missing and those only reported.
+
+        Numbers whose meaning the user has specified are omitted.
+        """
+        values = self._merge_values(file)
         explained = {*self.overrides.values(), *self._find_declared_codes()}
-        if self._is_evidence(self.codes, values.count):
+        if self.training is None and self._is_evidence(self.codes, values.count):
             return [], []
         missing, doubtful = values.classify(file.codes)
         if not self.is_legacy:
             missing = sorted({*missing, *values.list_hidden_codes(file.codes)})
             doubtful = [code for code in doubtful if code not in missing]
+        if self.training is not None:
+            low, high = self.training.low, self.training.high
+            settled = list_missing_codes(self.training).intersection(values.codes)
+            missing = sorted(settled.union(code for code in missing if not low <= code <= high))
+            doubtful = [code for code in doubtful if not (low <= code <= high or code in missing)]
         if IDENTIFIER_NAME.search(self.name):
             doubtful = []  # Identifiers have gaps.
         return [code for code in missing if code not in explained], [
@@ -522,6 +544,9 @@ class FormatDetector:
         ]
         has_comma = "," not in thousands and ("," in self.decimals or self.has_semicolons)
         sentinels = frozenset({*codes, *self._find_declared_codes()})
+        if self.training is not None and not self.is_private:
+            # A code is not counted while it lies between other values.
+            sentinels |= set(self.training.codes).difference(self.overrides.values())
         inferred = {
             *(self.missing_words if self.units else ()),
             *(f"{code:.12g}" for code in codes),
@@ -537,7 +562,22 @@ class FormatDetector:
             flags=self.flags,
             outliers=outliers,
             inferred_example=inferred_example,
+            decimal=self._find_decimal_mark(file),
+            value_range=self._find_range(file, sentinels),
         )
+
+    def _find_decimal_mark(self, file: FileConventions) -> str:
+        mark = next(iter(self.ambiguous), ",")
+        reading = self._classify_separator(mark, file)
+        if not (self.ambiguous or reading.is_certain):
+            return ""
+        return OTHER_MARK[mark] if reading.is_thousands else mark
+
+    def _find_range(self, file: FileConventions, sentinels: frozenset[float]) -> tuple[float, ...]:
+        values = self._merge_values(file)
+        candidates = {values.low, values.high, *values.codes, *self.overrides.values()}
+        measured = list(filter(math.isfinite, candidates - sentinels))
+        return (min(measured), max(measured)) if measured else ()
 
     def _find_outliers(self, file: FileConventions, scale: float) -> tuple[float, ...]:
         """Return the values that lie far from all others and are neither suspected missing-value
@@ -550,6 +590,8 @@ class FormatDetector:
         missing, doubtful = self.classify_codes(file)
         extremes = self.extremes.merge(self.ambiguous_extremes, scale)
         outliers = extremes.find_outliers({*missing, *doubtful, *self._find_declared_codes()})
+        if self.is_new:  # A larger number counts as missing there.
+            outliers = [value for value in outliers if abs(value) <= MAX_VALUE]
         return tuple(value for value in outliers if value not in self.overrides.values())
 
     def _select_codes(self, file: FileConventions, notes: list[str]) -> list[float]:
@@ -646,11 +688,13 @@ class FormatDetector:
     def _classify_separator(self, mark: str, file: FileConventions) -> SeparatorReading:
         """Decide what the comma or point in a number such as 1,476 separates.
 
-        Evidence from this column takes precedence, followed by the other columns and the convention
-        for the file's delimiter.
+        The training rows take precedence, followed by this column, the other columns and the
+        convention for the file's delimiter.
         """
         if mark in self.stated_marks:
             return SeparatorReading(True, self.stated_marks[mark])
+        if self.training is not None and self._follows_training(self.training, mark, file):
+            return SeparatorReading(True, mark != self.training.decimal)
         is_usual = mark == "," and not self.has_semicolons
         other = OTHER_MARK[mark]
         n_ambiguous = self.ambiguous_values.count
@@ -667,6 +711,20 @@ class FormatDetector:
             reading = self._build_reading(integers, True, is_usual=is_usual)
             return reading._replace(is_certain=is_usual)
         return SeparatorReading(False, is_usual)
+
+    def _follows_training(
+        self, training: NumberConvention, mark: str, file: FileConventions
+    ) -> bool:
+        """Return True unless the file's delimiter or its clear cells show that `mark` has another
+        meaning than in the training rows.
+        """
+        has_other_delimiter = training.has_semicolons != self.has_semicolons
+        if training.decimal not in OTHER_MARK or (has_other_delimiter and mark != training.decimal):
+            return False
+        contrary = file.decimals[OTHER_MARK[training.decimal]]
+        is_several = len(contrary.texts) >= MIN_EVIDENCE_CELLS
+        is_evidence = is_several or contrary.count > self.ambiguous_values.count
+        return not is_evidence or contrary.count <= file.decimals[training.decimal].count
 
     def _build_reading(
         self, evidence: CellExamples, is_thousands: bool, *, is_usual: bool

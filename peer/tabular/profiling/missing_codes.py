@@ -96,6 +96,8 @@ class MissingCodeDetector:
     inner_high: float = -math.inf
     count: int = 0
     codes: Counter[float] = field(default_factory=Counter)
+    plausible: tuple[float, float] = (-math.inf, math.inf)
+    """A range beyond which every code is counted, whatever the other values are."""
 
     def add(self, value: float, count: int = 1) -> None:
         self.count += count
@@ -112,10 +114,12 @@ class MissingCodeDetector:
         """Update the column's range and its counts of possible missing-value codes with an array of
         finite values.
 
-        Only values outside the inner range seen so far are considered as codes.
+        Only values outside the inner or the plausible range are considered as codes.
         """
         self.count += len(values)
-        if len(outside := values[(values < self.inner_low) | (values > self.inner_high)]):
+        low = max(self.inner_low, self.plausible[0])
+        high = min(self.inner_high, self.plausible[1])
+        if len(outside := values[(values < low) | (values > high)]):
             is_code = np.isin(outside, _CODE_ARRAY)
             self.codes.update(outside[is_code].tolist())
             others = np.sort(outside[~is_code])

@@ -25,6 +25,7 @@ from ..mapping.column_names import LEGACY_KEY
 from .column_format_detector import CellExamples as CellExamples
 from .column_format_detector import FileConventions, FormatDetector
 from .missing_codes import MIN_OTHERS
+from .number_conventions import parse_conventions
 
 MIXED_UNITS: Final = " and "
 """Separator between the units of a column whose rows state different ones."""
@@ -55,6 +56,7 @@ def infer_column_formats(
     is_private: bool = False,
     used: Mapping[str, str] | None = None,
     declared_numbers: Collection[str] = (),
+    new_numbers: Collection[str] = (),
 ) -> Table:
     """Scan the table and return a copy with column formats and notes on ambiguous values.
 
@@ -69,6 +71,9 @@ def infer_column_formats(
     Differential privacy needs `is_private`, because one row could otherwise decide whether a number
     is missing in all others. For the same reason, the file's columns in `declared_numbers` are
     numeric whatever their cells hold.
+
+    `new_numbers` names the file's numeric columns if its rows are to be predicted or scored. They
+    follow the conventions of the training rows that `mapping` states.
     """
     overrides = _parse_overrides(table, mapping or {})
     detectors = []
@@ -87,7 +92,12 @@ def infer_column_formats(
                 card_name,
             )
         )
+    trained = parse_conventions(mapping or {})
     for detector in detectors:
+        detector.is_new = detector.name in new_numbers
+        if detector.is_new and detector.card_name in trained:
+            detector.training = trained[detector.card_name]
+            detector.values.plausible = (detector.training.low, detector.training.high)
         detector.is_declared_number = detector.name in declared_numbers
         detector.is_legacy = LEGACY_KEY in (mapping or {})
         detector.apply_overrides()
@@ -127,6 +137,7 @@ def infer_column_formats(
             is_private=is_private,
             used=used,
             declared_numbers=declared_numbers,
+            new_numbers=new_numbers,
         )
     if len(notes) > MAX_NOTES:
         questions = [note for note in notes[MAX_NOTES:] if "map" in get_options(note)][

@@ -45,13 +45,26 @@ def test_each_note_counts_all_blocks(model, make_file):
 
 
 def test_failure_in_a_late_block_leaves_the_earlier_output(model, make_file, tmp_path):
-    source = make_file(format_table([*LINES * 30, "1,12,no,fine"]), "long.csv")
+    source = make_file(format_table([*LINES * 30, "1,2,no,fine"]), "long.csv")
     target = tmp_path / "out.csv"
     target.write_text("earlier")
     table = predict_table(model, source, {}, str(target), None)
+    with open(source, "r+b") as file:
+        file.seek(-3, 2)
+        file.write(b"\xff")
     with (
-        pytest.raises(DataError, match="outside the task's range"),
+        pytest.raises(DataError, match="cannot be decoded"),
         open_replacement(target) as file,
     ):
         write_table(file, target.name, table.header, table.rows, table.style)
     assert [path.read_text() for path in tmp_path.glob("out*")] == ["earlier"]
+
+
+def test_row_beyond_a_declared_range_costs_only_itself(model, make_file):
+    source = make_file(format_table(["1,12,no,", *LINES * 30, "1,13,no,"]), "long.csv")
+    table = predict_table(model, source, {}, "-", None)
+    assert len(list(table.rows)) == 3000
+    assert table.tally.refused.lines == {2, 3003}
+    assert "line 2 of long.csv, line 3003 of long.csv" in table.notes[-1]
+    with pytest.raises(DataError, match="outside the task's range"):
+        predict_table(model, make_file(format_table(["1,12,no,"] * 9)), {}, "-", None)

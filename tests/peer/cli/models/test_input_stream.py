@@ -61,7 +61,7 @@ def test_bad_line_is_reported_and_the_stream_goes_on(chinwag, held, monkeypatch)
     assert [row["rpm"] for row in table(ran.out)] == ["1460", "1500", "1501", "1462"]
     assert ran.code == 6
     assert "starting at line 5" in ran.err
-    assert "A line was skipped" in ran.err
+    assert "Line 7 was skipped" in ran.err
 
 
 def test_json_lines_are_answered(chinwag, held, monkeypatch):  # noqa: F811
@@ -83,3 +83,17 @@ def test_missing_column_is_reported_at_once(chinwag, held, monkeypatch):  # noqa
 
     monkeypatch.setattr(input_stream, "read_batches", read_batches)
     assert "has no column Temp" in chinwag("predict", "-").err
+
+
+def test_text_at_the_end_of_the_first_lines_costs_no_later_row(chinwag, held, monkeypatch):  # noqa: F811
+    ran = run_batches(chinwag, monkeypatch, [b"Temp,rpm\n29,1460\nrestarted\n", b"20,1500\n"])
+    assert [row["rpm"] for row in table(ran.out)] == ["1460", "1500"]
+    assert "No prediction for line 3 " in ran.err
+
+
+def test_only_a_real_note_holds_its_lines_back():
+    stray = b'1,2,"\n3,4,ok\n5,6,ok\n'
+    assert input_stream._cut_ready_lines(stray) == stray
+    assert (
+        input_stream._cut_ready_lines(b'1,2,ok\n3,4,"Called,\nno answer\nat all\n') == b"1,2,ok\n"
+    )

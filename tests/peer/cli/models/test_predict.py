@@ -121,12 +121,12 @@ def test_predictions_are_appended_to_input_rows(
 @pytest.mark.parametrize(
     ("name", "lines", "expected"),
     [
-        ("new.csv", ["rpm,Temp", "1500,20", ",", '"",""', "1460,29"], ["2 empty rows"]),
+        ("new.csv", ["rpm,Temp", "1500,20", ",", '"",""', "1460,29"], ["lines 3, 4"]),
         ("new.csv", ["rpm,Temp", "1500,20", "", "1460,29", ""], []),
         (
             "new.jsonl",
             ['{"rpm": 1500, "Temp": 20}', '{"rpm": null}', '{"rpm": 1460, "Temp": 29}'],
-            ["1 empty row"],
+            ["row 2"],
         ),
     ],
 )
@@ -137,7 +137,7 @@ def test_empty_rows_are_reported_but_blank_lines_are_not(
     new.write_text("\n".join(lines) + "\n")
     ran = chinwag("predict", str(new))
     assert [row["prediction"] for row in table(ran.out)] == ["no", "yes"]
-    assert re.findall(r"\d+ empty rows?", ran.err) == expected
+    assert re.findall(r"No prediction for (.+) of ", ran.err) == expected
 
 
 @pytest.mark.parametrize("command", [("init", "--target", "fault", "--data"), ("data", "add")])

@@ -149,9 +149,9 @@ def test_overflow_code_in_a_test_row_fits_a_secure_sum(column):
 def test_prediction_names_a_value_that_training_would_have_clipped(make_file):
     source = make_file(format_table(draw_heater([300])))
     model = fit_local_model(TASK, read_rows(TASK, source, {}))
-    _, predicted, _, notes, _ = predict_table(model, source, {}, "-", None)
-    assert list(predicted)
-    [note] = [note for note in notes if "far beyond" in note]
+    table = predict_table(model, source, {}, "-", None)
+    assert list(table.rows)
+    [note] = [note for note in table.notes if "far beyond" in note]
     assert note.startswith(f"watts: {draw_heater([300])[300, 0]:g} ")
 
 

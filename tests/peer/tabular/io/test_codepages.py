@@ -95,3 +95,9 @@ def test_missing_chardet_falls_back_to_cp1252(make_file, monkeypatch):
     assert read_table(make_file("a,Größe\n1,2\n".encode("cp1252"))).names == ("a", "Größe")
     (note,) = read_table(make_file(b"a,\x81b\n1,2\n")).notes
     assert "latin-1" in note
+
+
+def test_utf8_rows_below_cp1252_rows_are_not_garbled(make_file):
+    old = "".join(f"{k},München\n" for k in range(9000)).encode("cp1252")
+    table = read_table(make_file(b"n,city\n" + old + "1,München\n".encode()))
+    assert {city for block in table.blocks() for city in block.columns[1]} == {"München"}

@@ -1,0 +1,73 @@
+"""The decimal mark and the missing-value codes that new rows inherit from the training rows.
+
+A few new rows cannot show whether 999 is a weight or a code, or whether 1,476 has decimals. The
+training rows can, and their answer is the same for every row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Final
+
+import msgspec
+import numpy as np
+
+from protocol.cards.tasks import Column
+
+from ...learning.encoded_dataset import NumberConvention
+from ...learning.stats.sufficient_statistics import Floats
+from .missing_codes import CODES, FAR_DISTANCE, SENTINELS
+
+FORMAT_KEY_SUFFIX: Final = ": training format"
+"""Suffix of the mapping key that holds a column's `NumberConvention` as JSON."""
+
+LARGE_CODES: Final = SENTINELS | {code for code in CODES if abs(code) > 100.0}
+"""The codes that need no other evidence than their distance from the training values. Smaller ones,
+such as -1 or 88, are also ordinary values of a column that has drifted.
+"""
+
+
+def learn_convention(
+    values: Sequence[float],
+    codes: Collection[float] = (),
+    decimal: str = "",
+    *,
+    has_semicolons: bool = False,
+) -> NumberConvention:
+    """Return the convention of a column whose measurements span `values`, and in which `codes` are
+    missing.
+
+    Only numbers from the fixed list of codes are kept, so the result holds no measurement.
+    """
+    low = min(values)
+    high = max(values)
+    reach = max(FAR_DISTANCE * (high - low), abs(low), abs(high))
+    lowest = 0.0 if low >= 0.0 else low - reach
+    plausible = [code for code in CODES if lowest <= code <= max(high + reach, 0.0)]
+    listed = tuple(sorted(CODES.intersection(codes)))
+    return NumberConvention(decimal, has_semicolons, listed, min(plausible), max(plausible))
+
+
+def learn_feature_conventions(columns: Sequence[Column], X: Floats) -> dict[str, NumberConvention]:
+    """Return the conventions of the numeric columns of X (n, d), in which only NaN is missing."""
+    ranges = zip(columns, np.fmin.reduce(X).tolist(), np.fmax.reduce(X).tolist(), strict=True)
+    return {
+        column.name: learn_convention([low, high])
+        for column, low, high in ranges
+        if column.source is None and not column.is_category and low <= high
+    }
+
+
+def list_missing_codes(convention: NumberConvention) -> set[float]:
+    """Return the numbers that stand for a missing value in any new row."""
+    distant = {code for code in LARGE_CODES if not convention.low <= code <= convention.high}
+    return distant.union(convention.codes)
+
+
+def parse_conventions(mapping: Mapping[str, str]) -> dict[str, NumberConvention]:
+    """Return the conventions that a mapping for new rows states, by the card's column names."""
+    return {
+        key.removesuffix(FORMAT_KEY_SUFFIX): msgspec.json.decode(text, type=NumberConvention)
+        for key, text in mapping.items()
+        if key.endswith(FORMAT_KEY_SUFFIX)
+    }
