@@ -48,10 +48,11 @@ from .mapping.column_request import MapCommand, request_task_columns
 from .mapping.mapped_table import MappedTable, map_table
 from .mapping.target_columns import find_target_tasks
 from .private_reading import check_private_source
-from .profiling.number_conventions import FORMAT_KEY_SUFFIX
+from .profiling.number_conventions import FORMAT_KEY_SUFFIX, has_only_measurements
 from .profiling.number_format_inference import split_progress
 from .refused_rows import RefusedRows
 from .series.series_selection import map_first_series
+from .settled_source import SettledSource
 
 Purpose = Literal["training", "scoring", "prediction"]
 """Why rows are read. Only training shares anything about them, and only a prediction needs neither
@@ -595,5 +596,8 @@ def read_manual_row(
         number = parse_float(text) if name in numeric else None
         cells[name] = (text,) if number is None else NumberCells(np.array([number]))
     table = MemorySource("the entered values", columns=cells).open()
+    if has_only_measurements(cells.values(), mapping or {}):
+        # Inferring the formats would take most of the time for a wide row, such as an embedding.
+        table = SettledSource(table.source.location, table=table, date_formats={}).open()
     X, table = encode_for_prediction(task, table, mapping or {}, words)
     return X, list(table.notes)

@@ -148,7 +148,9 @@ def _predict_file(served: ServedModel, query: PredictFile) -> FilePredicted:
 def _export(served: ServedModel, query: ExportModel) -> ModelExported:
     target = served.targets[find_target(served.task, served.targets, query.target)]
     card = {**target.model.describe(), **query.count}
-    content = serialize_model(target.model, query.format, card, served.conventions)
+    # Only `chinwag model export` tells the owner that a file describes the device's numbers.
+    conventions = served.conventions and served.conventions._replace(numbers={})
+    content = serialize_model(target.model, query.format, card, conventions)
     Path(query.out).write_bytes(content)
     return ModelExported(target.variant)
 

@@ -202,6 +202,7 @@ def export(
     """
     from ...client.file_replacement import is_stream
     from ...client.output_files import OutputWriter, has_signature
+    from ...client.task_lookup import describe_model_caveat
     from ...learning.export.formats import (
         can_reveal_rows,
         list_derived_inputs,
@@ -261,7 +262,11 @@ def export(
         out.note(f"model: {stored.about()}")
         if stored.fallback_note:
             out.note(stored.fallback_note)
-        out.note(f"This is the {card['variant']} model.")
+        caveat = describe_model_caveat(stored.saved, stored.task_id, stored.task)
+        if caveat is None or card["variant"] != "shared":
+            out.note(f"This is the {card['variant']} model.")
+        if caveat is not None:
+            out.note(caveat)
         if is_private:
             out.note(
                 "It is fitted to this device's rows, so it may reveal them to whoever receives it."

@@ -190,7 +190,7 @@ def predict(
                 out.note(note)
             refused = table.tally.refused
             if refused.error is not None:
-                problem = f"{plural(count, 'row')} predicted, and {len(refused.lines):,} left out."
+                problem = f"{plural(count, 'row')} predicted. The task does not allow the values of {plural(len(refused.lines), 'other row')}."
                 raise DataError(problem, refused.error.next)
     if target != "-":
         result = {

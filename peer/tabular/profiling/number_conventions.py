@@ -6,7 +6,7 @@ training rows can, and their answer is the same for every row.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -16,6 +16,7 @@ from protocol.cards.tasks import Column
 
 from ...learning.encoded_dataset import NumberConvention
 from ...learning.stats.sufficient_statistics import Floats
+from ..io.fast_numbers import NumberCells
 from .missing_codes import CODES, FAR_DISTANCE, SENTINELS
 
 FORMAT_KEY_SUFFIX: Final = ": training format"
@@ -62,6 +63,12 @@ def list_missing_codes(convention: NumberConvention) -> set[float]:
     """Return the numbers that stand for a missing value in any new row."""
     distant = {code for code in LARGE_CODES if not convention.low <= code <= convention.high}
     return distant.union(convention.codes)
+
+
+def has_only_measurements(columns: Iterable[Sequence[str]], mapping: Mapping[str, str]) -> bool:
+    """Return True if the cells of one row are plain numbers, none of which could be a code."""
+    codes = LARGE_CODES.union(*(each.codes for each in parse_conventions(mapping).values()))
+    return all(isinstance(cells, NumberCells) and cells.values[0] not in codes for cells in columns)
 
 
 def parse_conventions(mapping: Mapping[str, str]) -> dict[str, NumberConvention]:

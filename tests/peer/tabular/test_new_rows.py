@@ -5,7 +5,7 @@ import pytest
 
 from peer.learning.export.formats import load, read_number_formats, serialize_model
 from peer.tabular.encoding.encoders import add_conventions
-from peer.tabular.loader import read_rows, read_to_predict
+from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.worker.jobs import fit_local_model
 from protocol.cards.task_drafts import draft_task
@@ -59,6 +59,14 @@ def test_numbers(encode, training, new, expected):
 def test_only_clear_dates_overrule_the_training_order(encode, others, day):
     found = encode(DATES, DAY_FIRST, ["03/04/2025", *others])
     np.testing.assert_array_equal(found[0], encode(DATES, DAY_FIRST, [day])[0])
+
+
+@pytest.mark.parametrize(("value", "expected"), [(1.476, 1.476), (999, 999), (88, np.nan)])
+def test_entered_number(make_file, value, expected):
+    training = make_file(format_table([*WEIGHTS, "88", "1,5", "2,5", "3,5"]))
+    conventions = read_rows(NUMBERS, training, {"x:88": "NA"}).conventions
+    X, _ = read_manual_row(NUMBERS, {"x": value}, mapping=add_conventions({}, conventions))
+    np.testing.assert_array_equal(X, [[expected]])
 
 
 def test_exported_formats_hold_no_measurement(make_file, tmp_path):

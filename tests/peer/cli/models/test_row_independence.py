@@ -198,7 +198,8 @@ def test_file_gives_each_row_its_own_answer(trial, chinwag, tmp_path, monkeypatc
     options = []
     if is_exported:
         options = ["--model", str(tmp_path / "costs.npz")]
-        assert chinwag("model", "export", "costs", "-o", options[1]).code == 0
+        exported = chinwag("model", "export", "costs", "-o", options[1])
+        assert "missing-value codes" in exported.err
     path = tmp_path / "new.csv"
     for n_rows in (1, 5, 24):
         rows = trial.rng.sample(trial.rows, n_rows)
