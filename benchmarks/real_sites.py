@@ -23,7 +23,7 @@ import numpy as np
 from peer.learning.encoded_dataset import Rows
 from peer.learning.holdout import split
 from peer.learning.metrics import Predictions, compute_metrics
-from peer.learning.model_selection import ModelVariants
+from peer.learning.variants.model_selection import ModelVariants
 from peer.worker.jobs import fit_local_model
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Task

@@ -27,8 +27,8 @@ import numpy as np
 from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Classifier, Model
 from peer.learning.metrics import Predictions
-from peer.learning.model_selection import ModelVariants
 from peer.learning.stats.sufficient_statistics import Floats
+from peer.learning.variants.model_selection import ModelVariants
 from peer.local_api.api_client import ControlError
 from peer.tabular.loader import read_rows
 from peer.worker.jobs import fit_local_model

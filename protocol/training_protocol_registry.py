@@ -1,5 +1,5 @@
 """The registry of training protocols, which maps the name in a task definition to its
-"module:Class" in `peer.core.rounds`.
+"module:Class" in `peer.core.gossip.rounds`.
 """
 
 from __future__ import annotations
@@ -9,6 +9,6 @@ from typing import Final
 
 ROUNDS: Final[Mapping[str, str]] = {
     "gossip": "gossip:GossipRounds",
-    # The schedule is the same, but weights are combined by `model_state/robust_weights.py`.
+    # The schedule is the same, but weights are combined by `gossip/state/robust_weights.py`.
     "robust": "gossip:GossipRounds",
 }

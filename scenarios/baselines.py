@@ -23,7 +23,7 @@ from statistics import fmean
 from typing import Any, Final, TypeVar
 
 from peer.learning.fitted_models import Model
-from peer.learning.model_selection import ModelVariants
+from peer.learning.variants.model_selection import ModelVariants
 from peer.worker.jobs import fit_local_model
 
 from . import forecasts, heterogeneous_data

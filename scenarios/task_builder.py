@@ -10,7 +10,7 @@ from dataclasses import replace
 import msgspec
 import numpy as np
 
-from peer.core.model_state.stored_statistics import uses_stored_statistics
+from peer.core.gossip.state.stored_statistics import uses_stored_statistics
 from peer.drafting.builder import build_task
 from peer.drafting.network_view import Member, NetworkView
 from peer.drafting.options import DraftError, TaskOptions

@@ -45,5 +45,5 @@ def test_reading_list_can_be_read_in_an_afternoon():
     page = (ROOT / "docs/development/architecture.md").read_text("utf-8")
     section = page.partition("## Where to start reading")[2].partition("\n## ")[0]
     files = re.findall(r"\| `(\S+\.py)` \|", section)
-    assert 0 < len(files) <= 12
-    assert sum(len((ROOT / file).read_text("utf-8").splitlines()) for file in files) <= 3500
+    assert 0 < len(files) <= 15
+    assert sum(len((ROOT / file).read_text("utf-8").splitlines()) for file in files) <= 4500

@@ -25,7 +25,7 @@ from sklearn.metrics import average_precision_score
 
 from peer.learning.fitted_models import Model
 from peer.learning.metrics import Predictions
-from peer.learning.model_selection import ModelVariants
+from peer.learning.variants.model_selection import ModelVariants
 from peer.worker.jobs import fit_local_model
 
 from ..tree_baselines import predict_baseline

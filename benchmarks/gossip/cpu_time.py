@@ -27,7 +27,7 @@ import numpy as np
 from sklearn.preprocessing import StandardScaler
 
 from chinwag import Scenario
-from peer.core.rounds import USUAL_PERIOD_S
+from peer.core.gossip.rounds import USUAL_PERIOD_S
 from scenarios.datasets import concatenate_rows
 from scenarios.scenario import build_world, expand_cells
 from scenarios.sim.simulator import World

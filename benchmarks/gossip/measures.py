@@ -13,9 +13,9 @@ from unittest.mock import patch
 import numpy as np
 
 from peer.core.events import Send
+from peer.core.gossip.rounds import USUAL_PERIOD_S
 from peer.core.overlay.connection_table import Link, Links
 from peer.core.overlay.partial_view import MAX_NEIGHBOURS
-from peer.core.rounds import USUAL_PERIOD_S
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import fit
 from peer.worker.jobs import fit_local_model

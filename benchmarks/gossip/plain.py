@@ -12,7 +12,7 @@ from typing import Final
 
 import numpy as np
 
-from peer.core.rounds import USUAL_PERIOD_S
+from peer.core.gossip.rounds import USUAL_PERIOD_S
 from peer.learning.encoded_dataset import Rows
 from peer.learning.learners.layers import DEFAULT_HIDDEN
 from peer.learning.learners.losses import softmax

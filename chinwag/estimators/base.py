@@ -37,12 +37,12 @@ from peer.learning.export.formats import (
 from peer.learning.export.to_sklearn import UNLISTED_CATEGORY
 from peer.learning.fitted_models import Model
 from peer.learning.local_statistics import converge_locally, layout
-from peer.learning.local_trees import adapt_model
 from peer.learning.models import fit
 from peer.learning.models.boosted import BoostedModel, compute_gain_importance
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.learning.training.local_baseline import fit_local_baseline
 from peer.learning.trees.features import list_features
+from peer.learning.variants.local_trees import adapt_model
 from peer.tabular.profiling.number_conventions import learn_feature_conventions
 from protocol.cards.task_record import DEFAULT_STRATEGY
 from protocol.cards.tasks import Task

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Model
-from peer.learning.model_selection import apply_decision_rule
+from peer.learning.variants.model_selection import apply_decision_rule
 from peer.tabular.mapping.class_label_mapping import class_key
 
 

@@ -11,9 +11,9 @@ import numpy as np
 from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Model
 from peer.learning.local_statistics import converge_locally
-from peer.learning.model_selection import ModelVariants
 from peer.learning.multi_model_tasks.multi_target import attach_targets, select_target
 from peer.learning.multi_model_tasks.submodel_selection import select_models
+from peer.learning.variants.model_selection import ModelVariants
 from protocol.cards.multi_model_tasks import list_target_tasks
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays

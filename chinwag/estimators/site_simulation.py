@@ -15,7 +15,7 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Model
 from peer.learning.holdout import split
 from peer.learning.model_comparison import Comparison
-from peer.learning.model_selection import ModelVariants
+from peer.learning.variants.model_selection import ModelVariants
 from peer.worker.jobs import fit_local_model
 from protocol.cards.tasks import Task
 from scenarios.partition import group_by_site

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from ..home.config import TaskTable
     from ..learning.encoded_dataset import InputConventions
     from ..learning.fitted_models import Model
-    from ..learning.unsent_statistics import Total
+    from ..learning.variants.unsent_statistics import Total
     from ..web.responses import TaskStatus
     from ..worker.dataset_split import DatasetSplit
     from ..worker.serving import ModelServer
@@ -328,7 +328,7 @@ def _add_newer_classes(stored: _SharedResult) -> _SharedResult:
     This device's rows may have those classes.
     """
     from ..core.tasks.revisions import TaskLineage
-    from ..learning.unsent_statistics import only_adds_classes
+    from ..learning.variants.unsent_statistics import only_adds_classes
     from .task_lookup import decode_built_in_tasks
 
     newest_id = TaskLineage(stored.saved).find_newest(stored.task_id)
@@ -433,7 +433,7 @@ def _load_shared_result(home: Path, name: str | None, use: str | None) -> _Share
 def _find_total(saved: Saved, task_id: TaskId, task: Task, result: KeepResult) -> Total | None:
     """Return the result of a summed classifier with this device's part of it, or None."""
     from ..core.model_state.counted_statistics import CountedStatistics
-    from ..learning.unsent_statistics import is_summed_classifier
+    from ..learning.variants.unsent_statistics import is_summed_classifier
 
     if not is_summed_classifier(task):
         return None

@@ -1,6 +1,6 @@
 """The routing of a peer's gossip, result downloads and secure aggregation, and its epochs.
 
-`gossip_exchanges.py` runs the pairwise exchanges, and `secagg/` the secure sums. This module passes
+`gossip/exchanges.py` runs the pairwise exchanges, and `secagg/` the secure sums. This module passes
 each message and timer to them. It also lets a peer catch up when a neighbour is in a later epoch.
 """
 
@@ -21,9 +21,10 @@ from protocol.messages import Message, Propose, Total
 from protocol.result_download import Fetched, Fetches
 from protocol.subprotocol import Subprotocol
 
-from .device_count_sync import DeviceCountSync
 from .events import Action, LinkId, Seconds, TaskId, merge_persists
-from .gossip_exchanges import GossipExchanges, draw_xid
+from .gossip.device_count_sync import DeviceCountSync
+from .gossip.exchanges import GossipExchanges, draw_xid
+from .gossip.training_run_sync import TrainingRunSync
 from .overlay.connection_table import Link
 from .persisted_records import Saved
 from .protocol_extension import NodeContext
@@ -31,7 +32,6 @@ from .secagg.groups.aggregate_dissemination import GroupSync
 from .secagg.sessions import SecAggCoordinator
 from .state_disclosure import StateDisclosure
 from .tasks.participation import Participation
-from .training_run_sync import TrainingRunSync
 
 
 class ExchangeCoordinator:

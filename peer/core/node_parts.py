@@ -10,11 +10,13 @@ from protocol.membership.identity import Identity, PeerId
 from .audit_witnesses import AuditWitnesses
 from .connections import ConnectionManager
 from .custom_models.training_coordinator import CustomModels
-from .device_count_sync import DeviceCountSync
 from .egress import EgressGate
 from .exchange_coordinator import ExchangeCoordinator
 from .extension_router import ExtensionRouter
 from .forwarding.coordinator import Forwarding
+from .gossip.device_count_sync import DeviceCountSync
+from .gossip.statistics_forwarding import StatisticsForwarding
+from .gossip.training_run_sync import TrainingRunSync
 from .node_config import NodeConfig
 from .overlay.connection_table import Links
 from .overlay.dissemination import Dissemination
@@ -32,12 +34,10 @@ from .secagg.groups.group_runs import GroupRuns
 from .secagg.sum_runner import SumRunner
 from .signed_document_sync import CardSync
 from .software_distribution import Releases
-from .statistics_forwarding import StatisticsForwarding
 from .status import StatusReporter
 from .studies.coordinator import Studies
 from .tasks.lifecycle import TaskLifecycle
 from .tasks.table import TaskTable, decode_stored_task
-from .training_run_sync import TrainingRunSync
 from .update_pacing import UpdatePacer
 from .vertical.coordinator import VerticalCoordinator
 

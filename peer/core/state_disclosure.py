@@ -24,12 +24,12 @@ from protocol.messages import CHUNK_TYPE, Accept, Fetch, Message, Propose
 from protocol.result_download import RESULT_ENCODING
 from protocol.tensors import Arrays, NotFiniteValue, chunks
 
-from .device_count_sync import DeviceCountSync
 from .events import Action, LinkId, Seconds, Send, TaskId
+from .gossip.device_count_sync import DeviceCountSync
+from .gossip.training_run_sync import TrainingRunSync
 from .model_state import Part, Snapshot
 from .protocol_extension import NodeContext
 from .secagg.statistics import SecureStatistics
-from .training_run_sync import TrainingRunSync
 
 NO_RESULT_RETRY_MS: Final = 2_000
 """Retry delay in milliseconds given to a neighbour that requests a result before one exists."""

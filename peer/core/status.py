@@ -21,7 +21,7 @@ from .events import Seconds
 from .exchange_coordinator import ExchangeCoordinator
 from .forwarding.coordinator import Forwarding
 from .forwarding.missing_links import LinkDiagnosis
-from .model_state.stored_statistics import StoredStatistics
+from .gossip.state.stored_statistics import StoredStatistics
 from .overlay.member_fields import NeighbourFields
 from .overlay.partial_view import View
 from .protocol_extension import NodeContext

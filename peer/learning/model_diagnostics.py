@@ -11,13 +11,13 @@ from typing import Any, Final, TypedDict
 import numpy as np
 from numpy.typing import NDArray
 
-from .adapted_models import AdaptedModel
 from .encoded_dataset import Rows
 from .fitted_models import Classifier, Linear, Model, Regression
 from .metrics import get_positive_class, predict_in_blocks
 from .models.linear import LogLinear
 from .score_fields import ErrorMetrics
 from .stats.sufficient_statistics import Floats
+from .variants.adapted_models import AdaptedModel
 
 MAX_ROWS: Final = 500
 """Maximum number of rows used for permutation importance, which is enough to rank the columns."""

@@ -25,9 +25,9 @@ from ..learning import holdout
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows
 from ..learning.errors import DataError
 from ..learning.forecasting.methods import count_training_periods
-from ..learning.local_trees import can_have_trees
 from ..learning.models.forecast import to_keyed_rows, to_rows
 from ..learning.multi_model_tasks.multi_target import select_target
+from ..learning.variants.local_trees import can_have_trees
 from ..tabular.encoding.encoders import add_conventions
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.source_spec import SourceLike

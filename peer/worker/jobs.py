@@ -65,7 +65,7 @@ from ..learning.training import gossip_sgd
 from ..learning.training.local_baseline import fit_local_baseline
 from ..learning.trees.privacy_limits import TreeLimits, check_tree_limits
 from ..learning.unknown_labels import describe_unknown_labels
-from ..learning.unsent_statistics import Total
+from ..learning.variants.unsent_statistics import Total
 from ..tabular.io.file_validation import source_label, source_version
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.loader import read_rows

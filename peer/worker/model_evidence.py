@@ -20,11 +20,11 @@ from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Model
 from ..learning.local_statistics import compute_statistics
-from ..learning.local_trees import assign_blocks, sample_rows
 from ..learning.models import fit
 from ..learning.stats.pooled_moments import NothingLearned
 from ..learning.training.local_baseline import fit_local_baseline
-from ..learning.tree_gain import measure_tree_gain
+from ..learning.variants.local_trees import assign_blocks, sample_rows
+from ..learning.variants.tree_gain import measure_tree_gain
 from ..tabular.io.memory_source import MemorySource
 from ..tabular.io.source_spec import SourceLike, stat_source
 from ..tabular.io.table import read_table

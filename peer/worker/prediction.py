@@ -25,17 +25,17 @@ from ..core.model_jobs import (
     VariantsCompared,
 )
 from ..drafting.model_choice import find_neural_network
-from ..learning.adapted_models import AdaptedModel
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Model
-from ..learning.local_trees import can_have_trees, sample_rows
 from ..learning.metrics import Predictions
 from ..learning.models import fit
 from ..learning.multi_model_tasks.submodel_selection import select_models
 from ..learning.score_fields import Assessment, TreeGain
 from ..learning.stats.sufficient_statistics import Floats
-from ..learning.unsent_statistics import Total, is_summed_classifier
+from ..learning.variants.adapted_models import AdaptedModel
+from ..learning.variants.local_trees import can_have_trees, sample_rows
+from ..learning.variants.unsent_statistics import Total, is_summed_classifier
 from ..tabular.encoding.encoders import HOURS, CategoryEncoder
 from ..tabular.mapping.column_request import request_task_columns
 from .media_review import review_model

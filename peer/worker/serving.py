@@ -16,23 +16,23 @@ from numpy.typing import NDArray
 from protocol.model_registry import KINDS
 
 from ..drafting.model_choice import find_neural_network
-from ..learning.adapted_models import AdaptedModel
 from ..learning.embeddings import find_embedding
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Classifier, Model
-from ..learning.local_trees import adapt_model, sample_rows
 from ..learning.metrics import Predictions, compute_diagnostics
 from ..learning.model_comparison import Comparison
 from ..learning.model_diagnostics import list_coefficients
-from ..learning.model_selection import ModelVariants
 from ..learning.models import fit
-from ..learning.personalization import has_all_classes
 from ..learning.pooled_classes import PooledClasses
 from ..learning.score_fields import Assessment, HiddenClass, RareClass, TreeGain
 from ..learning.threshold_table import tabulate_thresholds
-from ..learning.tree_gain import is_gain_current, measure_tree_gain
-from ..learning.unsent_statistics import Total
+from ..learning.variants.adapted_models import AdaptedModel
+from ..learning.variants.local_trees import adapt_model, sample_rows
+from ..learning.variants.model_selection import ModelVariants
+from ..learning.variants.personalization import has_all_classes
+from ..learning.variants.tree_gain import is_gain_current, measure_tree_gain
+from ..learning.variants.unsent_statistics import Total
 from .dataset_split import DatasetSplit
 
 VARIANTS: Final = ("local", "shared", "personalized")

@@ -40,7 +40,7 @@ from typing import Any, Final
 import numpy as np
 
 from peer.core.events import TaskId
-from peer.core.model_state.weights import RUN_STORAGE_NAME
+from peer.core.gossip.state.weights import RUN_STORAGE_NAME
 from peer.core.node import MAX_DIALS, MAX_LINKS
 from peer.core.overlay.partial_view import MAX_CANDIDATES, MAX_NEIGHBOURS
 from peer.core.persisted_records import (
@@ -97,7 +97,7 @@ thousands of rows.
 POOLED_TOLERANCE: Final = 1e-6
 """The relative tolerance between published and pooled statistics.
 
-It is larger than the convergence threshold (1e-7, `peer/core/model_state/gossip_average.py`) and
+It is larger than the convergence threshold (1e-7, `peer/core/gossip/state/gossip_average.py`) and
 smaller than the effect of one row in 100,000.
 """
 

@@ -1,5 +1,5 @@
 """Random exchange schedules for the vectorized engine, following the rules of
-`peer/core/rounds/gossip.py`.
+`peer/core/gossip/rounds/gossip.py`.
 
 Each peer initiates one exchange per period, with 20 % jitter, choosing uniformly among the peers it
 knows. A round is one period, so a peer takes part in two exchanges per round on average.
@@ -20,7 +20,7 @@ from typing import Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from peer.core.rounds.gossip import JITTER
+from peer.core.gossip.rounds.gossip import JITTER
 
 Peers = NDArray[np.int64]
 

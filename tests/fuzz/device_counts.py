@@ -1,6 +1,6 @@
 """Fuzz targets that send device sketches and record offers to a node."""
 
-from peer.core.device_count_sync import DeviceCountSync
+from peer.core.gossip.device_count_sync import DeviceCountSync
 from peer.core.overlay.record_offers import MAX_REQUESTS, RecordOffers
 from protocol.device_counts import HASH_BYTES, MAX_HASHES, DeviceHashes
 from protocol.exchange import Subject

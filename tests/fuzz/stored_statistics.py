@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from peer.core.statistics_forwarding import StatisticsForwarding
+from peer.core.gossip.statistics_forwarding import StatisticsForwarding
 from peer.learning.encoded_dataset import Rows
 from protocol import stored_statistics as stored
 from protocol.cards.task_drafts import draft_task

@@ -4,7 +4,7 @@ gossip.
 
 import numpy as np
 
-from peer.core.training_run_sync import TrainingRunSync
+from peer.core.gossip.training_run_sync import TrainingRunSync
 from peer.learning.encoded_dataset import Rows
 from protocol.training_runs import Contributor, SharedScaling, TrainingState
 from protocol.wire import WireError

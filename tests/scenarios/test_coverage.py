@@ -2,7 +2,7 @@
 
 import pytest
 
-from peer.core.model_state import statistics
+from peer.core.gossip.state import statistics
 from scenarios.report import render_report
 from scenarios.results import Results
 from scenarios.runner import run_cell

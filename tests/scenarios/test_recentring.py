@@ -9,7 +9,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from peer.core.model_state.weights import WeightsPart
+from peer.core.gossip.state.weights import WeightsPart
 from scenarios import partition
 from scenarios.datasets import SYNTHETIC_SOURCE, load_dataset
 from scenarios.scenario import derive_rng

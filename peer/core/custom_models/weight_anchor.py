@@ -13,7 +13,7 @@ import numpy as np
 from protocol.tensors import Arrays
 
 from ...learning.custom_models.weight_updates import Layout, Weights
-from ..model_state.absence_anchor import AbsenceAnchor
+from ..gossip.state.absence_anchor import AbsenceAnchor
 
 SKEW_FACTOR: Final = 2.0
 """The pull has its full strength once this multiple of the control variate's squared norm reaches

@@ -1,8 +1,8 @@
 """Parts: the named components of a task's state, such as statistics and weights.
-`peer/core/tasks/state_factory.py` instantiates them.
+`peer/core/tasks/state_factory.py` instantiates them. Those that gossip averages are in
+`peer/core/gossip/state/`.
 """
 
 from .base import ModelInUse, Part, Snapshot, TaskContext
-from .statistics import StatisticsPart
 
-__all__ = ["ModelInUse", "Part", "Snapshot", "StatisticsPart", "TaskContext"]
+__all__ = ["ModelInUse", "Part", "Snapshot", "TaskContext"]

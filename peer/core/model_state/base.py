@@ -22,10 +22,10 @@ from protocol.tensors import Arrays, Manifest
 from ...learning.evaluation import PooledEvaluation
 from ...learning.local_statistics import layout
 from ..events import TaskId, Train
+from ..gossip.rounds import USUAL_PERIOD_S, Rounds, create_rounds
+from ..gossip.state.device_sketch import DeviceSketch
 from ..jobs import Job, JobResult
 from ..persisted_records import HoldState, KeepResult, KeepShown
-from ..rounds import USUAL_PERIOD_S, Rounds, create_rounds
-from .device_sketch import DeviceSketch
 
 
 @dataclass(frozen=True, slots=True)

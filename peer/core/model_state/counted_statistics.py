@@ -16,7 +16,7 @@ from protocol.secagg.masking import hash_arrays
 from protocol.tensors import Arrays
 
 from ...learning.stats.sufficient_statistics import estimate_peer_count
-from ...learning.unsent_statistics import COUNT_TOLERANCE, Total, is_summed_classifier
+from ...learning.variants.unsent_statistics import COUNT_TOLERANCE, Total, is_summed_classifier
 from ..events import TaskId
 from ..persisted_records import HoldState, KeepResult, KeepShown
 

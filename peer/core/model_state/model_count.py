@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from protocol.tensors import Arrays
 
 from ...learning.stats.sufficient_statistics import estimate_peer_count
+from ..gossip.state.device_sketch import DeviceSketch
 from ..persisted_records import KeepResult
-from .device_sketch import DeviceSketch
 
 COUNT_TOLERANCE: Final = 0.01
 """Number of devices by which the count of a converged `starter` may differ from a whole number."""

@@ -19,7 +19,7 @@ from protocol.release_rule.waivers import WaiverGraph
 
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..events import TaskId
-from ..model_state.stored_statistics import StoredStatistics
+from ..gossip.state.stored_statistics import StoredStatistics
 from ..tasks.participation import Participation
 from .ledger_state import LedgerState
 from .owner_approvals import PendingApproval

@@ -30,9 +30,9 @@ from ...learning.local_statistics import StateRefused, secagg_layout, validate
 from ...learning.secagg.total_checks import check_total
 from ...learning.secagg.wide_range_sums import decode_wide, encode_wide
 from ...learning.stats.sufficient_statistics import MOMENTS, uses_moments
+from ..gossip.state.evaluation import EvaluationPart
+from ..gossip.state.statistics import StatisticsPart
 from ..model_state.base import Snapshot, TaskContext
-from ..model_state.evaluation import EvaluationPart
-from ..model_state.statistics import StatisticsPart
 from ..persisted_records import HoldState, KeepResult, KeepShown
 from .absence.attendance_record import AttendanceRecord
 from .absence.run_transcript import RunTranscript

@@ -28,7 +28,7 @@ from ...learning.secagg.carried_statistics import SNAPSHOT, TOTAL
 from ...learning.secagg.multi_step_algorithm import Step
 from ...learning.secagg.resumption import TOTALS
 from ...learning.secagg.training_plan import CarryPlan, TrainingPlan
-from ...learning.unsent_statistics import select_counted
+from ...learning.variants.unsent_statistics import select_counted
 from ..events import Train, Trained
 from ..jobs import TrainSecurely
 from ..persisted_records import HoldState

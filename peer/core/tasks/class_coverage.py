@@ -7,7 +7,7 @@ from typing import Literal, TypedDict
 import msgspec
 
 from ...learning.stats.sufficient_statistics import estimate_peer_count
-from ...learning.unsent_statistics import COUNT_TOLERANCE, Total, is_summed_classifier
+from ...learning.variants.unsent_statistics import COUNT_TOLERANCE, Total, is_summed_classifier
 from ..events import TaskId
 from ..release_rule.exposure_text import count_smallest_group
 from ..release_rule.owner_approvals import PendingApproval

@@ -16,7 +16,7 @@ from ...consent.task_disclosures import count_values, derive_task_record, has_pa
 from ...expressions.definition_text import list_definition_lines
 from ...learning.local_statistics import layout
 from ...learning.models import kind_of
-from ..model_state.stored_statistics import uses_stored_statistics
+from ..gossip.state.stored_statistics import uses_stored_statistics
 
 WAIVER_SCOPE: Final = "If this takes a waiver, it also exposes every later change to these rows, in all tasks, and cannot be undone."
 """The consequence of approving in advance in a task that uses the ledger."""

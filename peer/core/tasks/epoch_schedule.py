@@ -11,8 +11,8 @@ from typing import Final
 from protocol.exchange import Epoch
 from protocol.membership.identity import PeerId
 
-from ..model_state.gossip_average import EPOCH_S
-from ..model_state.statistics import StatisticsPart
+from ..gossip.state.gossip_average import EPOCH_S
+from ..gossip.state.statistics import StatisticsPart
 
 DEBOUNCE_S: Final = 2.0
 """Seconds between noticing a departure and starting a new epoch, so that concurrent departures and

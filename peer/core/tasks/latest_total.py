@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...learning.unsent_statistics import Total, only_adds_classes
+from ...learning.variants.unsent_statistics import Total, only_adds_classes
 from ..events import TaskId
 from .table import TaskTable
 

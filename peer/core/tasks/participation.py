@@ -22,11 +22,11 @@ from protocol.tensors import Arrays
 from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
 from ..events import Action, Notify, Persist, TaskId, Train, Trained
+from ..gossip.state.gossip_average import EPOCH_S
+from ..gossip.state.iterative_statistics import IterativeStatistics
+from ..gossip.state.weights import WeightsPart
 from ..jobs import JobFailed, LoadRows, RowsOpened, ScoreModel
 from ..model_state import Part, TaskContext
-from ..model_state.gossip_average import EPOCH_S
-from ..model_state.iterative_statistics import IterativeStatistics
-from ..model_state.weights import WeightsPart
 from ..notifications import (
     EpochBegan,
     ResultPublished,

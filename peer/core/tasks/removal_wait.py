@@ -20,8 +20,8 @@ from protocol.stored_statistics import MAX_CONTRIBUTORS
 from protocol.tensors import Arrays
 
 from ...learning.secagg.row_fingerprints import END_ROWS
+from ..gossip.state.statistics import StatisticsPart
 from ..model_state import TaskContext
-from ..model_state.statistics import StatisticsPart
 from ..persisted_records import HoldState
 
 STORAGE_NAME: Final = "removal wait"

@@ -14,9 +14,9 @@ from protocol.secagg.groups import is_in_group
 from protocol.tensors import Arrays
 
 from ..events import Action, Persist
+from ..gossip.state.statistics import StatisticsPart
+from ..gossip.state.stored_statistics import StoredStatistics
 from ..model_state import TaskContext
-from ..model_state.statistics import StatisticsPart
-from ..model_state.stored_statistics import StoredStatistics
 from ..notifications import (
     GroupTotalFetched,
     ResultFetched,

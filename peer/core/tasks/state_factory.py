@@ -10,14 +10,14 @@ from collections.abc import Mapping
 from random import Random
 from typing import Final
 
+from ..gossip.state.control_variate_correction import DriftPart
+from ..gossip.state.evaluation import EvaluationPart
+from ..gossip.state.iterative_statistics import IterationParametersPart, IterativeStatistics
+from ..gossip.state.robust_weights import RobustWeights
+from ..gossip.state.statistics import StatisticsPart
+from ..gossip.state.stored_statistics import StoredStatistics, uses_stored_statistics
+from ..gossip.state.weights import WeightsPart
 from ..model_state.base import Part, TaskContext
-from ..model_state.control_variate_correction import DriftPart
-from ..model_state.evaluation import EvaluationPart
-from ..model_state.iterative_statistics import IterationParametersPart, IterativeStatistics
-from ..model_state.robust_weights import RobustWeights
-from ..model_state.statistics import StatisticsPart
-from ..model_state.stored_statistics import StoredStatistics, uses_stored_statistics
-from ..model_state.weights import WeightsPart
 from ..secagg.model_weights import SecureWeights
 from ..secagg.statistics import SecureEvaluation, SecureIterativeStatistics, SecureStatistics
 

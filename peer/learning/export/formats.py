@@ -34,15 +34,15 @@ from protocol.model_registry import KINDS, PACKAGE_NAME
 from protocol.wire import WireError
 
 from ...text.install_advice import format_install_command
-from ..adapted_models import FORM as ADAPTED_FORM
-from ..adapted_models import Adaptation, AdaptedModel
 from ..encoded_dataset import InputConventions, NumberConvention
 from ..errors import DataError
 from ..fitted_models import REGIONS, Classifier, Model, form_of
-from ..personalized_models import restore_correction
 from ..pooled_classes import POOLED_CLASSES
 from ..stats.sufficient_statistics import Floats
 from ..unfamiliar_inputs import restore_regions
+from ..variants.adapted_models import FORM as ADAPTED_FORM
+from ..variants.adapted_models import Adaptation, AdaptedModel
+from ..variants.personalized_models import restore_correction
 from .category_values import Spellings
 from .onnx_tracer import SAMPLE_ROWS, OnnxGraph, gather_labels
 

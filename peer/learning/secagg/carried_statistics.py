@@ -32,7 +32,7 @@ from ..encoded_dataset import Rows
 from ..local_statistics import StateRefused, compute_statistics, secagg_layout, validate
 from ..stats.standardization import convert_units, decode_column_sums, encode_column_sums
 from ..stats.sufficient_statistics import MOMENTS, Floats
-from ..unsent_statistics import label_counted
+from ..variants.unsent_statistics import label_counted
 from .multi_step_algorithm import Algorithm, Step, StepFailed
 from .total_checks import check_total
 from .training_plan import CarryPlan

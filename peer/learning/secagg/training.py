@@ -28,7 +28,7 @@ from ..models.base import CohortInfo, TrainedParts
 from ..stats.pooled_moments import NothingLearned
 from ..stats.standardization import pool_column_moments
 from ..stats.sufficient_statistics import MOMENTS, Floats, uses_moments
-from ..unsent_statistics import label_counted
+from ..variants.unsent_statistics import label_counted
 from .carried_statistics import update_carried_total
 from .lbfgs import FederatedLBFGS, initial_iterate, prepare_objective
 from .leave_one_site_out import train_and_validate

@@ -198,7 +198,7 @@ def apply_exchange(
 ) -> tuple[dict[str, Floats], dict[str, Floats]]:
     """Apply the weight change `delta` from averaging with a peer, and return the new weights and
     control variate. This rule serves only beside releases without training runs;
-    `peer/core/model_state/sgd_replica.py` has the present one.
+    `peer/core/gossip/state/sgd_replica.py` has the present one.
 
     Both updates are additive, so they are also valid while local training is in progress.
     """

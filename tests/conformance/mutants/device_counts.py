@@ -2,7 +2,7 @@
 
 from .mutant import Mutant
 
-COUNTS = "peer/core/device_count_sync.py"
+COUNTS = "peer/core/gossip/device_count_sync.py"
 OFFERS = "peer/core/overlay/record_offers.py"
 
 DEVICE_COUNT_MUTANTS = (
@@ -15,7 +15,7 @@ DEVICE_COUNT_MUTANTS = (
     ),
     Mutant(
         "sorts-hashes-downwards",
-        "peer/core/model_state/device_sketch.py",
+        "peer/core/gossip/state/device_sketch.py",
         "sorted(distinct)[:MAX_HASHES]",
         "sorted(distinct, reverse=True)[:MAX_HASHES]",
         ("7.10.2",),

@@ -37,8 +37,8 @@ NODE, VIEW, MEMBERSHIP, TLS, TRANSPORT = (
 EXCHANGING, PARTICIPATION = "peer/core/exchange_coordinator.py", "peer/core/tasks/participation.py"
 WITNESSES = "peer/core/audit_witnesses.py"
 STATISTICS, AVERAGED = (
-    "peer/core/model_state/statistics.py",
-    "peer/core/model_state/gossip_average.py",
+    "peer/core/gossip/state/statistics.py",
+    "peer/core/gossip/state/gossip_average.py",
 )
 
 BYTES = (
@@ -759,7 +759,7 @@ RESULTS = (
     ),
     Mutant(
         "skips-convergence-check",
-        "peer/core/rounds/gossip.py",
+        "peer/core/gossip/rounds/gossip.py",
         "        return self.still >= CONVERGED_AFTER and len(self.agreed) >= min(\n"
         "            CONVERGED_AFTER, self.company\n"
         "        )\n",
@@ -840,7 +840,7 @@ RESULTS = (
     ),
     Mutant(
         "uses-constant-xid",
-        "peer/core/gossip_exchanges.py",
+        "peer/core/gossip/exchanges.py",
         'return random.getrandbits(128).to_bytes(16, "big")',
         'return b"x" * 16',
         ("5.2.2",),

@@ -6,8 +6,8 @@ from .mutant import Mutant
 
 EXCHANGING, PARTICIPATION = "peer/core/exchange_coordinator.py", "peer/core/tasks/participation.py"
 STATISTICS, AVERAGED = (
-    "peer/core/model_state/statistics.py",
-    "peer/core/model_state/gossip_average.py",
+    "peer/core/gossip/state/statistics.py",
+    "peer/core/gossip/state/gossip_average.py",
 )
 MERGING, TENSORS, CANDIDATES = (
     "protocol/merge_rules.py",
@@ -16,8 +16,8 @@ MERGING, TENSORS, CANDIDATES = (
 )
 DATASET, WEIGHTS, DRIFT = (
     "peer/tabular/encoding/feature_builder.py",
-    "peer/core/model_state/weights.py",
-    "peer/core/model_state/control_variate_correction.py",
+    "peer/core/gossip/state/weights.py",
+    "peer/core/gossip/state/control_variate_correction.py",
 )
 LAYERS, MAKING = "peer/learning/learners/layers.py", "peer/tabular/encoding/encoders.py"
 
@@ -149,7 +149,7 @@ LEARNING = (
     Mutant("rounds-to-the-nearest", TENSORS, "generator.random(values.shape)", "0.5", ("5.3.7",)),
     Mutant(
         "skips-weight-rescaling",
-        "peer/core/model_state/sgd_replica.py",
+        "peer/core/gossip/state/sgd_replica.py",
         "        self.weights = gossip_sgd.rescale_weights(task, self.weights, before, after)\n        self.average = gossip_sgd.rescale_weights(task, self.average, before, after)\n",
         "",
         ("7.5.5",),
@@ -187,14 +187,14 @@ LEARNING = (
     ),
     Mutant(
         "centres-outlast-a-departure",
-        "peer/core/model_state/iterative_statistics.py",
+        "peer/core/gossip/state/iterative_statistics.py",
         "replace(self._progress, needs_refit=True)",
         "self._progress",
         ("7.7.3",),
     ),
     Mutant(
         "accepts-unexpected-iteration",
-        "peer/core/model_state/iterative_statistics.py",
+        "peer/core/gossip/state/iterative_statistics.py",
         "return None if epoch == self.next_epoch() else IterationParametersPart.name",
         "return None",
         ("7.7.4",),

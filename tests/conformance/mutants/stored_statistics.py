@@ -2,7 +2,7 @@
 
 from .mutant import Mutant
 
-FORWARDING = "peer/core/statistics_forwarding.py"
+FORWARDING = "peer/core/gossip/statistics_forwarding.py"
 
 STORED_STATISTICS_MUTANTS = (
     Mutant(
@@ -14,7 +14,7 @@ STORED_STATISTICS_MUTANTS = (
     ),
     Mutant(
         "sums-stored-statistics",
-        "peer/core/model_state/stored_statistics.py",
+        "peer/core/gossip/state/stored_statistics.py",
         " / len(inputs))",
         ")",
         ("19.1.4",),

@@ -30,8 +30,8 @@ NODE, EXCHANGING, TLS = (
     "peer/links/tls.py",
 )
 STATISTICS, AVERAGED, PARTICIPATION = (
-    "peer/core/model_state/statistics.py",
-    "peer/core/model_state/gossip_average.py",
+    "peer/core/gossip/state/statistics.py",
+    "peer/core/gossip/state/gossip_average.py",
     "peer/core/tasks/participation.py",
 )
 

@@ -2,7 +2,7 @@
 
 from .mutant import Mutant
 
-SYNC = "peer/core/training_run_sync.py"
+SYNC = "peer/core/gossip/training_run_sync.py"
 
 TRAINING_RUN_MUTANTS = (
     Mutant(
@@ -14,7 +14,7 @@ TRAINING_RUN_MUTANTS = (
     ),
     Mutant(
         "keeps-weights-across-runs",
-        "peer/core/model_state/weights.py",
+        "peer/core/gossip/state/weights.py",
         "self.run = TrainingRun(number, first_round=self.round)",
         "self.run = TrainingRun(number, first_round=self.round); return",
         ("7.9.4",),
@@ -35,7 +35,7 @@ TRAINING_RUN_MUTANTS = (
     ),
     Mutant(
         "subtracts-control-change",
-        "peer/core/model_state/sgd_replica.py",
+        "peer/core/gossip/state/sgd_replica.py",
         "value + control_change[name]",
         "value - control_change[name]",
         ("7.9.6",),

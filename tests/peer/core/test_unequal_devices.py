@@ -4,15 +4,15 @@ import numpy as np
 import pytest
 
 from peer.core import events as ev
+from peer.core.gossip.state.disagreement import MAX_EXTRA_EXCHANGES, Disagreement
+from peer.core.gossip.state.run_handover import HANDOVER_EXCHANGES
+from peer.core.gossip.state.training_pace import FULL_RATE_EXCHANGES
 from peer.core.jobs import ComputeStatistics
-from peer.core.model_state.disagreement import MAX_EXTRA_EXCHANGES, Disagreement
-from peer.core.model_state.run_handover import HANDOVER_EXCHANGES
-from peer.core.model_state.training_pace import FULL_RATE_EXCHANGES
 from peer.learning.encoded_dataset import Rows
 from peer.learning.training import gossip_sgd
 from scenarios.sim.simulator import START, NetworkConditions, PeerPlan, Simulation, World
 
-from .test_training_run_sync import CLASSES, draw_rows
+from .gossip.test_training_run_sync import CLASSES, draw_rows
 
 
 def draw_regression(count, seed):

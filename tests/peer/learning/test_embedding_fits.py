@@ -12,7 +12,7 @@ from peer.learning.embeddings import Embedding, find_embedding
 from peer.learning.encoded_dataset import Rows
 from peer.learning.export.formats import load, serialize_model
 from peer.learning.models.embedding_fits import RELATIVE_PENALTIES, choose_penalty
-from peer.learning.personalized_models import Correction
+from peer.learning.variants.personalized_models import Correction
 from peer.worker.jobs import fit_local_model
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target

@@ -7,10 +7,10 @@ from peer.learning.embeddings import Embedding
 from peer.learning.encoded_dataset import Rows
 from peer.learning.export.formats import load, serialize_model
 from peer.learning.local_statistics import compute_statistics
-from peer.learning.model_selection import ModelVariants
 from peer.learning.models import fit
 from peer.learning.unfamiliar_inputs import describe_background_advice
-from peer.learning.unsent_statistics import Total
+from peer.learning.variants.model_selection import ModelVariants
+from peer.learning.variants.unsent_statistics import Total
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
 

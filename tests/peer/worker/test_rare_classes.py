@@ -10,9 +10,9 @@ from peer.home.config import TaskTable
 from peer.learning.encoded_dataset import Rows
 from peer.learning.export.formats import load, serialize_model
 from peer.learning.metrics import Predictions
-from peer.learning.model_selection import ModelVariants
 from peer.learning.threshold_table import tabulate_thresholds
 from peer.learning.trees.extreme_classes import find_extreme_class
+from peer.learning.variants.model_selection import ModelVariants
 from peer.local_api.api_client import ControlError
 from peer.reports.metric_display import list_advice
 from peer.web.requests import ServingChoice

@@ -15,9 +15,10 @@ import pytest
 
 from peer.core import exchange_coordinator, owner_commands
 from peer.core.events import Persist
-from peer.core.gossip_exchanges import GossipExchanges
-from peer.core.model_state import gossip_average
-from peer.core.model_state.statistics import StatisticsPart
+from peer.core.gossip.exchanges import GossipExchanges
+from peer.core.gossip.state import gossip_average
+from peer.core.gossip.state.statistics import StatisticsPart
+from peer.core.gossip.training_run_sync import TrainingRunSync
 from peer.core.overlay.connection_table import Links
 from peer.core.overlay.partial_view import View
 from peer.core.persisted_records import Apply
@@ -25,7 +26,6 @@ from peer.core.secagg.contribution_history import ContributionHistory
 from peer.core.secagg.groups.group_totals import GroupTotals
 from peer.core.secagg.statistics import SecureStatistics
 from peer.core.tasks.epoch_schedule import EpochSchedule
-from peer.core.training_run_sync import TrainingRunSync
 from protocol.exchange import Exchanges
 from protocol.messages import Aborted, Done
 from scenarios.sim.inputs_and_results import World

@@ -9,7 +9,7 @@ from functools import cache
 import numpy as np
 import pytest
 
-from peer.core import allreduce_scheduler
+from peer.core.gossip import allreduce_scheduler
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import fit
 from protocol.cards.tasks import Task

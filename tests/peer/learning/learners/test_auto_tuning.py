@@ -13,12 +13,12 @@ from peer.learning.export.formats import load, serialize_model
 from peer.learning.export.to_sklearn import as_sklearn
 from peer.learning.learners.auto_tuning import compute_penalty
 from peer.learning.local_statistics import compute_statistics
-from peer.learning.model_selection import ModelVariants
 from peer.learning.models import fit
 from peer.learning.models.base import CohortInfo
 from peer.learning.secagg.multi_step_algorithm import run_locally
 from peer.learning.secagg.training import train
 from peer.learning.training import gossip_sgd
+from peer.learning.variants.model_selection import ModelVariants
 from peer.worker.jobs import fit_local_model
 from protocol.cards.task_drafts import draft_task, replace_task
 from protocol.cards.tasks import Column, Settings, Target, Thresholds

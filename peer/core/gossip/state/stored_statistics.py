@@ -1,0 +1,171 @@
+"""The `statistics` part of an open task whose members store each other's signed statistics
+(SPEC 19).
+
+The result is the mean of every device's newest card, so a device that is switched off stays in the
+model. Pairwise averaging runs as in any open task, and supplies the result whenever the cards
+cannot: with one contributor, too many, or one that restricts its recipients.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from hashlib import sha256
+from random import Random
+from typing import Any
+
+import numpy as np
+
+from protocol.cards.tasks import Task
+from protocol.exchange import Epoch
+from protocol.light_dataclasses import dataclass
+from protocol.membership.identity import PeerId
+from protocol.merge_rules import apply_increments
+from protocol.stored_statistics import (
+    MAX_CARDS,
+    MAX_CONTRIBUTORS,
+    MAX_STATISTICS_BYTES,
+    RESTRICTED,
+    WITHDRAWN,
+    DeviceStatistics,
+)
+from protocol.tensors import Array, Arrays, decode
+
+from ....learning.local_statistics import layout
+from ...model_state.base import TaskContext
+from ...persisted_records import KeepResult
+from .statistics import PooledEstimate, StatisticsPart
+
+
+@dataclass(frozen=True, slots=True)
+class StoredCard:
+    """A verified card: its signed bytes and their content."""
+
+    encoded: bytes
+    content: DeviceStatistics
+
+
+def uses_stored_statistics(task: Task) -> bool:
+    """Return True if a task's card allows stored statistics and they are small enough."""
+    return (
+        bool(task.stores_statistics)
+        and layout(task, "statistics").size(StatisticsPart.encoding) <= MAX_STATISTICS_BYTES
+    )
+
+
+class StoredStatistics(StatisticsPart):
+    """Computes a task's pooled statistics from the newest card of each device.
+    `peer.core.gossip.statistics_forwarding` supplies the cards.
+    """
+
+    def __init__(self, context: TaskContext, period_s: float | None, random: Random) -> None:
+        super().__init__(context, period_s, random)
+        self.uses_cards = self.result is not None and "devices" in self.result.facts
+        """True if the result comes from the cards rather than from pairwise averaging."""
+        self.contributions: dict[PeerId, DeviceStatistics] = {}
+        """Each device's statistics in the latest result that came from the cards."""
+
+    @property
+    def number(self) -> int:
+        if self.uses_cards and self.result is not None:
+            return self.result.epoch.number
+        return super().number
+
+    @property
+    def has_contributed(self) -> bool:
+        return self.uses_cards or super().has_contributed
+
+    def combine(self, cards: Mapping[PeerId, StoredCard]) -> KeepResult | None:
+        """Adopt and return the result that `cards` imply. Return None if it is unchanged, or if
+        pairwise averaging must supply it.
+        """
+        shared = {
+            peer: cards[peer].content
+            for peer in sorted(cards)
+            if cards[peer].content.values is not None
+        }
+        self.withdrawals = {
+            peer: card.content.signed
+            for peer, card in cards.items()
+            if card.content.state == WITHDRAWN
+        }
+        is_restricted = any(card.content.state == RESTRICTED for card in cards.values())
+        self.uses_cards = (
+            2 <= len(shared) <= MAX_CONTRIBUTORS and len(cards) < MAX_CARDS and not is_restricted
+        )
+        if not self.uses_cards:
+            self._stop_serving_departed(cards)
+            return None
+        self.contributions = shared
+        # Peers with the same cards derive the same epoch, so they standardize features identically
+        # and can exchange weights.
+        fingerprint = sha256()
+        for peer, content in shared.items():
+            fingerprint.update(
+                peer + content.number.to_bytes(8, "big") + content.signed.to_bytes(8, "big")
+            )
+        epoch = Epoch(
+            max(card.content.number for card in cards.values()), PeerId(fingerprint.digest())
+        )
+        if (
+            self.result is not None
+            and self.result.epoch == epoch
+            and "devices" in self.result.facts
+        ):
+            return None
+        inputs = {
+            peer: decode(self.manifest, content.values or b"", self.encoding)
+            for peer, content in shared.items()
+        }
+        devices = {
+            peer.hex(): [float(inputs[peer]["rows"]), content.signed]
+            for peer, content in shared.items()
+        }
+        facts = {
+            "is_settled": True,
+            "exchanges": 0,
+            "peers": float(len(shared)),
+            "devices": devices,
+            **self.counted.describe_input(inputs.get(self._me)),
+        }
+        result = KeepResult(
+            self._task_id, self.name, epoch, self._compute_mean(list(inputs.values())), facts
+        )
+        self._use(result)
+        return result
+
+    def _stop_serving_departed(self, cards: Mapping[PeerId, StoredCard]) -> None:
+        """Stop serving a merge of cards once one of them has been deleted or withdrawn."""
+        if self._shared is None:
+            return
+        remaining = {peer.hex() for peer in cards if peer not in self.withdrawals}
+        if not remaining.issuperset(self._shared.facts.get("devices", ())):
+            self._shared = None
+
+    def _compute_mean(self, inputs: list[dict[str, Array]]) -> dict[str, Array]:
+        """Return the arrays to which pairwise averaging of `inputs` would converge."""
+        total = inputs[0]
+        for arrays in inputs[1:]:
+            total = apply_increments(self.manifest, total, arrays)
+        total["starter"] = np.array(1.0)
+        for spec in self.manifest.tensors:
+            if spec.rule == "mean":
+                total[spec.name] = np.asarray(total[spec.name] / len(inputs))
+        return total
+
+    def estimate_pooled(self) -> PooledEstimate | None:
+        if self.uses_cards and self.result is not None:
+            return PooledEstimate(self.result.arrays, is_converged=True)
+        return super().estimate_pooled()
+
+    def _publish_rough_average(self) -> list[Any]:
+        return [] if self.uses_cards else super()._publish_rough_average()
+
+    def publish(self, *, is_alone: bool) -> KeepResult | None:
+        return None if self.uses_cards else super().publish(is_alone=is_alone)
+
+    def on_fetched(
+        self, epoch: Epoch, arrays: Arrays, now: float, *, is_listening: bool
+    ) -> list[Any]:
+        if self.uses_cards and not is_listening:
+            return []
+        return super().on_fetched(epoch, arrays, now, is_listening=is_listening)

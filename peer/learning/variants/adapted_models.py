@@ -1,0 +1,178 @@
+"""The models of the variant `auto`: a base model with local trees, which yields to the shared model
+beyond the device's own range of values.
+
+`local_trees.py` fits them. Predictions use only operations that can be exported to ONNX.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ..fitted_models import Classifier, Model
+from ..models.linear import LogLinear
+from ..stats.sufficient_statistics import Floats
+from ..trees.extra_trees import ExtraTrees
+
+FORM: Final = "Adapted"
+"""The form in a model card. Releases that do not know it refuse the file."""
+
+MIN_KEPT_FRACTION: Final = 0.1
+"""Trees leave at least this part of a probability or a count, which keeps the log loss bounded."""
+
+HALF_WEIGHT_DISTANCE: Final = 0.25
+"""Distance from the own range, in widths of that range, at which a classifier's adapted and shared
+probabilities count equally.
+"""
+
+TINY: Final = 1e-12
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class LocalTrees:
+    """Trees whose sum is added to `base_weight` times the base model's prediction.
+
+    For a classifier, they predict the shares of the classes with the indices `outputs`.
+    """
+
+    trees: ExtraTrees
+    base_weight: float
+    outputs: NDArray[np.int64]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Adaptation:
+    """The shared model, the model that `best` has chosen, and the trees on the errors of that one.
+
+    `own_range` (2, d) holds the bounds of each feature beyond which only other devices have rows.
+    """
+
+    shared: Model
+    base: Model
+    own_range: Floats
+    local: LocalTrees | None
+
+    def build_model(self, about: dict[str, Any]) -> Model:
+        base = self.base
+        if isinstance(base, Classifier):
+            return AdaptedClassifier(base.task, base.fill, about, base.is_known, self)
+        return AdaptedRegressor(base.task, base.fill, about, self)
+
+    def clip(self, X: Floats) -> Floats:
+        """Move each value into the own range. Missing values stay missing."""
+        return np.where(np.isnan(X), X, np.clip(X, *self.own_range))
+
+    def arrays(self) -> dict[str, Floats]:
+        arrays = {"fill": self.base.fill, "own_range": self.own_range}
+        for part, model in (("shared", self.shared), ("base", self.base)):
+            arrays |= {f"{part}.{name}": array for name, array in model.arrays().items()}
+        if self.local is not None:
+            arrays |= self.local.trees.arrays()
+            arrays["base_weight"] = np.array(self.local.base_weight)
+            arrays["tree_outputs"] = self.local.outputs.astype(np.float64)
+        return arrays
+
+    def describe(self, model: Model) -> dict[str, Any]:
+        """Return the card of the adapted `model`, whose `parts` describe the two that it holds."""
+        parts = {}
+        for part, each in (("shared", self.shared), ("base", self.base)):
+            card = each.describe()
+            forms = {name: card[name] for name in ("form", "shared_form") if name in card}
+            parts[part] = each.describe_training() | forms
+        formula = "base_weight * base + the leaf values of the trees; shared beyond own_range"
+        return Model.describe(model) | {"form": FORM, "parts": parts, "predicts": formula}
+
+    @classmethod
+    def restore(cls, shared: Model, base: Model, arrays: Mapping[str, Floats]) -> Adaptation:
+        """Rebuild an adaptation. Raises KeyError or ValueError if the arrays are malformed."""
+        arrays = {name: np.asarray_chkfinite(array) for name, array in arrays.items()}
+        local = None
+        if "base_weight" in arrays:
+            trees = ExtraTrees.from_arrays(arrays, 2 * len(base.fill))
+            outputs = arrays["tree_outputs"].astype(np.int64)
+            local = LocalTrees(trees, float(arrays["base_weight"]), outputs)
+        return cls(shared, base, arrays["own_range"], local)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class AdaptedRegressor(Model):
+    """A regressor that follows the shared model's slope from the edge of the device's own range."""
+
+    adaptation: Adaptation
+
+    def predict(self, X: Floats) -> NDArray[Any]:
+        parts = self.adaptation
+        inside = parts.clip(X)
+        predicted: Floats = parts.base.predict(inside)
+        floor = MIN_KEPT_FRACTION * predicted
+        if parts.local is not None:
+            change = parts.local.trees.predict(build_tree_inputs(parts.base, X))
+            predicted = parts.local.base_weight * predicted + change[:, 0]
+        if isinstance(parts.shared, LogLinear):  # Its predictions are positive, and multiply.
+            factor: Floats = (parts.shared.predict(X) + TINY) / (
+                parts.shared.predict(inside) + TINY
+            )
+            return factor * np.maximum(predicted, floor)
+        slope: Floats = parts.shared.predict(X) - parts.shared.predict(inside)
+        return predicted + slope
+
+    def arrays(self) -> dict[str, Floats]:
+        return self.adaptation.arrays()
+
+    def describe(self) -> dict[str, Any]:
+        return self.adaptation.describe(self)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class AdaptedClassifier(Classifier):
+    """A classifier that fades into the shared model with the distance from the own range."""
+
+    adaptation: Adaptation
+
+    def decision(self, X: Floats) -> Floats:
+        parts = self.adaptation
+        assert isinstance(parts.shared, Classifier)
+        assert isinstance(parts.base, Classifier)
+        inside = parts.clip(X)
+        adapted = parts.base.predict_proba(inside) + TINY
+        if parts.local is not None:
+            change = parts.local.trees.predict(build_tree_inputs(parts.base, X))
+            adapted = _move_probability(adapted, change, parts.local)
+        excess = np.where(np.isnan(X), 0.0, np.abs(X - inside))
+        distance = (excess / (np.ptp(parts.own_range, axis=0) + TINY)).max(axis=1, keepdims=True)
+        weight = 1.0 / (1.0 + np.square(distance / HALF_WEIGHT_DISTANCE))
+        mixed = weight * adapted + (1.0 - weight) * parts.shared.predict_proba(X)
+        return np.where(self.is_known, np.log(mixed), -np.inf)
+
+    def arrays(self) -> dict[str, Floats]:
+        return self.adaptation.arrays()
+
+    def describe(self) -> dict[str, Any]:
+        return self.adaptation.describe(self)
+
+
+AdaptedModel = AdaptedClassifier | AdaptedRegressor
+
+
+def build_tree_inputs(base: Model, X: Floats) -> Floats:
+    """Return the imputed features, followed by an indicator of each one's missing values."""
+    return np.concatenate([base.filled(X), np.isnan(X).astype(np.float64)], axis=1)
+
+
+def _move_probability(probabilities: Floats, change: Floats, local: LocalTrees) -> Floats:
+    """Apply the trees' `change` to the shares of the device's own classes.
+
+    The best of them keeps its rank against the classes that were learned from others.
+    """
+    before = probabilities[:, local.outputs]
+    shares = before / before.sum(axis=1, keepdims=True)
+    shares = np.maximum(local.base_weight * shares + change, MIN_KEPT_FRACTION * shares)
+    after = shares * before.max(axis=1, keepdims=True) / shares.max(axis=1, keepdims=True)
+    placement = np.eye(probabilities.shape[1])[local.outputs]
+    moved = np.where(placement.any(axis=0), after @ placement, probabilities)
+    normalized: Floats = moved / moved.sum(axis=1, keepdims=True)
+    return normalized

@@ -1,0 +1,179 @@
+"""The fit of the variant `auto`: local trees on what a base model gets wrong. Nothing is sent.
+
+Half of the trees learn the base model's errors, and half learn the target itself, which helps where
+the base model's form is wrong. Each tree leaves out one fold. Their out-of-fold predictions give
+the weights of both halves, and show whether the gain is clear, so nothing is fitted twice.
+
+Related rows would vouch for each other, so a fold consists of whole stretches of the table, and
+holds all copies of a row and all rows of a subject.
+"""
+
+from __future__ import annotations
+
+from itertools import product
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from protocol.cards.tasks import Task
+
+from ..embeddings import find_embedding
+from ..encoded_dataset import Rows
+from ..fitted_models import Classifier, Model
+from ..holdout import N_FOLDS, hash_columns, mark_common_rows, tie_groups
+from ..learned_ranges import estimate_deviations
+from ..stats.sufficient_statistics import Floats
+from ..trees.extra_trees import combine_trees, grow_trees
+from ..trees.forest import NO_THRESHOLD
+from .adapted_models import TINY, Adaptation, LocalTrees, build_tree_inputs
+from .personalization import find_seen_classes
+
+MIN_ROWS: Final = 20
+MAX_ROWS: Final = 5000
+"""Bounds on the rows from which trees learn. A larger table is sampled."""
+
+N_BLOCKS: Final = 2 * N_FOLDS
+"""Number of stretches, whose gains count as independent observations."""
+
+MIN_TREES: Final = 4
+MAX_TREES: Final = 8
+ROWS_TIMES_TREES: Final = 7000
+"""Limits on the trees of one kind in one fold. Trees of few rows vary more, and cost less."""
+
+MIN_SPLIT_ROWS: Final = 4
+CELLS_PER_SPLIT_ROW: Final = 6000
+"""A node needs this many rows for a split, or more if the rows times the outputs would otherwise
+make the model larger than a few megabytes.
+"""
+
+MAX_TOTAL_WEIGHT: Final = 1.25
+"""Limit on the sum of both weights. Averaging shrinks the trees' predictions, so it exceeds 1."""
+
+STANDARD_ERRORS: Final = 1.0
+"""Margin by which trees must lower the squared error, in standard errors over the stretches."""
+
+LOG_CORRELATION: Final = 0.3
+"""Correlation of consecutive errors from which that margin is halved. The base model has seen the
+validation rows, which flatters it most in a log, whose rows are few independent observations.
+"""
+
+MIN_SHIFT: Final = 0.2
+"""Difference between the pooled and the own mean and deviation of a feature, in deviations, from
+which other devices are taken to know more of its range.
+"""
+
+RANGE_MARGIN: Final = 0.1
+"""Widening of the own range on each side, because a sample rarely has the most extreme values."""
+
+
+def can_have_trees(task: Task) -> bool:
+    """Return True if a task predicts a target from the columns of a table."""
+    return task.has_target and task.forecast is None and find_embedding(task) is None
+
+
+def sample_rows(rows: Rows, limit: int = MAX_ROWS) -> Rows:
+    """Return at most `limit` random rows in their original order, without those of weight 0."""
+    indices = np.flatnonzero(rows.weights)
+    if len(indices) > limit:
+        indices = np.sort(np.random.default_rng(0).choice(indices, limit, replace=False))
+    return rows.take(indices)
+
+
+def adapt_model(shared: Model, base: Model, train: Rows) -> Model | None:
+    """Return `base` with local trees and limited to the own range, or None if it needs neither."""
+    if not can_have_trees(base.task):
+        return None
+    rows = sample_rows(train)
+    local = _fit_trees(base, rows)
+    own_range = _find_own_range(shared, rows)
+    if local is None and (base is shared or (own_range[1] == NO_THRESHOLD).all()):
+        return None
+    return Adaptation(shared, base, own_range, local).build_model(
+        shared.about | {"variant": "auto"}
+    )
+
+
+def assign_blocks(rows: Rows) -> NDArray[np.intp]:
+    """Cut the rows into at most N_BLOCKS consecutive stretches that keep related rows together."""
+    subjects = np.arange(len(rows)) if rows.sequence is None else rows.sequence
+    hashes = hash_columns([*rows.X.T, rows.y], len(rows))
+    copies = np.where(mark_common_rows(rows), np.arange(len(rows), dtype=np.uint64), hashes)
+    if np.ptp(rows.weights) and len(np.unique(hashes)) == len(rows):
+        # In a table of counts, a row with the same inputs always has another target, and misleads.
+        copies = hash_columns(list(rows.X.T), len(rows))
+    keys = tie_groups(tie_groups(subjects, copies), subjects)
+    return np.sort(keys).searchsorted(keys) * N_BLOCKS // len(rows)
+
+
+def _find_own_range(shared: Model, rows: Rows) -> Floats:
+    """Return the bounds (2, d) of the features of which other devices have other values.
+
+    Any other feature, such as the date in logs of the same months, is not limited: beyond its range
+    the shared model knows no more than this device.
+    """
+    X = np.where(np.isnan(rows.X), shared.fill, rows.X)
+    mean = np.average(X, axis=0, weights=rows.weights)
+    own = np.sqrt(np.average(np.square(X - mean), axis=0, weights=rows.weights))
+    pooled = np.maximum(estimate_deviations(shared), own)
+    shift = np.abs(shared.compute_column_means() - mean) + pooled - own
+    margin = RANGE_MARGIN * np.ptp(X, axis=0)
+    bounds = np.stack([X.min(axis=0) - margin, X.max(axis=0) + margin])
+    return np.where(shift > MIN_SHIFT * pooled + TINY, bounds, [[-NO_THRESHOLD], [NO_THRESHOLD]])
+
+
+def _fit_trees(base: Model, rows: Rows) -> LocalTrees | None:
+    """Fit trees that improve `base`, or return None if validation shows no clear gain."""
+    outputs: NDArray[np.int64] = np.arange(1)
+    if isinstance(base, Classifier):
+        outputs = np.flatnonzero(find_seen_classes(base, rows))
+        rows = rows.take(np.flatnonzero(np.isin(rows.y, outputs)))
+    if len(rows) < MIN_ROWS or not np.ptp(rows.y):
+        return None
+    blocks = np.unique(assign_blocks(rows), return_inverse=True)[1]
+    if blocks.max() + 1 < N_FOLDS:
+        return None
+    if isinstance(base, Classifier):
+        truth = (rows.y[:, None] == outputs).astype(np.float64)
+        predicted = base.predict_proba(rows.X)[:, outputs] + TINY
+        predicted /= predicted.sum(axis=1, keepdims=True)
+    else:
+        truth = rows.y[:, None]
+        predicted = base.predict(rows.X)[:, None]
+    errors = truth - predicted
+
+    inputs = build_tree_inputs(base, rows.X)
+    random = np.random.default_rng(0)
+    n_trees = min(max(ROWS_TIMES_TREES // len(rows), MIN_TREES), MAX_TREES)
+    min_split_rows = max(MIN_SPLIT_ROWS, truth.size // CELLS_PER_SPLIT_ROW)
+    changes = np.empty((2, *truth.shape))
+    parts = []
+    for (kind, target), fold in product(enumerate((errors, truth)), range(N_FOLDS)):
+        is_out = blocks % N_FOLDS == fold
+        X, Y = inputs[~is_out], target[~is_out]
+        parts.append(grow_trees(X, Y, n_trees, min_split_rows, random, rows.weights[~is_out]))
+        changes[kind, is_out] = parts[-1].predict(inputs[is_out])
+    changes[1] -= predicted
+
+    scale = np.sqrt(rows.weights)[:, None]
+    weights = _choose_weights(scale * errors, scale * changes, blocks)
+    if weights is None:
+        return None
+    trees = combine_trees(parts, weights.repeat(N_FOLDS) / N_FOLDS)
+    return LocalTrees(trees, 1.0 - float(weights[1]), outputs)
+
+
+def _choose_weights(errors: Floats, changes: Floats, blocks: NDArray[np.intp]) -> Floats | None:
+    """Return the weights of two `changes` (2, n, outputs) that best explain `errors` (n, outputs),
+    or None if the gain is not clear.
+    """
+    grid = np.array(list(product(np.linspace(0.0, 1.0, 21), repeat=2)))
+    grid = grid[grid.sum(axis=1) <= MAX_TOTAL_WEIGHT]
+    flat = changes.reshape(2, -1)
+    losses = (grid @ (flat @ flat.T) * grid).sum(axis=1) - 2.0 * grid @ (flat @ errors.ravel())
+    weights: Floats = grid[losses.argmin()]
+    remaining = errors - np.tensordot(weights, changes, axes=1)
+    gains = np.bincount(blocks, (errors**2 - remaining**2).sum(axis=1))
+    is_log = (errors[1:] * errors[:-1]).sum() > LOG_CORRELATION * (errors**2).sum()
+    margin = STANDARD_ERRORS / 2.0 if is_log else STANDARD_ERRORS
+    return weights if gains.mean() > margin * gains.std() / len(gains) ** 0.5 else None
