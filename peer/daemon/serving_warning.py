@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from ..core.events import TaskId
 from ..learning.score_fields import MIN_SCORE_GAP, compare_scores
-from ..status.task_messages import add_messages, make_message
+from ..status.task_messages import MessageField, add_messages, make_message
 from ..text.user_messages import add_hint
 from .served_models import ServedModels
 
@@ -25,7 +25,7 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
     """
     assessment = status.get("assessment")
     if assessment and assessment["default"] != "shared" and status["serving"]["use"] == "shared":
-        status = status | add_messages(status, [make_message("notice", REPLACED_NOTICE)])
+        status = _add_message(status, "notice", REPLACED_NOTICE)
         return status | {"serving": status["serving"] | {"use": assessment["default"]}}
     if not assessment or assessment["versus_local"] != "worse":
         return status
@@ -44,7 +44,7 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
         f"This device serves the shared model, which is clearly worse on its test rows than its own: {scores}.",
         f"To serve the best one: {command}",
     )
-    status = status | add_messages(status, [make_message("warning", warning)])
+    status = _add_message(status, "warning", warning)
     return status | {"is_worse_than_local": True}
 
 
@@ -82,4 +82,8 @@ def add_stored_model_notices(
     if index.problem is None or index.basis.serving.use == "shared":
         return status
     notice = f"the stored {index.variant} model predicts while the file cannot be used"
-    return status | add_messages(status, [make_message("notice", notice)])
+    return _add_message(status, "notice", notice)
+
+
+def _add_message(status: dict[str, Any], field: MessageField, text: str) -> dict[str, Any]:
+    return {**status, **add_messages(status, [make_message(field, text)])}

@@ -53,7 +53,9 @@ def add_messages(status: Mapping[str, Any], messages: Sequence[MessageFields]) -
     return _join_fields(joined) if joined else {}
 
 
-def hide_doubts(status: Mapping[str, Any], is_dismissed: Callable[[DoubtFields], bool]) -> Any:
+def hide_doubts(
+    status: Mapping[str, Any], is_dismissed: Callable[[DoubtFields], bool]
+) -> dict[str, Any]:
     """Return the fields of a task's status that change without its dismissed doubts."""
     messages = _list_messages(status)
     hidden = [each for each in messages if each["doubt"] and is_dismissed(each["doubt"])]

@@ -8,6 +8,7 @@ statistics can name any of them.
 from __future__ import annotations
 
 import math
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -44,6 +45,9 @@ MIN_OTHER_ROWS: Final = 2
 MIN_SPREAD_RATIO: Final = 3.0
 """Ratio of a deviation to a difference of means that points to under a tenth of the rows."""
 
+CALENDAR_NAME: Final = re.compile(r"year|quarter|month|week|day|weekday|hour", re.IGNORECASE)
+"""The names of columns that have no unit, and differ between logs of different periods."""
+
 MIN_SHIFT: Final = 0.5
 """Distance between two means, in sums of their deviations, that shows different ranges."""
 
@@ -68,7 +72,7 @@ def describe_unit_mismatch(
     if own_moments is None or pooled_moments is None:
         return None
     columns = {}
-    for index, name in list_measurements(task).items():
+    for index, name in _list_columns_with_units(task).items():
         others = _subtract_moments(pooled_moments[:, index], own_moments[:, index])
         if others is not None:
             columns[name] = [Scale(*own_moments[1:, index].tolist()), others]
@@ -94,7 +98,7 @@ def describe_distant_devices(
         all_moments.append(moments)
     device_names = [name for name, _ in devices]
     columns = {}
-    for index, name in list_measurements(task).items():
+    for index, name in _list_columns_with_units(task).items():
         columns[name] = [Scale(*moments[1:, index].tolist()) for moments in all_moments]
     rule = _choose_rule(columns)
     clauses = {}
@@ -141,6 +145,11 @@ def list_measurements(task: Task) -> dict[int, str]:
         names = {}  # Vectors have no unit, and differ between devices with their classes.
     names[len(task.columns)] = task.target.name
     return names
+
+
+def _list_columns_with_units(task: Task) -> dict[int, str]:
+    names = list_measurements(task)
+    return {index: name for index, name in names.items() if not CALENDAR_NAME.fullmatch(name)}
 
 
 def _word_warning(
