@@ -184,7 +184,7 @@ MINUTES ?= 10
 
 # The gate tries every 20th mutant.
 mutants: .venv/tools
-	@MUTANT_STEP=$(if $(GATE),20,1) $(PYTEST) tests/conformance/mutants
+	@MUTANT_STEP=$(if $(GATE),20,1) $(PYTEST) $(SELECT) tests/conformance/mutants
 
 fuzz: .venv/fuzz
 	@.venv/bin/python -m tests.fuzz $(MINUTES)

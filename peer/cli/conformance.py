@@ -24,6 +24,7 @@ from ..text.formatting import plural
 from .conformance_check import check
 from .conformance_options import (
     SharedOptions,
+    add_repeat_command,
     add_shared_options,
     check_report_paths,
     find_exit_code,
@@ -152,7 +153,9 @@ def prepare(folder: Path) -> None:
 @click.option(
     "--profile",
     "profiles",
-    type=click.Choice(["core", "exchange", "join", "records", "owner", "restart", "relay"]),
+    type=click.Choice(
+        ["core", "exchange", "join", "records", "owner", "restart", "history", "relay"]
+    ),
     multiple=True,
     help="Profile to run (default: all).",
 )
@@ -171,7 +174,7 @@ def prepare(folder: Path) -> None:
 @click.option(
     "--owner",
     metavar="COMMAND",
-    help="Command that acts as the target's owner in the profiles owner and restart. See docs/development/conformance.md.",
+    help="Command that acts as the target's owner in the profiles owner, restart and history. See docs/development/conformance.md.",
 )
 @click.option(
     "--timeout",
@@ -187,7 +190,7 @@ def run(folder: Path | None, **values: Any) -> int:
 
     The exit code is 0 if no case failed, 1 if any failed, and 2 if the cases could not be run.
     """
-    from protocol.conformance.case import PROFILES
+    from protocol.conformance.case import PROFILES, repeat_histories
     from protocol.conformance.cases import cases
     from protocol.conformance.report import case_to_dict
     from protocol.conformance.runner import check_network, select_cases
@@ -202,6 +205,7 @@ def run(folder: Path | None, **values: Any) -> int:
     picked = [
         case for role in roles for case in select_cases(cases(), profiles, role, options.only)
     ]
+    picked = repeat_histories(picked, options.seed, options.n_histories)
     if not picked:
         raise ControlError(
             "No test case matches this target and selection.",
@@ -246,14 +250,18 @@ def run(folder: Path | None, **values: Any) -> int:
         is_strict=options.is_strict,
         is_traced=options.is_traced,
     )
+    given = [name for name in (*ROLE_BY_OPTION, "owner") if getattr(options, name)]
+    words = ["run", str(folder), *(f"--{name}={getattr(options, name)}" for name in given)]
     for outcome in results:
-        outcomes.append(outcome)
-        print_outcome(out, outcome)
+        outcomes.append(add_repeat_command(outcome, words, options))
+        print_outcome(out, outcomes[-1])
     write_reports(outcomes, name, options)
     counts = Counter(outcome.behaviour for outcome in outcomes)
     summary = [plural(len(outcomes), "case"), f"{counts[Behaviour.FAILED] or 'none'} failed"]
     if counts[Behaviour.ERROR]:
         summary.append(plural(counts[Behaviour.ERROR], "error"))
+    if counts[Behaviour.INCONCLUSIVE]:
+        summary.append(f"{counts[Behaviour.INCONCLUSIVE]} inconclusive")
     if counts[Behaviour.UNIMPLEMENTED]:
         summary.append(f"{counts[Behaviour.UNIMPLEMENTED]} not implemented")
     out.print_info(", ".join(summary))

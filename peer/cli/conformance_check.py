@@ -19,6 +19,7 @@ from ..terminal.output import CommandOutput, get_output
 from ..text.formatting import plural
 from .conformance_options import (
     SharedOptions,
+    add_repeat_command,
     add_shared_options,
     check_report_paths,
     find_exit_code,
@@ -100,7 +101,7 @@ def check(**values: Any) -> int:
     docs/development/conformance.md for what --peer must do.
 
     The exit code is 0 if every selected case of the level passed, 1 if not, and 2 if a program
-    crashed or could not be started.
+    crashed or could not be started, or if a case timed out on an overloaded computer.
     """
     from protocol.conformance.report import case_to_dict
 
@@ -145,7 +146,7 @@ def _list_claimed_levels(options: CheckOptions) -> list[str]:
 
 def _select_stages(options: CheckOptions) -> dict[str, list[Case]]:
     """Return the cases to run, under the name of their level or under EXTENSIONS."""
-    from protocol.conformance.case import Role
+    from protocol.conformance.case import Role, repeat_histories
     from protocol.conformance.cases import cases
     from protocol.conformance.levels import find_level
     from protocol.conformance.runner import matches_filter
@@ -156,7 +157,7 @@ def _select_stages(options: CheckOptions) -> dict[str, list[Case]]:
         names += ["training", EXTENSIONS]
     stages: dict[str, list[Case]] = {name: [] for name in names}
     unused = set(options.only)
-    for case in cases():
+    for case in repeat_histories(cases(), options.seed, options.n_histories):
         level = find_level(case)
         stage = EXTENSIONS if level is None else level.name
         matching = {wanted for wanted in options.only if matches_filter(case, wanted)}
@@ -199,8 +200,10 @@ def _run_stage(
     from .conformance_daemon import OwnDaemon, create_daemon
 
     implementation: Implementation = OwnDaemon()
+    words = ["check", "--level", "all"]
     if options.peer is not None:
         implementation = Program(parse_command(options.peer))
+        words += ["--peer", options.peer]
 
     run = ManagedRun(
         implementation,
@@ -218,13 +221,14 @@ def _run_stage(
     reported_at = began
     outcomes = []
     with closing(run.run(cases)) as results:
-        for outcome in results:
+        for result in results:
+            outcome = add_repeat_command(result, words, options)
             outcomes.append(outcome)
             is_failure = _counts_against(stage, outcome, options)
             if (
                 prints_all
                 or is_failure
-                or outcome.behaviour is Behaviour.NON_STRICT
+                or outcome.behaviour in (Behaviour.NON_STRICT, Behaviour.INCONCLUSIVE)
                 or outcome.case.role is Role.PARTICIPANT
             ):
                 print_outcome(out, outcome)

@@ -7,7 +7,7 @@ from __future__ import annotations
 import shlex
 import shutil
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -33,6 +33,23 @@ add_shared_options: Final = combine_options(
         "is_strict",
         is_flag=True,
         help="Treat a violated SHOULD requirement as a failure.",
+    ),
+    click.option(
+        "--seed",
+        type=click.IntRange(0),
+        metavar="N",
+        default=1,
+        show_default=True,
+        help="Seed of the first generated history of each level.",
+    ),
+    click.option(
+        "--histories",
+        "n_histories",
+        type=click.IntRange(1),
+        metavar="N",
+        default=1,
+        show_default=True,
+        help="Number of histories to generate for each level, from consecutive seeds.",
     ),
     click.option("--dry-run", "is_dry", is_flag=True, help="List the cases; no target is needed."),
     click.option(
@@ -63,6 +80,8 @@ class SharedOptions:
     junit: Path | None
     page: Path | None
     timeout_s: float
+    seed: int
+    n_histories: int
 
 
 def parse_command(command: str) -> list[str]:
@@ -78,6 +97,22 @@ def parse_command(command: str) -> list[str]:
     if not argv or shutil.which(argv[0]) is None:
         raise ControlError(f"There is no program {command!r}.", None, Exit.USAGE)
     return argv
+
+
+def add_repeat_command(
+    outcome: CaseOutcome, words: Sequence[str], options: SharedOptions
+) -> CaseOutcome:
+    """Add the command that repeats a generated history to its complaint, if it has one.
+
+    `words` follow `chinwag conformance` and name the target.
+    """
+    case = outcome.case
+    if case.profile != "history" or not outcome.says:
+        return outcome
+    selection = ["--only", case.id, "--seed", str(case.seed), "--timeout", f"{options.timeout_s:g}"]
+    strictness = ["--strict"] if options.is_strict else []
+    command = shlex.join(["chinwag", "conformance", *words, *selection, *strictness])
+    return replace(outcome, says=f"{outcome.says}\nRepeat it with: {command}")
 
 
 def print_outcome(out: CommandOutput, outcome: CaseOutcome) -> None:
@@ -121,11 +156,11 @@ def write_reports(outcomes: Sequence[CaseOutcome], name: str, options: SharedOpt
 
 
 def find_exit_code(outcomes: Sequence[CaseOutcome]) -> int:
-    """Return 2 if a program crashed, 1 if a case failed, and otherwise 0."""
+    """Return 2 after a crash or an inconclusive case, 1 after a failure, and otherwise 0."""
     from protocol.conformance.case import NotRun
     from protocol.conformance.verdicts import Behaviour
 
     behaviours = {outcome.behaviour for outcome in outcomes}
-    if Behaviour.ERROR in behaviours:
+    if behaviours & {Behaviour.ERROR, Behaviour.INCONCLUSIVE}:
         return NotRun.exit
     return int(Behaviour.FAILED in behaviours)

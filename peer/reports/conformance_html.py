@@ -9,7 +9,7 @@ from typing import Final
 
 from protocol.conformance.case import PROFILES, Case, Role, id_sort_key, load_clauses
 from protocol.conformance.cases import cases
-from protocol.conformance.levels import judge_levels
+from protocol.conformance.levels import index_outcomes, judge_levels
 from protocol.conformance.runner import CaseOutcome
 from protocol.conformance.verdicts import Behaviour, Ending
 
@@ -20,6 +20,7 @@ CSS_CLASSES: Final[Mapping[Behaviour | Ending, str]] = {
     Behaviour.OK: "soft",
     Behaviour.FAILED: "failed",
     Behaviour.ERROR: "failed",
+    Behaviour.INCONCLUSIVE: "attention",
     Ending.CLEAN: "soft",
     Ending.NONE: "soft",
     Ending.WRONG_CODE: "attention",
@@ -43,7 +44,7 @@ def render_conformance_page(runs: Mapping[str, Sequence[CaseOutcome]]) -> str:
     column per implementation.
     """
     targets = list(runs)
-    by_id = {name: {o.case.id: o for o in outcomes} for name, outcomes in runs.items()}
+    by_id = {name: index_outcomes(outcomes) for name, outcomes in runs.items()}
     cases_by_id = {o.case.id: o.case for outcomes in runs.values() for o in outcomes}
     blocks = [_render_levels(runs), _render_summary(runs)]
     for clause in sorted({case.clause for case in cases_by_id.values()}, key=id_sort_key):

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cache
@@ -20,7 +20,17 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from .peer_test_harness import Trial
 
-PROFILES: Final = ("core", "exchange", "join", "records", "owner", "restart", "relay", "network")
+PROFILES: Final = (
+    "core",
+    "exchange",
+    "join",
+    "records",
+    "owner",
+    "restart",
+    "history",
+    "relay",
+    "network",
+)
 
 CLAUSE: Final = re.compile(r"^\*\*(\d+\.\d+\.\d+)\*\* (.*?)(?=\n\n|\Z)", re.M | re.S)
 
@@ -96,6 +106,8 @@ class Case:
     """True if no conformance level requires the case, although one requires its clause."""
     needs_training: bool = False
     """True if the case applies a rule of an earlier level to the parts of a trained model."""
+    seed: int = 1
+    """The seed from which a case of the profile `history` generates its steps."""
 
     @property
     def key(self) -> Key:
@@ -186,6 +198,15 @@ def assign_ids(cases: Sequence[Case], known: Mapping[Key, int]) -> tuple[Case, .
             number = highest[entry.clause]
         result.append(replace(entry, id=f"{entry.clause}/{number}"))
     return tuple(sorted(result, key=lambda c: id_sort_key(c.id)))
+
+
+def repeat_histories(cases: Iterable[Case], first_seed: int, count: int) -> list[Case]:
+    """Return the cases, with `count` copies of each generated history for consecutive seeds."""
+    return [
+        replace(entry, seed=first_seed + offset)
+        for entry in cases
+        for offset in range(count if entry.profile == "history" else 1)
+    ]
 
 
 def id_sort_key(number: str) -> list[int]:

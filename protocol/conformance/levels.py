@@ -166,12 +166,18 @@ class LevelResult:
         }
 
 
+def index_outcomes(outcomes: Iterable[CaseOutcome]) -> dict[str, CaseOutcome]:
+    """Return the worst outcome of each case by its id. A history has one outcome per seed."""
+    ordered = sorted(outcomes, key=lambda each: (each.is_failed, not each.is_passed, each.says))
+    return {outcome.case.id: outcome for outcome in ordered}
+
+
 def judge_levels(cases: Iterable[Case], outcomes: Iterable[CaseOutcome]) -> list[LevelResult]:
     """Return the result of each level. A case that was skipped or not selected counts against its
     level.
     """
     levels = {case.id: find_level(case) for case in cases}
-    by_id = {outcome.case.id: outcome for outcome in outcomes}
+    by_id = index_outcomes(outcomes)
     results = []
     complete = set()
     for level in LEVELS:

@@ -62,11 +62,11 @@ DaemonFactory = Callable[[Path, Identity, Sequence[str]], ReferenceDaemon]
 """A function of a home folder, an identity and the addresses to dial."""
 
 
-def wait_until(check: Callable[[], object], what: str) -> None:
+def wait_until(check: Callable[[], object], what: str, patience_s: float = PATIENCE_S) -> None:
     """Repeat `check` until it raises no verdict. Raises Hung, with the last complaint, if that
     takes too long.
     """
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + patience_s
     while True:
         try:
             check()

@@ -47,6 +47,8 @@ def split_into_batches(cases: Iterable[Case]) -> list[list[Case]]:
 def _name_batch(case: Case) -> str:
     if case.role is Role.JOINER:
         return case.id  # A program joins only once.
+    if case.profile == "history":
+        return f"{case.id} seed {case.seed}"  # Only a new target makes a history repeatable.
     if case.role is not Role.LISTENER:
         return ""
     if case.needs_training:
@@ -174,7 +176,8 @@ class ManagedRun:
             supervisor.launch(target)
 
         role = batch[0].role
-        folder = self.folder / batch[0].id.replace("/", "-")
+        suffix = f"-seed-{batch[0].seed}" if batch[0].profile == "history" else ""
+        folder = self.folder / (batch[0].id.replace("/", "-") + suffix)
         folder.mkdir()
         if role is Role.PARTICIPANT:
             return LiveNetwork(kit, folder, self.implementation, self.create_daemon, launch)

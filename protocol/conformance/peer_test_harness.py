@@ -141,6 +141,10 @@ class Trial:
     wires: list[Wire] = field(default_factory=list)
     borrowed: list[Identity] = field(default_factory=list)
     trace: FrameTrace | None = None
+    seed: int = 1
+    """The seed of a generated history."""
+    is_strict: bool = False
+    """True if a violated SHOULD is a failure."""
 
     def dial(self, identity: Identity | None) -> Wire:
         """Open a connection without exchanging any messages."""
@@ -193,10 +197,11 @@ class Trial:
         return any(wire.is_closed for wire in self.wires)
 
     def end(self) -> None:
-        for wire in self.wires:
-            wire.link.close()
-        for member in self.borrowed:
-            self.kit.release_member(member)
+        """Close all connections and return the borrowed members. The trial remains usable."""
+        while self.wires:
+            self.wires.pop().link.close()
+        while self.borrowed:
+            self.kit.release_member(self.borrowed.pop(0))
 
 
 @dataclass(slots=True)
@@ -359,6 +364,11 @@ class Wire:
             raise Failed(f"the target sent {type(after).__name__} after CLOSE")
         self.is_closed = True
 
+    def expect_rejection(self, message: Message, code: CloseCode) -> None:
+        """Send a message, and check that the tested peer ends the connection with `code`."""
+        self.send_messages(message)
+        self.expect_close(code)
+
     def expect_disconnect(self, timeout_s: float | None = None) -> None:
         """Check that the tested peer disconnects without sending anything."""
         message = self.next(timeout_s, "the end of the connection")
@@ -369,6 +379,11 @@ class Wire:
         """Check that the connection is alive by sending PING and expecting PONG."""
         self.send_messages(Ping())
         self.expect(Pong)
+
+    def deliver(self, *messages: Message) -> None:
+        """Send messages, and check that the tested peer has read them and stays connected."""
+        self.send_messages(*messages)
+        self.expect_alive()
 
     def check_malformed_are_skipped(self, *kinds: type[Message]) -> None:
         """Send malformed messages of each optional type, and check that the connection survives."""

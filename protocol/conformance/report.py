@@ -95,7 +95,7 @@ def format_junit(outcomes: Sequence[CaseOutcome], target: str) -> str:
         failed = sum(outcome.behaviour is Behaviour.FAILED for outcome in of_profile)
         skipped = sum(outcome.behaviour is Behaviour.UNIMPLEMENTED for outcome in of_profile)
         lines = [_testcase(o, target) for o in of_profile]
-        errors = sum(o.behaviour is Behaviour.ERROR for o in of_profile)
+        errors = sum(o.behaviour in (Behaviour.ERROR, Behaviour.INCONCLUSIVE) for o in of_profile)
         head = f'<testsuite name="{profile}" tests="{len(of_profile)}" failures="{failed}" skipped="{skipped}" errors="{errors}">'
         suites.append("\n".join([head, *lines, "</testsuite>"]))
     return (
@@ -112,7 +112,7 @@ def _testcase(outcome: CaseOutcome, target: str) -> str:
     match outcome.behaviour:
         case Behaviour.FAILED:
             return f"{head}><failure message={message}>{html.escape(outcome.case.requirement)}</failure></testcase>"
-        case Behaviour.ERROR:
+        case Behaviour.ERROR | Behaviour.INCONCLUSIVE:
             return f"{head}><error message={message}/></testcase>"
         case Behaviour.UNIMPLEMENTED:
             return f"{head}><skipped message={message}/></testcase>"

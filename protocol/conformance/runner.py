@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
@@ -20,7 +21,7 @@ from .frame_trace import FrameTrace
 from .peer_test_harness import Connector, Trial
 from .supervision import Supervisor
 from .transports import TcpConnector, get_peer_certificate, make_tls_context
-from .verdicts import Behaviour, Ending, Verdict
+from .verdicts import Behaviour, Ending, Hung, NotRecommended, Verdict
 
 TIMEOUT_S: Final = 2.0
 """Time allowed for one response, about 100 times the latency on a LAN."""
@@ -28,6 +29,11 @@ TIMEOUT_S: Final = 2.0
 MAX_UNCHECKED_CASES: Final = 20
 """Runs up to this size skip the handshake check, so that implementers can see individual handshake
 cases fail.
+"""
+
+MAX_LOAD_PER_CORE: Final = 4.0
+"""Runnable processes per core above which a timeout says nothing about the target. At ten per core,
+a correct peer has missed the five seconds of a TLS handshake.
 """
 
 
@@ -114,7 +120,7 @@ def run(
 
     invite_lock = RLock()
 
-    def trial() -> Trial:
+    def trial(seed: int = 1) -> Trial:
         return Trial(
             kit,
             connector,
@@ -123,10 +129,12 @@ def run(
             wall,
             invite_lock,
             trace=FrameTrace(clock) if is_traced else None,
+            seed=seed,
+            is_strict=is_strict,
         )
 
     def run_one(case: Case) -> CaseOutcome:
-        return _run_supervised_case(case, trial(), is_strict, supervisor)
+        return _run_supervised_case(case, trial(case.seed), supervisor)
 
     if sum(case.role is Role.LISTENER for case in cases) > MAX_UNCHECKED_CASES:
         _expect_greeting(trial(), supervisor)
@@ -199,16 +207,14 @@ def _expect_greeting(trial: Trial, supervisor: Supervisor) -> None:
         trial.end()
 
 
-def _run_supervised_case(
-    case: Case, trial: Trial, is_strict: bool, supervisor: Supervisor
-) -> CaseOutcome:
+def _run_supervised_case(case: Case, trial: Trial, supervisor: Supervisor) -> CaseOutcome:
     """Run a case, and grade it as an error if a peer has crashed meanwhile."""
     if supervisor.is_broken:
         reason = "not run, because a peer that has crashed cannot be restarted"
         return CaseOutcome(case, Behaviour.ERROR, Ending.NONE, reason, 0.0)
     n_earlier_crashes = supervisor.n_crashes
-    outcome = _run_case(case, trial, is_strict)
-    has_failed = outcome.is_failed or outcome.behaviour is Behaviour.NON_STRICT
+    outcome = _run_case(case, trial)
+    has_failed = outcome.behaviour not in (Behaviour.OK, Behaviour.UNIMPLEMENTED)
     crash = supervisor.restart_crashed_peers(has_failed=has_failed)
     if crash is None and has_failed and supervisor.n_crashes > n_earlier_crashes:
         crash = "a peer crashed while this case was running; another case reports its output"
@@ -217,7 +223,21 @@ def _run_supervised_case(
     return replace(outcome, behaviour=Behaviour.ERROR, ending=Ending.NONE, says=crash)
 
 
-def _run_case(case: Case, trial: Trial, is_strict: bool) -> CaseOutcome:
+def measure_load() -> float:
+    """Return the last minute's runnable processes per core, or 0 if the system does not tell."""
+    if not hasattr(os, "getloadavg"):
+        return 0.0
+    return os.getloadavg()[0] / (os.cpu_count() or 1)
+
+
+def _is_timeout(error: BaseException | None) -> bool:
+    """Return True if an error is a timeout, or was raised while one was handled."""
+    if error is None:
+        return False
+    return isinstance(error, Hung | TimeoutError) or _is_timeout(error.__context__)
+
+
+def _run_case(case: Case, trial: Trial) -> CaseOutcome:
     began = trial.clock()
     try:
         case.run(trial)
@@ -225,12 +245,15 @@ def _run_case(case: Case, trial: Trial, is_strict: bool) -> CaseOutcome:
         ending = Ending.CLEAN if trial.has_ended_cleanly else Ending.NONE
         message = ""
     except Verdict as verdict:
-        is_lenient = (
-            case.level is Level.SHOULD and not is_strict and verdict.behaviour is Behaviour.FAILED
-        )
+        is_should = case.level is Level.SHOULD or isinstance(verdict, NotRecommended)
+        is_lenient = is_should and not trial.is_strict and verdict.behaviour is Behaviour.FAILED
         behaviour = Behaviour.NON_STRICT if is_lenient else verdict.behaviour
         ending = verdict.ending
         message = str(verdict)
+        if _is_timeout(verdict) and (load := measure_load()) > MAX_LOAD_PER_CORE:
+            behaviour = Behaviour.INCONCLUSIVE
+            ending = Ending.NONE
+            message = f"this computer is overloaded, with {load:.0f} runnable processes per core. Repeat the case when it is idle: {message}"
     finally:
         trial.end()
     frames = tuple(trial.trace.lines) if trial.trace is not None else ()

@@ -18,6 +18,8 @@ class Behaviour(Enum):
     """A program that the case depends on crashed or timed out, so nothing is known about the
     target.
     """
+    INCONCLUSIVE = "INCONCLUSIVE"
+    """The case timed out on an overloaded computer. It has neither passed nor failed."""
 
 
 class Ending(Enum):
@@ -45,6 +47,10 @@ class Verdict(Exception):
 
 class Failed(Verdict):
     """The implementation under test violates the specification clause that the case checks."""
+
+
+class NotRecommended(Failed):
+    """The implementation under test violates only a SHOULD, in a case that also checks a MUST."""
 
 
 class Unimplemented(Verdict):

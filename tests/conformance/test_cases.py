@@ -72,7 +72,7 @@ def test_new_cases_do_not_change_existing_ids() -> None:
 def test_cases_cover_every_role_and_profile() -> None:
     assert len(cases()) > 250
     for role, profiles in {
-        Role.LISTENER: {"core", "exchange", "join", "records", "owner", "restart"},
+        Role.LISTENER: {"core", "exchange", "join", "records", "owner", "restart", "history"},
         Role.DIALER: {"core"},
         Role.JOINER: {"join"},
         Role.RELAYED: {"relay"},

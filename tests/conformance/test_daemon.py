@@ -54,6 +54,10 @@ def test_daemon_reaches_every_level_and_has_every_extension(tmp_path: Path) -> N
     assert list_failures(outcomes) == []
 
 
+def is_long(case: Case) -> bool:
+    return case.profile == "history" or (case.role is Role.DIALER and case.is_slow)
+
+
 def is_costly(case: Case) -> bool:
     """Return True if a case starts a process or waits for a timeout."""
     starts_process = case.profile == "restart" or case.role in (Role.JOINER, Role.PARTICIPANT)
@@ -62,7 +66,8 @@ def is_costly(case: Case) -> bool:
 
 @pytest.mark.timeout(900)
 def test_daemon_passes_the_quick_cases_and_a_sample_of_the_others(tmp_path: Path) -> None:
-    direct = [case for case in cases() if case.role is not Role.RELAYED]
+    """The histories and the minute of failed dials are left to the full run."""
+    direct = [case for case in cases() if case.role is not Role.RELAYED and not is_long(case)]
     sample = {case.id for case in list(filter(is_costly, direct))[::COSTLY_STEP]}
     selected = [case for case in direct if case.id in sample or not is_costly(case)]
     managed = ManagedRun(OwnDaemon(), create_daemon, tmp_path, 20.0, jobs=3, is_strict=True)

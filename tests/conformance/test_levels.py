@@ -66,7 +66,8 @@ def test_claim_selects_its_stages(options, stages, capsys):
 
 
 @pytest.mark.parametrize(
-    "behaviour", [None, Behaviour.UNIMPLEMENTED, Behaviour.ERROR, Behaviour.FAILED]
+    "behaviour",
+    [None, Behaviour.UNIMPLEMENTED, Behaviour.ERROR, Behaviour.INCONCLUSIVE, Behaviour.FAILED],
 )
 def test_one_case_that_did_not_pass_fails_its_level_and_the_next(behaviour):
     outcomes = list(PASSED)

@@ -12,6 +12,7 @@ from protocol.conformance.case import PROFILES, Role
 from protocol.conformance.cases import cases
 from protocol.conformance.runner import select_cases
 
+from .mutants.history_mistakes import HISTORY_MISTAKES
 from .mutants.javascript import JAVASCRIPT_MUTANTS
 from .mutants.javascript_mistakes import JAVASCRIPT_MISTAKES
 from .mutants.legal_variants import LEGAL_VARIANTS
@@ -49,8 +50,12 @@ def test_mutant_names_are_unique():
 
 @pytest.mark.parametrize(
     "mutants",
-    [MUTANTS, JAVASCRIPT_MUTANTS + JAVASCRIPT_MISTAKES + LEGAL_VARIANTS],
-    ids=["Python", "JavaScript"],
+    [
+        MUTANTS,
+        JAVASCRIPT_MUTANTS + JAVASCRIPT_MISTAKES + LEGAL_VARIANTS,
+        [mutant for mutant, _ in HISTORY_MISTAKES],
+    ],
+    ids=["Python", "JavaScript", "histories"],
 )
 def test_mutated_text_occurs_exactly_once(mutants):
     edits = [edit for mutant in mutants for edit in mutant.edits]

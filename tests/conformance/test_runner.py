@@ -1,4 +1,4 @@
-"""Tests for running slow conformance cases in the background."""
+"""Tests for running slow conformance cases in the background, and for grading timeouts."""
 
 from __future__ import annotations
 
@@ -6,11 +6,14 @@ from threading import Event
 
 import pytest
 
+from peer.cli.conformance_options import find_exit_code
 from protocol.conformance.case import Case, Level, Role
 from protocol.conformance.fixtures import Kit
 from protocol.conformance.peer_test_harness import Trial
+from protocol.conformance.report import format_junit
 from protocol.conformance.runner import run
 from protocol.conformance.transports import TcpConnector
+from protocol.conformance.verdicts import Behaviour, Failed, Hung, Unclean
 
 KIT, NOWHERE = Kit(1_800_000_000, b""), TcpConnector("127.0.0.1", 1)
 
@@ -42,3 +45,38 @@ def test_exception_in_background_case_propagates() -> None:
     )
     with pytest.raises(ZeroDivisionError):
         list(run([broken], KIT, NOWHERE))
+
+
+def time_out(trial: Trial) -> None:
+    raise Hung("timed out waiting for PONG")
+
+
+def miss_handshake(trial: Trial) -> None:
+    try:
+        raise TimeoutError
+    except OSError:
+        raise Unclean("the TLS handshake failed") from None
+
+
+def answer_wrongly(trial: Trial) -> None:
+    raise Failed("the target sent Done")
+
+
+@pytest.mark.parametrize(
+    ("script", "level", "load", "behaviour"),
+    [
+        (time_out, Level.MUST, 1.0, Behaviour.FAILED),
+        (time_out, Level.MUST, 10.0, Behaviour.INCONCLUSIVE),
+        (time_out, Level.SHOULD, 10.0, Behaviour.INCONCLUSIVE),
+        (miss_handshake, Level.MUST, 10.0, Behaviour.INCONCLUSIVE),
+        (answer_wrongly, Level.MUST, 10.0, Behaviour.FAILED),
+    ],
+)
+def test_only_a_timeout_under_load_is_inconclusive(script, level, load, behaviour, monkeypatch):
+    monkeypatch.setattr("protocol.conformance.runner.measure_load", lambda: load)
+    case = Case("3.3.1/1", "case", "core", Role.LISTENER, level, script)
+    [outcome] = run([case], KIT, NOWHERE)
+    assert outcome.behaviour is behaviour
+    assert not outcome.is_passed
+    assert find_exit_code([outcome]) == (1 if behaviour is Behaviour.FAILED else 2)
+    assert ("<error" in format_junit([outcome], "peer")) == (behaviour is Behaviour.INCONCLUSIVE)

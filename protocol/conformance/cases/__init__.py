@@ -29,6 +29,7 @@ from . import (  # noqa: F401
     forwarding,
     framing,
     handshake,
+    histories,
     inviter,
     iterative_models,
     joiner,

@@ -8,13 +8,13 @@ from protocol.audit_checkpoints import HEAD, WITNESS, LogHead, sign_checkpoint
 from protocol.backward_compat import LATER_CARDS
 from protocol.frames import encode_frame
 from protocol.membership.identity import Identity
-from protocol.messages import Hello, Ping, Pong, Witness
+from protocol.messages import Hello, Witness
 from protocol.signed_envelopes import sign_card
 
 from ..case import Level, add_case, case
 from ..peer_test_harness import Trial, Wire
 from ..verdicts import Failed, Unimplemented
-from .dissemination import RECORDS
+from .dissemination import RECORDS, drain
 
 
 def make_checkpoint(t: Trial, me: Identity, number: int) -> bytes:
@@ -44,19 +44,10 @@ def round_trip_checkpoints(
     sends back.
     """
     wire = connect_witness(t, me)
-    wire.send_messages(*(Witness(card=card) for card in cards))
-    wire.expect_alive()
+    wire.deliver(*(Witness(card=card) for card in cards))
     wire.link.close()
-    again, returned, pongs = connect_witness(t, me, is_witness=is_witness), list[bytes](), 0
-    again.send_messages(Ping())
-    while pongs < 2:  # Messages triggered by HELLO may arrive after the first PONG.
-        message = again.expect_any(Witness | Pong, "PONG")
-        if isinstance(message, Pong):
-            pongs += 1
-            again.send_messages(Ping())
-        else:
-            returned.append(message.card)
-    return returned
+    messages = drain(connect_witness(t, me, is_witness=is_witness))
+    return [message.card for message in messages if isinstance(message, Witness)]
 
 
 @case(

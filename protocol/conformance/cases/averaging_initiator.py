@@ -303,9 +303,7 @@ def resolve_aborted(t: Trial) -> None:
     # Neither an unanswered question nor another peer's answer ends the doubt (SPEC 5.4.8).
     exchange.await_resolve()
     exchange.wire.link.close()
-    bystander = t.handshake()
-    bystander.send_messages(Done(xid=exchange.proposal.xid))
-    bystander.expect_alive()
+    t.handshake().deliver(Done(xid=exchange.proposal.xid))
     asked = exchange.await_resolve()
     exchange.wire.send_messages(Aborted(xid=asked.xid))
     check_arrays_close(peek_next_state(exchange), theirs, "after ABORTED in answer to RESOLVE")

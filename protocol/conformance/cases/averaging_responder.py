@@ -396,13 +396,12 @@ def commit_twice(t: Trial, exchange: ScriptedExchange) -> None:
 def stray_answers(t: Trial) -> None:
     wire = t.handshake()
     xid = t.kit.xid()
-    wire.send_messages(
+    wire.deliver(
         Accept(xid=xid, weight=1, size=88, digest=bytes(32)),
         Refuse(xid=xid, reason="busy", retry_ms=0),
         Done(xid=xid),
         Aborted(xid=xid),
     )
-    wire.expect_alive()
 
 
 @case(

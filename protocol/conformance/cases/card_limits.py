@@ -81,8 +81,7 @@ def check_valid_cards(t: Trial, cards: Mapping[str, TaskFields]) -> None:
     wire = t.handshake()
     for what, fields in cards.items():
         card = make_unchecked_card(t, fields)
-        wire.send_messages(wrap_card("task", card))
-        wire.expect_alive()
+        wire.deliver(wrap_card("task", card))
         expect_forwarded(observer, card, f"the valid card {what}")
 
 

@@ -127,8 +127,7 @@ def _add_rejected_case(
         before = _get_certificate(t)
         wire = t.handshake(capabilities=("inviter",))
         wire.expect_alive()
-        wire.send_messages(message(t))
-        wire.expect_alive()
+        wire.deliver(message(t))
         if _get_certificate(t) != before:
             raise Failed("the target adopted an invalid certificate")
 

@@ -22,8 +22,7 @@ SLACK_S = 5.0
 def _add_before_hello_case(kind: type[Message]) -> None:
     def run(t: Trial) -> None:
         wire = t.await_hello(t.kit.new_member())
-        wire.send_messages(sample_messages(t.kit)[kind])
-        wire.expect_close(CloseCode.BAD_STATE)
+        wire.expect_rejection(sample_messages(t.kit)[kind], CloseCode.BAD_STATE)
 
     add_case("3.4.1", f"{kind.__name__} before HELLO", run)
 
@@ -35,9 +34,7 @@ for _kind in sample_messages(Kit(1_800_000_000, b"names")):
 
 def _add_member_case(kind: type[Message]) -> None:
     def run(t: Trial) -> None:
-        wire = t.handshake()
-        wire.send_messages(sample_messages(t.kit)[kind])
-        wire.expect_close(CloseCode.BAD_STATE)
+        t.handshake().expect_rejection(sample_messages(t.kit)[kind], CloseCode.BAD_STATE)
 
     add_case("3.4.1", f"{kind.__name__} from a member", run)
 
@@ -71,9 +68,7 @@ def ping_answered(t: Trial) -> None:
 
 @case("3.5.2", "an unsolicited PONG is ignored")
 def unsolicited_pong(t: Trial) -> None:
-    wire = t.handshake()
-    wire.send_messages(Pong(), Pong(), Pong())
-    wire.expect_alive()
+    t.handshake().deliver(Pong(), Pong(), Pong())
 
 
 @case("3.5.3", "an idle member receives PING", level=Level.SHOULD, is_slow=True)

@@ -61,9 +61,7 @@ def sign_task(t: Trial, protocol: str, bits: int = 32) -> bytes:
 
 @case("14.2.1", "announcements for an unknown task are ignored")
 def unknown_task_ignored(t: Trial) -> None:
-    wire = t.handshake(needs=(CUSTOM,))
-    wire.send_messages(make_status(bytes(32)), RunWithdrawal(bytes(32)))
-    wire.expect_alive()
+    t.handshake(needs=(CUSTOM,)).deliver(make_status(bytes(32)), RunWithdrawal(bytes(32)))
 
 
 @case("14.2.1", "a task that the owner has not accepted is neither announced nor downloaded")

@@ -15,6 +15,7 @@ from protocol.tensors import Arrays, Manifest, TensorSpec
 
 from ..case import case
 from ..fixtures import ROWS, Kit
+from ..live_network import wait_until
 from ..peer_test_harness import Trial
 from ..verdicts import Failed
 from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, check_arrays_close
@@ -55,16 +56,13 @@ def replace_rows(state: Arrays, rows: Sequence[Sequence[float]]) -> Arrays:
 
 def wait_for_state(exchange: ScriptedExchange, wanted: Arrays, what: str) -> None:
     """Poll until the tested peer's statistics match the arrays `wanted`, giving it time to reload
-    its data. Raises Failed on timeout.
+    its data. Raises Hung on timeout.
     """
-    deadline = exchange.trial.clock() + READY_S
-    while True:
-        try:
-            return check_arrays_close(exchange.peek_as_new_peer(), wanted, what)
-        except Failed:
-            if exchange.trial.clock() > deadline:
-                raise
-        exchange.wire.pause(POLL_S)
+    wait_until(
+        lambda: check_arrays_close(exchange.peek_as_new_peer(), wanted, what),
+        "the new state",
+        READY_S,
+    )
 
 
 def check_not_contributing(fixture: TaskFixture, exchange: ScriptedExchange) -> None:

@@ -60,8 +60,7 @@ def hello_in_pieces(t: Trial) -> None:
 @case("3.3.4", "a listener without a common version: VERSION instead of HELLO", role=DIALER)
 def no_common_version(t: Trial) -> None:
     wire = t.dial(t.kit.new_member())
-    wire.send_messages(t.kit.hello(versions=(9,)))
-    wire.expect_close(CloseCode.VERSION)
+    wire.expect_rejection(t.kit.hello(versions=(9,)), CloseCode.VERSION)
 
 
 @case("3.4.1", "PING before HELLO: the target disconnects without CLOSE", role=DIALER)
@@ -76,8 +75,7 @@ def hello_twice(t: Trial) -> None:
     wire = t.dial(t.kit.new_member())
     wire.send_messages(t.kit.hello())
     wire.expect(Hello)
-    wire.send_messages(t.kit.hello())
-    wire.expect_close(CloseCode.BAD_STATE)
+    wire.expect_rejection(t.kit.hello(), CloseCode.BAD_STATE)
 
 
 @case("3.6.1", "more than 16,384 bytes before HELLO", role=DIALER)

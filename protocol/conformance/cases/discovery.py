@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import ssl
 from collections.abc import Sequence
@@ -45,6 +46,13 @@ LONG_WAIT_RANGE_S: Final = (1.0, 30.0)
 """The least backoff that SPEC 3.9.3 permits: within so many waits, one is so many times the first,
 clamped to this range.
 """
+
+
+OUTAGE_S: Final = 45.0
+"""Time for which an address stays unreachable, about as long as a neighbour takes to reboot."""
+
+MAX_REDIAL_S: Final = 90.0
+"""The longest wait between two dials: the 60 s of SPEC 3.9.3, and half of that for jitter."""
 
 
 def discover_target(t: Trial) -> tuple[Mdns, ServiceInfo]:
@@ -174,8 +182,10 @@ def list_hosts(wire: Wire) -> list[str]:
     return [host, host, "localhost"]
 
 
-def expect_dial_from_record(t: Trial, wire: Wire, member: Identity, position: int) -> Wire:
-    """Send a record with three addresses, of which only that at `position` answers."""
+def expect_dial_from_record(
+    t: Trial, wire: Wire, member: Identity, position: int, sequence: int = 1
+) -> Wire:
+    """Send a record with three new addresses, of which only that at `position` answers."""
     with ExitStack() as stack:
         listeners = []
         addresses = []
@@ -186,9 +196,11 @@ def expect_dial_from_record(t: Trial, wire: Wire, member: Identity, position: in
             listeners.append(listener)
             addresses.append(f"{host}:{listener.getsockname()[1]}")
         listeners[position].listen()
-        record = t.kit.record(member, addresses=tuple(addresses), sequence=position + 1)
+        record = t.kit.record(member, addresses=tuple(addresses), sequence=sequence)
         wire.send_messages(Records(cards=(record,)))
-        what = f"after record {position + 1} of a member, in which only {addresses[position]} of {', '.join(addresses)} answers"
+        what = f"of the addresses {', '.join(addresses)} in a member's record, only {addresses[position]} answers"
+        if sequence > 1 and position == 0:
+            what = "the target dialled the address in a member's first record, but a newer record names another port of the same host"
         return expect_dial(t, listeners[position], member, what)
 
 
@@ -197,9 +209,9 @@ def dial_from_record(t: Trial) -> None:
     member = t.kit.new_member()
     with require_listening(t).listeners.pop(0) as known:
         wire = expect_dial(t, known, t.kit.new_member(), "at first")
-    # The member moves twice, and each of its records has new addresses.
-    for position in range(3):
-        expect_dial_from_record(t, wire, member, position).link.close()
+    # The first move changes only the port, so that a failure there has a single cause.
+    for sequence, position in enumerate((0, 0, 1, 2), 1):
+        expect_dial_from_record(t, wire, member, position, sequence).link.close()
 
 
 @case(
@@ -213,8 +225,7 @@ def dialled_peer_revoked(t: Trial) -> None:
         revoked = expect_dial(t, listener, member, "at first")
         observer = expect_dial_from_record(t, revoked, t.kit.new_member(), 0)
         card = revoke_by_root(t, member.peer)
-        revoked.send_messages(Revocation(card=card))
-        revoked.expect_close(CloseCode.REVOKED)
+        revoked.expect_rejection(Revocation(card=card), CloseCode.REVOKED)
         expect_forwarded(observer, card)
         # The target cannot know who answers at its owner's address, so it may dial once more.
         connector = ListeningConnector([listener], DISCOVERY_TIMEOUT_S)
@@ -240,6 +251,19 @@ def dial_backoff(t: Trial) -> None:
                 return
     listed = ", ".join(f"{wait:.1f}" for wait in waits)
     raise Failed(f"the target waited {listed} s between dials; one wait must reach {goal_s:.1f} s")
+
+
+@case("3.9.3", "the target keeps dialling an address that fails", role=Role.DIALER, is_slow=True)
+def dial_persistence(t: Trial) -> None:
+    connector = require_listening(t)
+    with connector.listeners.pop(0) as listener:
+        times = [connector.drop_dial(listener)]
+        while (elapsed_s := times[-1] - times[0]) < OUTAGE_S:
+            if not select.select([listener], [], [], MAX_REDIAL_S)[0]:
+                raise Failed(
+                    f"the target gave an address up after {len(times)} failed dials in {elapsed_s:.0f} s: none followed for {MAX_REDIAL_S:g} s"
+                )
+            times.append(connector.drop_dial(listener))
 
 
 @joiner_case("3.9.3", "a joiner tries each address of the invite")

@@ -6,7 +6,7 @@ A signed document, or *card*, is a task definition, a peer record or a membershi
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -53,15 +53,38 @@ def wrap_card(kind: str, card: bytes) -> Message:
 
 
 def extract_cards(message: object) -> tuple[bytes, ...]:
-    """Return the signed peer records, revocation or task definition that a message carries, if
-    any.
-    """
+    """Return the signed cards that a message carries, if any."""
     match message:
-        case Records(cards):
+        case Records(cards) | Notices(cards) | Statements(cards):
             return cards
         case Revocation(card) | TaskCard(card):
             return (card,)
     return ()
+
+
+def list_cards(messages: Iterable[object]) -> list[bytes]:
+    return [card for message in messages for card in extract_cards(message)]
+
+
+def receive_until(
+    wire: Wire, is_complete: Callable[[list[Message | Chunk]], bool], what: str
+) -> list[Message | Chunk]:
+    """Return all of the tested peer's messages up to the one that completes the list."""
+    deadline = wire.clock() + wire.timeout_s
+    messages: list[Message | Chunk] = []
+    while not is_complete(messages):
+        left_s = deadline - wire.clock()
+        messages.append(wire.expect_matching(lambda m: not isinstance(m, Close), what, left_s))
+    return messages
+
+
+def drain(wire: Wire) -> list[Message | Chunk]:
+    """Return the messages of two ping round trips. The first PONG may overtake other answers."""
+    messages: list[Message | Chunk] = []
+    for _ in range(2):
+        wire.send_messages(Ping())
+        messages += receive_until(wire, lambda received: Pong() in received[-1:], "PONG")
+    return messages
 
 
 def connect_observer(t: Trial, **hello: Any) -> Wire:
@@ -69,8 +92,7 @@ def connect_observer(t: Trial, **hello: Any) -> Wire:
     that it sends to every new peer.
     """
     wire = t.handshake(**hello)
-    wire.expect_alive()
-    wire.expect_alive()
+    drain(wire)
     return wire
 
 
@@ -83,11 +105,7 @@ def expect_forwarded(wire: Wire, card: bytes, what: str = "the forwarded card") 
 
 def expect_all_forwarded(wire: Wire, cards: Sequence[bytes]) -> None:
     """Wait for the tested peer to send all these cards, in any order."""
-    missing = set(cards)
-    while missing:
-        what = f"{len(missing)} of {len(cards)} cards"
-        message = wire.expect_any(Records | Revocation | TaskCard, what)
-        missing.difference_update(extract_cards(message))
+    receive_until(wire, lambda found: {*cards} <= {*list_cards(found)}, f"all {len(cards)} cards")
 
 
 def expect_not_forwarded(wire: Wire, card: bytes, kind: str = "record") -> None:
@@ -123,35 +141,15 @@ def expect_not_forwarded(wire: Wire, card: bytes, kind: str = "record") -> None:
 def collect_cards(wire: Wire, kind: type[Notices | Statements]) -> set[bytes]:
     """Return the signed task status updates (SPEC 12) or statements about aggregation history
     (SPEC 10) that the tested peer has sent on this connection.
-
-    Two ping round trips are awaited, because cards triggered by the handshake may arrive after the
-    first.
     """
-    cards: set[bytes] = set()
-    for _ in range(2):
-        wire.send_messages(Ping())
-        while isinstance(message := wire.expect_any(kind | Pong, "PONG"), kind):
-            cards.update(message.cards)
-    return cards
+    return set(list_cards(message for message in drain(wire) if isinstance(message, kind)))
 
 
 def collect_greeting(t: Trial, **hello: Any) -> list[Message | Chunk]:
     """Connect as a new member with these fields in its HELLO, and return the messages that the
     tested peer sends within two ping round trips.
     """
-    wire = t.await_hello(t.kit.new_member())
-    wire.send_messages(t.kit.hello(**hello), Ping())
-    messages = []
-    pongs = 0
-    while pongs < 2:
-        message = wire.next()
-        if message is None:
-            raise Failed("the target disconnected")
-        if isinstance(message, Pong):
-            pongs += 1
-            wire.send_messages(Ping())
-        messages.append(message)
-    return messages
+    return drain(t.handshake(t.kit.new_member(), **hello))
 
 
 def check_card_forwarded(t: Trial, kind: str, card: bytes, n_observers: int = 1) -> None:
@@ -171,8 +169,7 @@ def check_card_ignored(t: Trial, kind: str, card: bytes) -> None:
     neither gossips it nor disconnects.
     """
     observer, wire = connect_observer(t), t.handshake()
-    wire.send_messages(wrap_card(kind, card))
-    wire.expect_alive()
+    wire.deliver(wrap_card(kind, card))
     # A PING that arrives together with the card may be answered before the connection closes.
     wire.expect_alive()
     expect_not_forwarded(observer, card, kind)
@@ -183,8 +180,7 @@ def check_card_rejected(t: Trial, kind: str, card: bytes) -> None:
     without gossiping the document.
     """
     observer, wire = connect_observer(t), t.handshake()
-    wire.send_messages(wrap_card(kind, card))
-    wire.expect_close(CloseCode.PROTOCOL)
+    wire.expect_rejection(wrap_card(kind, card), CloseCode.PROTOCOL)
     expect_not_forwarded(observer, card, kind)
 
 
@@ -212,9 +208,7 @@ def send_revocations(t: Trial, *cards: bytes) -> None:
     """Send signed membership revocations to the tested peer, and check that it keeps the connection
     open.
     """
-    wire = t.handshake()
-    wire.send_messages(*(Revocation(card=card) for card in cards))
-    wire.expect_alive()
+    t.handshake().deliver(*(Revocation(card=card) for card in cards))
 
 
 # Malformed cards.

@@ -89,9 +89,7 @@ def _add_unknown_field_cases(kind: str) -> None:
             later = sign_card(
                 kind, pack(with_unknown_field(to_fields(t.kit.make_record()))), me.key
             )
-        wire = t.handshake(me)
-        wire.send_messages(wrap_card(kind, later))
-        wire.expect_alive()
+        t.handshake(me).deliver(wrap_card(kind, later))
         if later in collect_legacy_cards(t):
             raise Failed("the target sent the card to a peer without `later-cards`")
 
@@ -114,8 +112,7 @@ def check_withheld_from_legacy(t: Trial, kind: str, later: bytes) -> None:
     peers too old to parse it.
     """
     seen, wire = connect_observer(t, capabilities=()), t.handshake()
-    wire.send_messages(wrap_card(kind, later))
-    wire.expect_alive()
+    wire.deliver(wrap_card(kind, later))
     expect_not_forwarded(seen, later, kind)
 
 
@@ -241,9 +238,7 @@ def unsupported_requirement(t: Trial) -> None:
     later = sign_card(
         "task", pack({**to_fields(definition), "needs": ["to-fly"]}), t.kit.founder.key
     )
-    wire = t.handshake()
-    wire.send_messages(wrap_card("task", later))
-    wire.expect_alive()
+    t.handshake().deliver(wrap_card("task", later))
     fixture = TaskFixture(t, definition, card_id(later))
     fixture.try_accept(ROWS)
     check_not_contributing(fixture, make_statistics_exchange(fixture))
@@ -271,6 +266,5 @@ def extended_revocation(t: Trial) -> None:
     wire.expect_alive()
     teller = t.handshake()
     card = make_card(t, "revocation", {"subject": me.peer, "but_not": [me.peer]})
-    teller.send_messages(wrap_card("revocation", card))
-    teller.expect_alive()
+    teller.deliver(wrap_card("revocation", card))
     wire.expect_close(CloseCode.REVOKED)

@@ -27,8 +27,7 @@ def listener_first(t: Trial) -> None:
 @case("3.3.4", "the dialer's HELLO has no version in common")
 def no_common_version(t: Trial) -> None:
     wire = t.await_hello(t.kit.new_member())
-    wire.send_messages(t.kit.hello(versions=(2, 3)))
-    wire.expect_close(CloseCode.VERSION)
+    wire.expect_rejection(t.kit.hello(versions=(2, 3)), CloseCode.VERSION)
 
 
 @case("3.3.4", "the dialer's HELLO also lists future versions")
@@ -51,9 +50,7 @@ def later_cards_advertised(t: Trial) -> None:
 
 @case("3.4.1", "HELLO twice")
 def hello_twice(t: Trial) -> None:
-    wire = t.handshake()
-    wire.send_messages(t.kit.hello())
-    wire.expect_close(CloseCode.BAD_STATE)
+    t.handshake().expect_rejection(t.kit.hello(), CloseCode.BAD_STATE)
 
 
 @case("3.6.1", "16,385 bytes of skippable frames before HELLO")

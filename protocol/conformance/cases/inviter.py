@@ -92,9 +92,7 @@ class Invitee:
         return joined
 
     def expect_refusal(self, **changes: object) -> None:
-        wire = self.connect()
-        wire.send_messages(self.make_join(**changes))
-        wire.expect_close(CloseCode.INVITE_REFUSED)
+        self.connect().expect_rejection(self.make_join(**changes), CloseCode.INVITE_REFUSED)
 
     def add_invitee(self) -> Invitee:
         """Obtain another invite from the tested peer and return a simulated client that holds it.
@@ -198,9 +196,9 @@ def hello_for_invitee(client: Invitee) -> None:
 
 def _add_bad_state_case(kind: type[Message]) -> None:
     def run(client: Invitee) -> None:
-        wire = client.connect()
-        wire.send_messages(sample_messages(client.trial.kit)[kind])
-        wire.expect_close(CloseCode.BAD_STATE)
+        client.connect().expect_rejection(
+            sample_messages(client.trial.kit)[kind], CloseCode.BAD_STATE
+        )
 
     invite_case("3.4.1", f"{kind.__name__} from an unauthenticated client")(run)
 

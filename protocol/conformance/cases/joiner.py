@@ -140,9 +140,7 @@ def answers_with_join(t: Trial) -> None:
 @joiner_case("3.3.4", "an inviter without a common version")
 def no_common_version(t: Trial) -> None:
     host = start_joiner(t)
-    wire = host.accept()
-    wire.send_messages(t.kit.hello(versions=(9,)))
-    wire.expect_close(CloseCode.VERSION)
+    host.accept().expect_rejection(t.kit.hello(versions=(9,)), CloseCode.VERSION)
     host.expect_not_joined()
 
 
@@ -159,8 +157,7 @@ def ping_first(t: Trial) -> None:
 def hello_twice(t: Trial) -> None:
     host = start_joiner(t)
     wire, _ = host.receive_join()
-    wire.send_messages(t.kit.hello())
-    wire.expect_close(CloseCode.BAD_STATE)
+    wire.expect_rejection(t.kit.hello(), CloseCode.BAD_STATE)
     host.expect_not_joined()
 
 

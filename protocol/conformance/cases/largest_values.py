@@ -14,9 +14,7 @@ from .tasks import make_task_card
 
 
 def check_task_accepted(t: Trial, card: bytes) -> None:
-    wire = t.handshake()
-    wire.send_messages(wrap_card("task", card))
-    wire.expect_alive()
+    t.handshake().deliver(wrap_card("task", card))
 
 
 @case("3.3.7", "a HELLO with 32 capabilities, 16 versions and the longest texts")
@@ -36,9 +34,7 @@ def largest_records(t: Trial) -> None:
         t.kit.record(t.kit.new_member(), sequence=2**64 - 1, name="é" * 32, tasks=tasks)
         for _ in range(16)
     ]
-    wire = t.handshake()
-    wire.send_messages(Records(cards=tuple(cards)))
-    wire.expect_alive()
+    t.handshake().deliver(Records(cards=tuple(cards)))
 
 
 @case("7.1.1", "a task with 1,024 columns that almost fills a card", profile=RECORDS)

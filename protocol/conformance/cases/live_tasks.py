@@ -125,6 +125,10 @@ class LiveTask:
     def _check_daemon(self, daemon: ReferenceDaemon) -> SharedModel:
         rows = [row for table in self.tables.values() for row in table]
         model = daemon.load_model(self.name)
+        if model is not None and model.n_rows > len(rows):
+            raise Failed(
+                f"a daemon's model counts {model.n_rows} rows, but the devices have only {len(rows)}. Some rows count twice, as when a member subtracts another snapshot than it contributed (SPEC 20.1.3) or rejoins an epoch (SPEC 5.1.8)"
+            )
         if model is None or model.n_rows != len(rows):
             status = self.get_status(daemon)
             n_rows = model.n_rows if model is not None else 0

@@ -79,9 +79,9 @@ def greeting_holds_records(t: Trial) -> None:
 
 @case("4.7.1", "a malformed second record in a message closes the connection", profile=RECORDS)
 def malformed_second_record(t: Trial) -> None:
-    wire = t.handshake()
-    wire.send_messages(Records(cards=(t.kit.record(t.kit.new_member()), b"\xc0")))
-    wire.expect_close(CloseCode.PROTOCOL)
+    t.handshake().expect_rejection(
+        Records(cards=(t.kit.record(t.kit.new_member()), b"\xc0")), CloseCode.PROTOCOL
+    )
 
 
 @case("4.7.1", "a duplicate record is not forwarded", profile=RECORDS)
@@ -99,8 +99,7 @@ def _check_replacement(t: Trial, first: PeerRecord, second: PeerRecord, *, is_ne
     wire.send_messages(Records(cards=(sign_record(first, me.key),)))
     expect_forwarded(observer, sign_record(first, me.key))
     card = sign_record(second, me.key)
-    wire.send_messages(Records(cards=(card,)))
-    wire.expect_alive()
+    wire.deliver(Records(cards=(card,)))
     (expect_forwarded if is_newer else expect_not_forwarded)(observer, card)
 
 
@@ -275,9 +274,7 @@ for _what, _address in BAD.items():
 
 @case("6.5.4", "a record with every supported address form", profile=RECORDS)
 def good_addresses(t: Trial) -> None:
-    wire = t.handshake()
-    wire.send_messages(Records(cards=(t.kit.record(t.kit.new_member(), addresses=GOOD),)))
-    wire.expect_alive()
+    t.handshake().deliver(Records(cards=(t.kit.record(t.kit.new_member(), addresses=GOOD),)))
 
 
 @case("6.4.4", "a re-signed record with the same body is not forwarded", profile=RECORDS)

@@ -57,9 +57,7 @@ def offered_record(t: Trial) -> None:
     # A peer returns a neighbour's own record on the next connection (SPEC 6.5.9).
     member = t.kit.new_member()
     card = t.kit.record(member)
-    first = t.handshake(member)
-    first.send_messages(Records(cards=(card,)))
-    first.expect_alive()
+    t.handshake(member).deliver(Records(cards=(card,)))
     wire = t.handshake(member, needs=(RECORD_OFFERS,))
 
     def has_record(message: object) -> bool:

@@ -44,12 +44,10 @@ def former_member_with_ordinary_token(client: Invitee) -> None:
 @case("21.2.3", "a FormerRevocation that belongs to no former network is ignored", profile=RECORDS)
 def revocation_of_no_former_network(t: Trial) -> None:
     subject = t.kit.new_member()
-    wire = t.handshake(needs=(MEMBERSHIP,))
-    wire.send_messages(
+    t.handshake(needs=(MEMBERSHIP,)).deliver(
         FormerRevocation(revoke(t.kit.founder, subject.peer, t.kit.now)),
         FormerRevocation(b"not a card"),
     )
-    wire.expect_alive()
     t.handshake(subject).expect_alive()
 
 
@@ -61,6 +59,5 @@ def present_revocation_is_not_settled(t: Trial) -> None:
     subject = t.kit.new_member()
     card = revoke_by_root(t, subject.peer)
     send_revocations(t, card)
-    wire.send_messages(SettledRevocations((card_id(card),)))
-    wire.expect_alive()
+    wire.deliver(SettledRevocations((card_id(card),)))
     expect_revoked(t, subject)

@@ -25,7 +25,7 @@ from protocol.signed_envelopes import card_id, sign_card
 from ..case import Level, add_case, case
 from ..fixtures import Kit
 from ..peer_test_harness import Trial, Wire
-from ..verdicts import Failed, Unclean
+from ..verdicts import Failed
 from .dissemination import (
     RECORDS,
     add_malformed_card_cases,
@@ -33,7 +33,9 @@ from .dissemination import (
     check_card_ignored,
     check_card_rejected,
     connect_observer,
+    drain,
     expect_forwarded,
+    list_cards,
     revoke_by_inviter,
     revoke_by_root,
     send_revocations,
@@ -65,18 +67,9 @@ def collect_revocations(t: Trial) -> Revocations:
     wire = t.dial(t.kit.new_member())
     digest = wire.expect(Hello).revocations
     wire.send_messages(t.kit.hello(revocations=bytes(32)))
-    wire.send_messages(Ping())
     found = Revocations(t.kit.founder.root)
-    pongs = 0
-    while pongs < 2:
-        message = wire.next()
-        if isinstance(message, Pong):
-            pongs += 1
-            wire.send_messages(Ping())
-        elif isinstance(message, Revocation):
-            found.add(message.card)
-        elif message is None or isinstance(message, Close):
-            raise Unclean("the target disconnected")
+    for card in list_cards(message for message in drain(wire) if isinstance(message, Revocation)):
+        found.add(card)
     if found.digest() != digest:
         raise Failed("the digest in HELLO does not match the target's revocations")
     return found
@@ -129,9 +122,7 @@ def immediate_disconnect(t: Trial) -> None:
 @case("6.2.7", "a peer that sends its own revocation", profile=RECORDS)
 def self_delivered_revocation(t: Trial) -> None:
     me = t.kit.new_member()
-    wire = t.handshake(me)
-    wire.send_messages(Revocation(card=revoke_by_root(t, me.peer)))
-    wire.expect_close(CloseCode.REVOKED)
+    t.handshake(me).expect_rejection(Revocation(card=revoke_by_root(t, me.peer)), CloseCode.REVOKED)
 
 
 @case(

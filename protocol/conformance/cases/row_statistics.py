@@ -7,7 +7,6 @@ from typing import Any, Final
 import numpy as np
 
 from protocol.cards.tasks import Column
-from protocol.messages import Fetch, Refuse, Result
 
 from ..case import case
 from ..peer_test_harness import Trial
@@ -22,7 +21,7 @@ from ..sample_tables import (
     make_table,
 )
 from ..verdicts import Failed
-from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange
+from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, request_result
 from .task_fixtures import OWNER, offer_task
 
 REQUIRED_MODELS: Final = ("ridge", "lda")
@@ -122,11 +121,7 @@ def zero_array_converges(t: Trial) -> None:
     while t.clock() < deadline:
         check_averaging(exchange)
         exchange.ours = exchange.peek_state()
-        exchange.wire.send_messages(
-            Fetch(xid=t.kit.xid(), task=exchange.about.task, part="statistics")
-        )
-        answer = exchange.wire.expect_any(Result | Refuse, "RESULT")
-        if isinstance(answer, Result):
+        if request_result(t, exchange.wire, exchange.about.task) is not None:
             return
         exchange.wire.pause(POLL_S)
     raise Failed("the target serves no result, although its exchanges no longer change anything")

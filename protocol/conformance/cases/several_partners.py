@@ -38,11 +38,19 @@ def await_proposal(partner: ScriptedExchange) -> AnsweredProposal:
     )
 
 
-def resolve_doubt(partner: ScriptedExchange, outcome: Done | Aborted) -> None:
+def leave_in_doubt(partner: ScriptedExchange) -> bytes:
+    """Disconnect after the tested peer's COMMIT, and return the xid of its exchange."""
+    answer = await_proposal(partner)
+    answer.run_until_commit()
+    partner.wire.link.close()
+    return answer.proposal.xid
+
+
+def resolve_doubt(partner: ScriptedExchange, outcome: Done | Aborted, when: str) -> None:
     """Connect again, answer the tested peer's RESOLVE, and disconnect."""
     wire = partner.trial.handshake(partner.me)
     question = Resolve(xid=outcome.xid, task=partner.about.task)
-    wait_for_message(wire, lambda message: message == question, "RESOLVE", PATIENCE_S)
+    wait_for_message(wire, lambda message: message == question, f"RESOLVE {when}", PATIENCE_S)
     wire.send_messages(outcome, Ping())
     wait_for_message(wire, lambda message: isinstance(message, Pong), "PONG", PATIENCE_S)
     wire.link.close()
@@ -68,16 +76,16 @@ def crossing_on_both_sides(t: Trial) -> None:
 @restart_case("5.5.1", "after a restart: exchanges in doubt with three partners are all resolved")
 def several_doubts_survive(t: Trial) -> None:
     _, exchange, _ = accept_and_exchange(t)
+    # This is not the target's first task, which is a cause of failure in itself.
+    single = exchange.connect_new_peer()
+    when = "in the target's second task, before any restart: SPEC 5.5.1 holds for every task"
+    resolve_doubt(single, Aborted(xid=leave_in_doubt(single)), when)
+
     partners = [exchange.connect_new_peer() for _ in range(3)]
-    xids = []
-    for partner in partners:
-        answer = await_proposal(partner)
-        answer.run_until_commit()
-        xids.append(answer.proposal.xid)
-        partner.wire.link.close()
+    xids = [leave_in_doubt(partner) for partner in partners]
     restart_target(t)
-    resolve_doubt(partners[0], Done(xid=xids[0]))
-    resolve_doubt(partners[1], Aborted(xid=xids[1]))
-    resolve_doubt(partners[2], Done(xid=xids[2]))
+    resolve_doubt(partners[0], Done(xid=xids[0]), "after a restart")
+    resolve_doubt(partners[1], Aborted(xid=xids[1]), "with the second of three partners")
+    resolve_doubt(partners[2], Done(xid=xids[2]), "with the last of three partners")
     # Each of the two updates covers half of the distance between the same two states.
     check_arrays_close(exchange.peek_as_new_peer(), exchange.ours, "after DONE, ABORTED and DONE")

@@ -60,8 +60,7 @@ def check_question_ignored(wire: Wire, analyst: Identity, question: Question) ->
 
 
 def close_study(wire: Wire, offer: StudyOffer) -> None:
-    wire.send_messages(StudyState(card_id(offer.card), True, False, ()))
-    wire.expect_alive()
+    wire.deliver(StudyState(card_id(offer.card), True, False, ()))
 
 
 @case(

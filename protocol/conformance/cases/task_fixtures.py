@@ -123,9 +123,7 @@ def offer_task(t: Trial, **changes: Any) -> TaskFixture:
     it.
     """
     task, card = t.kit.make_task(**changes)
-    wire = t.handshake()
-    wire.send_messages(TaskCard(card=card))
-    wire.expect_alive()
+    t.handshake().deliver(TaskCard(card=card))
     return TaskFixture(t, task, card_id(card))
 
 

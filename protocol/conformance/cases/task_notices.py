@@ -23,17 +23,15 @@ def sign_notice(signer: Identity, task: bytes, sequence: int = 1, kind: str = NO
 
 
 def send_notices(t: Trial, *cards: bytes) -> None:
-    wire = t.handshake(needs=(NOTICES,))
-    wire.send_messages(*(Notices((card,)) for card in cards))
-    wire.expect_alive()
+    t.handshake(needs=(NOTICES,)).deliver(*(Notices((card,)) for card in cards))
 
 
 @case("12.1.2", "a notice signed as another kind of card closes the connection", profile=RECORDS)
 def wrong_signature(t: Trial) -> None:
     member = t.kit.new_member()
-    wire = t.handshake(member, needs=(NOTICES,))
-    wire.send_messages(Notices((sign_notice(member, t.kit.task_id, kind="record"),)))
-    wire.expect_close(CloseCode.PROTOCOL)
+    t.handshake(member, needs=(NOTICES,)).expect_rejection(
+        Notices((sign_notice(member, t.kit.task_id, kind="record"),)), CloseCode.PROTOCOL
+    )
 
 
 @case("12.1.2", "a notice about an unknown task is ignored", profile=RECORDS)
@@ -71,9 +69,7 @@ def notice_forwarded(t: Trial) -> None:
 def premature_takeover(t: Trial) -> None:
     notice = TaskNotice(offer_task(t).id, 1, is_closed=True, is_taken_over=True)
     card = sign_card(NOTICE, notice.encode(), t.kit.new_member().key)
-    wire = t.handshake(needs=(NOTICES, MEMBERSHIP))
-    wire.send_messages(Notices((card,)))
-    wire.expect_alive()
+    t.handshake(needs=(NOTICES, MEMBERSHIP)).deliver(Notices((card,)))
     if card in collect_cards(t.handshake(needs=(NOTICES,)), Notices):
         raise Failed("the target stored the takeover")
 

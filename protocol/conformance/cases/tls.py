@@ -57,8 +57,7 @@ def old_tls(t: Trial) -> None:
 def no_ticket(t: Trial) -> None:
     connection = connect_tls(t, make_tls_context(t.kit.new_member()))
     connection.expect(Hello)
-    connection.send_messages(t.kit.hello())
-    connection.expect_alive()
+    connection.deliver(t.kit.hello())
     link: Any = connection.link
     if link.socket.session is not None and link.socket.session.has_ticket:
         raise Failed("the target has given a session ticket")

@@ -54,6 +54,5 @@ def steps_without_consent(t: Trial) -> None:
 @case("15.3.2", "a vertical reply without a request is ignored", profile=RECORDS)
 def unsolicited_reply(t: Trial) -> None:
     wire = t.handshake(needs=(VERTICAL,))
-    wire.send_messages(VerticalReply(bytes(16), "ok", 0))
-    wire.expect_alive()
+    wire.deliver(VerticalReply(bytes(16), "ok", 0))
     wire.expect_alive()  # The first PONG may be sent before the reply is processed.

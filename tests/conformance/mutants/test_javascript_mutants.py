@@ -18,6 +18,7 @@ from protocol.conformance.targets import Program
 from protocol.conformance.verdicts import Behaviour
 
 from ...interop.javascript_peer import SOURCE
+from .history_mistakes import HISTORY_MISTAKES
 from .javascript import JAVASCRIPT_MUTANTS
 from .javascript_mistakes import JAVASCRIPT_MISTAKES
 from .legal_variants import LEGAL_VARIANTS
@@ -25,9 +26,11 @@ from .legal_variants import LEGAL_VARIANTS
 CONCURRENCY = 4
 """Number of mutants to run in parallel. Cases spend most of their time waiting."""
 
+SCRIPTED = [profile for profile in PROFILES if profile != "history"]
 
-def run_cases(mutant, profiles, folder):
-    """Return a generator of the outcomes of the cases for a mutant's clauses."""
+
+def run_cases(mutant, selected, folder):
+    """Return a generator of a mutant's outcomes in the selected cases."""
     source = shutil.copytree(SOURCE, folder / "js")
     for edit in mutant.edits:
         file = source / Path(edit.file).name
@@ -35,13 +38,13 @@ def run_cases(mutant, profiles, folder):
         file.write_text(text.replace(edit.old, edit.new), encoding="utf-8")
     program = Program(["node", f"--openssl-config={source}/tickets.cnf", f"{source}/main.js"])
     run = ManagedRun(program, create_daemon, folder, timeout_s=10.0, is_strict=True)
-    selected = select_cases(cases(), profiles, Role(mutant.role), mutant.clauses)
     return run.run(selected)
 
 
 def find_failure(mutant, profiles, folder):
     """Return the outcome of the first case that the mutant fails, or None if it survives."""
-    with closing(run_cases(mutant, profiles, folder)) as outcomes:
+    selected = select_cases(cases(), profiles, Role(mutant.role), mutant.clauses)
+    with closing(run_cases(mutant, selected, folder)) as outcomes:
         for outcome in outcomes:
             if outcome.behaviour is Behaviour.FAILED:
                 return outcome
@@ -51,7 +54,7 @@ def find_failure(mutant, profiles, folder):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("mutants", "profiles"),
-    [(JAVASCRIPT_MUTANTS, ["restart"]), (JAVASCRIPT_MISTAKES, PROFILES)],
+    [(JAVASCRIPT_MUTANTS, ["restart"]), (JAVASCRIPT_MISTAKES, SCRIPTED)],
     ids=["across a restart", "ordinary mistakes"],
 )
 def test_each_mutant_fails_a_case_of_its_clause(mutants, profiles, tmp_path):
@@ -69,9 +72,36 @@ def test_each_mutant_fails_a_case_of_its_clause(mutants, profiles, tmp_path):
     assert survivors == []
 
 
+def select_related(variant, *, is_slow):
+    related = select_cases(cases(), SCRIPTED, Role(variant.role), variant.clauses)
+    return [case for case in related if case.is_slow == is_slow]
+
+
+def check_passes(variant, selected, folder):
+    outcomes = list(run_cases(variant, selected, folder))
+    assert outcomes
+    assert [f"{each.case.id}: {each.says}" for each in outcomes if not each.is_passed] == []
+
+
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("variant", LEGAL_VARIANTS, ids=lambda variant: variant.name)
 def test_legal_variant_passes(variant, tmp_path):
-    outcomes = list(run_cases(variant, PROFILES, tmp_path))
-    assert outcomes
-    assert [f"{each.case.id}: {each.says}" for each in outcomes if not each.is_passed] == []
+    check_passes(variant, select_related(variant, is_slow=False), tmp_path)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("variant", LEGAL_VARIANTS, ids=lambda variant: variant.name)
+def test_legal_variant_passes_the_histories_and_slow_cases(variant, tmp_path):
+    histories = select_cases(cases(), ["history"], Role.LISTENER)
+    check_passes(variant, histories + select_related(variant, is_slow=True), tmp_path)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    ("mutant", "history"), HISTORY_MISTAKES, ids=[mutant.name for mutant, _ in HISTORY_MISTAKES]
+)
+def test_history_names_the_clause_of_a_mistake(mutant, history, tmp_path):
+    selected = select_cases(cases(), ["history"], Role.LISTENER, [history])
+    [outcome] = run_cases(mutant, selected, tmp_path)
+    assert outcome.behaviour is Behaviour.FAILED
+    assert outcome.says.startswith(tuple(f"SPEC {clause}," for clause in mutant.clauses))

@@ -116,7 +116,8 @@ def is_caught(mutant: Mutant, folder: Path, may_fork: bool = False) -> bool:
     for name, content in kit.files().items():
         (folder / name).write_bytes(content)
     tree, role = build_mutated_tree(mutant, folder / "tree"), Role(mutant.role)
-    picked = select_cases(cases(), PROFILES, role, mutant.clauses)
+    scripted = [profile for profile in PROFILES if profile != "history"]
+    picked = select_cases(cases(), scripted, role, mutant.clauses)
     if role is Role.JOINER:
         guest = JoinerLauncher(
             [sys.executable, str(JOINER)], environment=os.environ | {"PYTHONPATH": str(tree)}

@@ -24,6 +24,7 @@ from protocol.stored_statistics import (
 from protocol.tensors import decode, encode
 
 from ...fixtures import ROWS, STATISTICS, Kit
+from ...live_network import wait_until
 from ...peer_test_harness import Trial
 from ...verdicts import Failed, Hung
 from ..data_changes_and_leaving import MORE_ROWS
@@ -43,9 +44,6 @@ FAR_ROWS: Final = ((60.0, 58.0, 61.0), (59.0, 62.0, 57.0), (61.0, 60.0, 63.0))
 
 REQUEST_S: Final = 1.0
 """Time after which a card that an index has offered counts as not requested."""
-
-RETRY_S: Final = 1.0
-"""Pause between two checks. Each opens connections, and a peer admits only so many."""
 
 
 class StoredCards:
@@ -87,7 +85,7 @@ class StoredCards:
             if expected - held:
                 raise Failed("the target has lost a card")
 
-        self._wait_until(check)
+        wait_until(check, "the stored cards", READY_S)
 
     def expect_result(self, *datasets: Rows) -> None:
         """Wait until the target serves the mean of the statistics of these datasets."""
@@ -101,7 +99,7 @@ class StoredCards:
             result = dict(decode(STATISTICS, answer[1], "f64"))
             check_arrays_close(result, expected, "the result")
 
-        self._wait_until(check)
+        wait_until(check, "their merge", READY_S)
 
     def expect_no_result(self) -> None:
         """Wait until the target refuses to serve a result."""
@@ -112,7 +110,7 @@ class StoredCards:
                     "the target still serves a result, although it holds only its own card"
                 )
 
-        self._wait_until(check)
+        wait_until(check, "the merge to end", READY_S)
 
     def expect_own_card(self, number: int) -> DeviceStatistics:
         """Wait until the target has signed a card with at least this number, and return it."""
@@ -137,17 +135,6 @@ class StoredCards:
             values = encode(STATISTICS, Kit.statistics(rows), "f64", None)
             content = replace(content, state=SHARED, values=values)
         return StatisticsCard(sign_card(STATISTICS_CARD, content.encode(), signer.key))
-
-    def _wait_until(self, check: Callable[[], None]) -> None:
-        deadline = self._trial.clock() + READY_S
-        while True:
-            try:
-                return check()
-            except Failed:
-                if self._trial.clock() > deadline:
-                    raise
-            self.reconnect()
-            self._wire.pause(RETRY_S)
 
 
 @restart_case(

@@ -288,8 +288,7 @@ def attendance_withheld(t: Trial) -> None:
     card = sign_statement(
         t.kit.new_member(), Offer(bytes(32), Status.LEFT, 0, (), attendance=Attendance((), (), ()))
     )
-    wire.send_messages(Statements((card,)))
-    wire.expect_alive()
+    wire.deliver(Statements((card,)))
     if card not in collect_cards(t.handshake(needs=(LEDGER, ABSENT_DEVICES)), Statements):
         raise Failed("the target did not relay the statement to a peer with the capability")
     if card in collect_cards(t.handshake(needs=(LEDGER,)), Statements):
@@ -399,11 +398,9 @@ def carried_version_is_not_entered(t: Trial) -> None:
 def update_waits(t: Trial) -> None:
     fleet = ScriptedFleet(t)
     paused = t.kit.new_member()
-    wire = t.handshake(paused, needs=(LEDGER, ABSENT_DEVICES))
-    wire.send_messages(
+    t.handshake(paused, needs=(LEDGER, ABSENT_DEVICES)).deliver(
         Statements((sign_statement(paused, Offer(fleet.scope, Status.PAUSED, 0, ())),))
     )
-    wire.expect_alive()
     total = fleet.make_total(StandingSnapshot(paused.peer, SESSION, 0, 0))
     offer = fleet.make_offer(1, total)
     fleet.declare_all(offer)

@@ -11,13 +11,14 @@ from typing import Final
 
 from protocol.cards.tasks import Thresholds
 from protocol.frames import encode_frame
-from protocol.messages import Collect, Entry, Ping, Pong, Share, Total
+from protocol.messages import Collect, Entry, Share, Total
 
 from ...case import Level, case
 from ...fixtures import ROWS
 from ...peer_test_harness import Trial
 from ...verdicts import Failed
 from ..data_changes_and_leaving import OBSERVE_S
+from ..dissemination import drain
 from ..exchange_fixtures import POLL_S, READY_S
 from ..task_fixtures import OWNER
 from .cohort_fixtures import (
@@ -395,10 +396,8 @@ def sums_capability_required(t: Trial) -> None:
     plain = CohortMember(me, t.handshake(me))
     cohort = make_cohort(t, fixture, [connect_member(t), connect_member(t), plain])
     check_first_entry(cohort)
-    for _ in range(2):  # Any ENTRY already in flight arrives before the second PONG.
-        plain.wire.send_messages(Ping())
-        if isinstance(plain.wire.expect_any(Entry | Pong, "PONG"), Entry):
-            raise Failed("the target sent ENTRY to a peer without the capability")
+    if any(isinstance(message, Entry) for message in drain(plain.wire)):
+        raise Failed("the target sent ENTRY to a peer without the capability")
 
 
 @case("4.23.1", "malformed ENTRY, COLLECT, SHARE and TOTAL are skipped", profile=OWNER)

@@ -129,11 +129,10 @@ class ScriptedLedgers:
 @case("10.1.2", "a statement signed as another kind of card closes the connection", profile=RECORDS)
 def wrong_signature(t: Trial) -> None:
     member = t.kit.new_member()
-    wire = t.handshake(member, needs=(LEDGER,))
-    wire.send_messages(
-        Statements((sign_statement(member, Offer(bytes(32), Status.LEFT, 0, ()), kind="record"),))
+    t.handshake(member, needs=(LEDGER,)).expect_rejection(
+        Statements((sign_statement(member, Offer(bytes(32), Status.LEFT, 0, ()), kind="record"),)),
+        CloseCode.PROTOCOL,
     )
-    wire.expect_close(CloseCode.PROTOCOL)
 
 
 @case(
@@ -145,8 +144,7 @@ def newest_statement_relayed(t: Trial) -> None:
     absent, wire = t.kit.new_member(), t.handshake(needs=(LEDGER,))
     older = sign_statement(absent, Offer(bytes(32), Status.LEFT, 0, ()), 1)
     newer = sign_statement(absent, Offer(bytes(32), Status.LEFT, 0, ()), 2)
-    wire.send_messages(Statements((older, newer, older)))
-    wire.expect_alive()
+    wire.deliver(Statements((older, newer, older)))
     if collect_cards(t.handshake(needs=(LEDGER,)), Statements) & {older, newer} != {newer}:
         raise Failed("the target did not relay exactly the newest statement")
 

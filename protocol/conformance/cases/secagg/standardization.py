@@ -36,7 +36,7 @@ from ...sample_tables import Table, describe_secure_task, make_table
 from ...verdicts import Failed, Hung
 from ..task_fixtures import OWNER, make_manifest
 from .absent_devices import ScriptedFleet
-from .cohort_fixtures import fetch_aggregate
+from .cohort_fixtures import ScriptedCohort, fetch_aggregate
 
 N_ROWS: Final = 16
 """Rows of each of the four members. Their sum is a power of two, at which a wrong rounding of log₂
@@ -48,6 +48,32 @@ def draw_tables(t: Trial, model: str) -> list[Table]:
     """Return the tables of the tested peer and of three simulated members."""
     classes = describe_secure_task(model)["target"].classes
     return [make_table(t.kit.fresh_name(), N_ROWS, classes) for _ in range(4)]
+
+
+def run_step(cohort: ScriptedCohort, inputs: list[FixedPointVector]) -> FixedPointVector:
+    """Contribute the simulated members' inputs, and return that of the tested peer without its
+    masks.
+    """
+    cohort.expect_contribution()
+    masked_input = cohort.collect(cohort.members[0])
+    n_words = len(inputs[0])
+    if len(masked_input) != 8 * (n_words + masking.CHECK_WORDS):
+        raise Failed(
+            f"the input to step {cohort.step} has {len(masked_input)} bytes, not {n_words} words and the check words"
+        )
+
+    # Masks are additive, so each member's words are added to its masked zeros. Floats could not
+    # hold them exactly.
+    cohort.arrays = make_manifest(values=(n_words,))
+    for member, words in zip(cohort.members, inputs, strict=True):
+        member.inputs = {"values": np.zeros(n_words)}
+        plain = np.pad(words, (0, masking.CHECK_WORDS)).astype("<i8").tobytes()
+        cohort.send_input(
+            member,
+            cohort.requests[member.me.peer].xid,
+            masking.sum_masked_inputs([cohort.mask_input(member), plain]),
+        )
+    return cohort.aggregate(masked_input)
 
 
 class DefaultSession:
@@ -74,7 +100,7 @@ class DefaultSession:
             encode_first_input(self._task, table, has_single_words=self._has_single_words)
             for table in self._tables[1:]
         ]
-        contributed = self._run_step(inputs)
+        contributed = run_step(self._cohort, inputs)
         actual = np.array(decode_power_sums(self._task, contributed), dtype=np.float64)
         expected = np.array(compute_power_sums(self._task, self._tables[0]), dtype=np.float64)
         check_statistics({"wide value": actual}, {"wide value": expected}, "the input to step 0")
@@ -99,7 +125,7 @@ class DefaultSession:
         ]
         inputs = [encode_second_input(arrays, self._fractional_bits) for arrays in statistics]
         try:
-            contributed = self._run_step(inputs)
+            contributed = run_step(self._cohort, inputs)
         except Hung as timeout:
             if moments[2].all():
                 raise
@@ -130,32 +156,6 @@ class DefaultSession:
         if payload is None or len(payload) != manifest.size("f64"):
             raise Failed(f"the target serves no result of {manifest.size('f64')} bytes")
         check_statistics(decode(manifest, payload, "f64"), expected, "the result")
-
-    def _run_step(self, inputs: list[FixedPointVector]) -> FixedPointVector:
-        """Contribute the simulated members' inputs, and return that of the tested peer without its
-        masks.
-        """
-        cohort = self._cohort
-        cohort.expect_contribution()
-        masked_input = cohort.collect(cohort.members[0])
-        n_words = len(inputs[0])
-        if len(masked_input) != 8 * (n_words + masking.CHECK_WORDS):
-            raise Failed(
-                f"the input to step {cohort.step} has {len(masked_input)} bytes, not {n_words} words and the check words"
-            )
-
-        # Masks are additive, so each member's words are added to its masked zeros. Floats could not
-        # hold them exactly.
-        cohort.arrays = make_manifest(values=(n_words,))
-        for member, words in zip(cohort.members, inputs, strict=True):
-            member.inputs = {"values": np.zeros(n_words)}
-            plain = np.pad(words, (0, masking.CHECK_WORDS)).astype("<i8").tobytes()
-            cohort.send_input(
-                member,
-                cohort.requests[member.me.peer].xid,
-                masking.sum_masked_inputs([cohort.mask_input(member), plain]),
-            )
-        return cohort.aggregate(masked_input)
 
 
 @case(

@@ -1,0 +1,77 @@
+"""The model of a set of gossiped cards, and the check of what a peer forwards."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Hashable, Sequence
+from contextlib import nullcontext
+from copy import deepcopy
+
+from protocol.frames import message_frame
+from protocol.membership.revocations import Revocations
+from protocol.messages import Message, Records, TaskCard
+
+from ...verdicts import Failed
+from ..dissemination import connect_observer, drain, list_cards, receive_until
+from .history import Model
+
+
+class NewestCards:
+    """The card of the highest rank for each key.
+
+    `ranks` gives the key of each acceptable card, its sequence number, and the bytes that break a
+    tie. Any other card is ignored.
+    """
+
+    def __init__(self) -> None:
+        self.ranks: dict[bytes, tuple[Hashable, int, bytes]] = {}
+        self.newest: dict[Hashable, bytes] = {}
+
+    def is_new(self, card: bytes) -> bool:
+        if card not in self.ranks:
+            return False
+        held = self.newest.get(self.ranks[card][0])
+        return held is None or self.ranks[card][1:] > self.ranks[held][1:]
+
+    def add(self, card: bytes) -> None:
+        if self.is_new(card):
+            self.newest[self.ranks[card][0]] = card
+
+    def cards(self) -> tuple[bytes, ...]:
+        return tuple(self.newest.values())
+
+
+def spread(
+    model: Model,
+    held: NewestCards | Revocations,
+    messages: Sequence[Message],
+    restricted: Collection[bytes] = (),
+    needs: Sequence[str] = (),
+) -> None:
+    """Send cards to the tested peer, add them to those `held`, and check which are forwarded.
+
+    A neighbour without capabilities must receive none of the `restricted` cards. The others have
+    the capabilities `needs`.
+    """
+    sent = list_cards(messages)
+    # Each card is judged by the earlier state, because a peer may read a message in any order.
+    is_new = held.is_new if isinstance(held, NewestCards) else lambda c: deepcopy(held).add(c)
+    ignored = {card for card in sent if not is_new(card)}
+    for card in sent:
+        held.add(card)
+    new = set(sent).intersection(held.cards()) - ignored
+
+    observers = [connect_observer(model.trial, needs=needs) for _ in range(2)]
+    legacy = connect_observer(model.trial, capabilities=())
+    sender = model.trial.handshake(needs=needs)
+    for piece in model.split(b"".join(map(message_frame, messages))):
+        sender.send(piece)
+    drain(sender)
+    for observer in observers:
+        received = []
+        with model.recommended() if isinstance(messages[0], Records | TaskCard) else nullcontext():
+            what = f"all {len(new)} new cards among the {len(sent)} to be forwarded"
+            received = receive_until(observer, lambda found: new <= {*list_cards(found)}, what)
+        if ignored.intersection(list_cards(received + drain(observer))):
+            raise Failed("the target forwarded a card that it must ignore")
+    if set(list_cards(drain(legacy))).intersection(restricted):
+        raise Failed("the target forwarded a card to a peer that lacks the capability for it")

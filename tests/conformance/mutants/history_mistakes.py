@@ -1,0 +1,57 @@
+"""Mistakes in the JavaScript peer that show only with several items, in one order, with large
+values or after many updates, and the history that must catch each.
+"""
+
+from .mutant import Edit, Mutant
+
+PEER = "tests/interop/js/peer.js"
+
+HISTORY_MISTAKES = (
+    (
+        Mutant(
+            "first-notice-only",
+            PEER,
+            "m.cards.forEach((card) => this.#handleNotice(connection, card))",
+            "this.#handleNotice(connection, m.cards[0])",
+            ("12.1.2", "12.3.1", "5.4.6"),
+        ),
+        "12.1.2",
+    ),
+    (
+        Mutant(
+            "notices-before-tasks",
+            PEER,
+            "    this.notices.greet(connection);\n",
+            "",
+            ("12.1.2",),
+            further=(
+                Edit(
+                    PEER,
+                    "    if (!hello.tasks.equals(own.tasks))",
+                    "    this.notices.greet(connection);\n    if (!hello.tasks.equals(own.tasks))",
+                ),
+            ),
+        ),
+        "12.1.2",
+    ),
+    (
+        Mutant(
+            "softmax-overflows",
+            "tests/interop/js/training.js",
+            "Math.exp(f - max)",
+            "Math.exp(f)",
+            ("7.5.4",),
+        ),
+        "7.5.4",
+    ),
+    (
+        Mutant(
+            "stores-its-input-as-snapshot",
+            "tests/interop/js/carried_total.js",
+            "keep([...first, ...limbs]);",
+            "keep([...addOffset(first, 0), ...addOffset(limbs, first.length)]);",
+            ("20.1.3",),
+        ),
+        "20.1.3",
+    ),
+)
