@@ -46,7 +46,9 @@ def leave_in_doubt(partner: ScriptedExchange) -> bytes:
     return answer.proposal.xid
 
 
-def resolve_doubt(partner: ScriptedExchange, outcome: Done | Aborted, when: str) -> None:
+def resolve_doubt(
+    partner: ScriptedExchange, outcome: Done | Aborted, when: str = "on reconnecting"
+) -> None:
     """Connect again, answer the tested peer's RESOLVE, and disconnect."""
     wire = partner.trial.handshake(partner.me)
     question = Resolve(xid=outcome.xid, task=partner.about.task)

@@ -110,14 +110,15 @@ class AveragingModel(Model):
     def propose_unfit(self, subject: Subject) -> None:
         exchange = subject.prepare(self.random.choice(self._initiators), subject.draw_state())
         exchange.peek_state()
-        for reason, changes in [
+        defects: list[tuple[str, dict[str, object]]] = [
             ("epoch", {"epoch": subject.epoch.number - 1}),
             ("epoch", {"starter": bytes(32)}),
             ("epoch", {"epoch": self.random.choice([2**31, 2**53])}),
             ("schema", {"schema": bytes(32)}),
             ("schema", {"size": len(exchange.payload) + 8}),
             ("encoding", {"encoding": "f32"}),
-        ]:
+        ]
+        for reason, changes in self.random.sample(defects, len(defects)):
             subject.note("5.2.4", f"a proposal with a wrong {', '.join(changes)}")
             replace(exchange, xid=self.kit.xid()).expect_refusal(reason, **changes)
 

@@ -77,22 +77,26 @@ class MembershipModel(Model):
         return card
 
     def send_tasks(self) -> None:
-        t = self.trial
         later = [UNKNOWN_FIELD, *UNKNOWN_VALUES.values()]
-        extended = [make_card(t, "task", self.draw("later", later)) for _ in range(2)]
-        extended.append(derived.make_card(t, self.draw("derived", [*derived.GOOD.values()])))
+        extended = [make_card(self.trial, "task", self.draw("later", later)) for _ in range(2)]
+        extended.append(
+            derived.make_card(self.trial, self.draw("derived", [*derived.GOOD.values()]))
+        )
         self._extended.update(extended)
-        valid = [*extended, make_card(t, "task", self.draw("plain", [*GOOD.values()]))]
+        valid = [*extended, make_card(self.trial, "task", self.draw("plain", [*GOOD.values()]))]
         self._tasks.ranks |= {card: (card, 0, b"") for card in valid}
         unfit = [
-            derived.make_card(t, self.draw("unfit", [*derived.BAD.values()])[1]) for _ in valid
+            derived.make_card(self.trial, self.draw("unfit", [*derived.BAD.values()])[1])
+            for _ in valid
         ]
-        foreign = [make_card(t, "task", {field: bytes(32)}) for field in ("network", "author")]
+        foreign = [
+            make_card(self.trial, "task", {field: bytes(32)}) for field in ("network", "author")
+        ]
         cards = [*valid, *unfit, *foreign, *self._tasks.cards()[:2]]
         self.random.shuffle(cards)
         self.note("4.6.1", f"{len(cards)} new, known, unfit or foreign task cards arrive")
         spread(self, self._tasks, [TaskCard(card) for card in cards], self._extended)
-        t.handshake().pause(STORAGE_S)
+        self.trial.handshake().pause(STORAGE_S)
         self.check()
 
     def send_revocations(self) -> None:
