@@ -56,7 +56,9 @@ class CarriedTotalModel(Model):
         fleet = self._fleet
         for member in fleet.members:
             member.wire = connect_secagg(self.trial, member.me, LEDGER, ABSENT_DEVICES)
-        self._table = self._table + self._draw_rows(self.draw("rows", [0, 1, MIN_ROWS, 40, 300]))
+        # Before the first release, a fresh offer would not show that added rows have been read.
+        n_added = self.draw("rows", [0, 1, MIN_ROWS, 40, 300]) if self._released else 0
+        self._table = self._table + self._draw_rows(n_added)
         n_new = len(self._table) - len(self._released)
         is_fresh = n_new >= MIN_ROWS
         self.note("10.6.1", f"the target has {n_new} rows that it has never released")
@@ -140,8 +142,7 @@ class CarriedTotalModel(Model):
         )
         self._total = offer.attendance.total if offer.attendance is not None else ()
         # The mean depends only on the pooled rows and on the number of devices.
-        n_others = len(fleet.partners) + len(self._sleepers)
-        tables = [self._others + self._released, *([] for _ in range(n_others))]
+        tables = [self._others + self._released, *([] for _ in (*fleet.partners, *self._sleepers))]
         expected = compute_result(fleet.fixture.task, tables)
         result = fetch_arrays(
             self.trial, self.trial.handshake(), fleet.scope, "statistics", expected
