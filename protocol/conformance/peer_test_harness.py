@@ -364,9 +364,9 @@ class Wire:
             raise Failed(f"the target sent {type(after).__name__} after CLOSE")
         self.is_closed = True
 
-    def expect_rejection(self, message: Message, code: CloseCode) -> None:
-        """Send a message, and check that the tested peer ends the connection with `code`."""
-        self.send_messages(message)
+    def expect_rejection(self, data: Message | bytes, code: CloseCode) -> None:
+        """Send a message or raw bytes, and check that the tested peer closes with `code`."""
+        self.send(data if isinstance(data, bytes) else message_frame(data))
         self.expect_close(code)
 
     def expect_disconnect(self, timeout_s: float | None = None) -> None:

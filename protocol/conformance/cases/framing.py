@@ -15,9 +15,7 @@ def frame_header(kind: int, length: int) -> bytes:
 
 def _add_oversize_case(kind: int, length: int) -> None:
     def run(t: Trial) -> None:
-        wire = t.handshake()
-        wire.send(frame_header(kind, length))
-        wire.expect_close(CloseCode.FRAME_TOO_LARGE)
+        t.handshake().expect_rejection(frame_header(kind, length), CloseCode.FRAME_TOO_LARGE)
 
     name = MESSAGES[kind].__name__ if kind in MESSAGES else "chunk" if kind == 0x30 else "type"
     add_case(
@@ -40,9 +38,7 @@ for kind, length in (
 
 def _add_unknown_type_case(kind: int) -> None:
     def run(t: Trial) -> None:
-        wire = t.handshake()
-        wire.send(frame_header(kind, 5))
-        wire.expect_close(CloseCode.UNKNOWN_TYPE)
+        t.handshake().expect_rejection(frame_header(kind, 5), CloseCode.UNKNOWN_TYPE)
 
     add_case("3.2.3", f"a header with the unknown type 0x{kind:02x}", run)
 

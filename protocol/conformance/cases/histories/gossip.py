@@ -11,7 +11,8 @@ from protocol.membership.revocations import Revocations
 from protocol.messages import Message, Records, TaskCard
 
 from ...verdicts import Failed
-from ..dissemination import connect_observer, drain, list_cards, receive_until
+from ..dissemination import connect_observer, drain, list_cards
+from ..exchange_fixtures import POLL_S
 from .history import Model
 
 
@@ -67,11 +68,16 @@ def spread(
         sender.send(piece)
     drain(sender)
     for observer in observers:
-        received = []
+        # A peer that answers every PING meanwhile is not just slow, so no timeout is reported.
+        deadline = observer.clock() + observer.timeout_s
+        received = set(list_cards(drain(observer)))
+        while new - received and observer.clock() < deadline:
+            observer.pause(POLL_S)
+            received.update(list_cards(drain(observer)))
         with model.recommended() if isinstance(messages[0], Records | TaskCard) else nullcontext():
-            what = f"all {len(new)} new cards among the {len(sent)} to be forwarded"
-            received = receive_until(observer, lambda found: new <= {*list_cards(found)}, what)
-        if ignored.intersection(list_cards(received + drain(observer))):
+            if missing := new - received:
+                raise Failed(f"the target did not forward {len(missing)} of {len(new)} new cards")
+        if ignored & received:
             raise Failed("the target forwarded a card that it must ignore")
     if set(list_cards(drain(legacy))).intersection(restricted):
         raise Failed("the target forwarded a card to a peer that lacks the capability for it")

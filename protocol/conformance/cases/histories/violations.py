@@ -117,5 +117,4 @@ class ViolationModel(Model):
         for _ in range(frames.count(HARMLESS[0])):
             wire.expect(Pong)
         self.note(clause, f"{'before' if is_early else 'after'} HELLO follows {what}")
-        wire.send(data)
-        wire.expect_close(code)
+        wire.expect_rejection(data, code)
