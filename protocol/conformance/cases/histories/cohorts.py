@@ -6,7 +6,10 @@ from __future__ import annotations
 
 import numpy as np
 
+from protocol.messages import Collect
+
 from ...reference_statistics import check_statistics
+from ..dissemination import QUIET_S
 from ..secagg.admission import UNKNOWN_COHORT, wait_for_last
 from ..secagg.cohort_fixtures import (
     MIN_ROWS,
@@ -76,3 +79,4 @@ class CohortModel(Model):
             member.wire.deliver(
                 cohort.entry(member, last=UNKNOWN_COHORT if member in stale else None)
             )
+        first.wire.expect_silence(QUIET_S, [Collect])
