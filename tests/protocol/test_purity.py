@@ -118,6 +118,7 @@ def test_conformance_io_is_confined_to_listed_modules() -> None:
         "cases/training_outcome.py",
     }
     inputs = {"case.py", "sample_tables.py", "vectors.py", "cases/forwarding.py"}
+    inputs |= {"cases/histories/history.py", "cases/histories/training.py"}  # Seeded generators.
     assert found == connections | processes | inputs
 
 

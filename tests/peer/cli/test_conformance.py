@@ -95,8 +95,9 @@ def test_unavailable_listen_port_is_a_setup_error(
 
 
 def test_silent_target_fails_and_results_are_saved(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("protocol.conformance.runner.measure_load", lambda: 0.0)
     folder, out = tmp_path / "kit", tmp_path / "silent.json"
     assert run_cli("conformance", "prepare", str(folder)) == 0
     assert {
