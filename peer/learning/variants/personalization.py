@@ -61,6 +61,12 @@ STANDARD_ERRORS: Final = 0.25
 difference.
 """
 
+NETWORK_STANDARD_ERRORS: Final = 1.0
+MIN_NETWORK_PENALTY: Final = 10.0
+"""The margin and the weakest penalty for a tuned network. Some of its hidden units are rarely
+active in a small table, so a correction that wins by chance can be far off on new rows.
+"""
+
 
 @dataclass(frozen=True, slots=True, eq=False)
 class CrossValidation:
@@ -163,6 +169,10 @@ def personalize(shared: Model, rows: Rows, validation: CrossValidation) -> tuple
     losses = [compute_row_losses(shared, validation.rows)]
     is_corrected: NDArray[np.bool_] = np.ones(1, dtype=bool)
     path = list(PENALTIES)
+    margin = STANDARD_ERRORS
+    if shared.task.is_auto_tuned:
+        path = [pair for pair in path if pair[1] >= MIN_NETWORK_PENALTY]
+        margin = NETWORK_STANDARD_ERRORS
     if isinstance(shared, Classifier):
         is_corrected = find_seen_classes(shared, rows)
         if len(is_corrected) == 2 and not is_corrected.all():
@@ -175,7 +185,7 @@ def personalize(shared: Model, rows: Rows, validation: CrossValidation) -> tuple
     fine_tune = getattr(shared, "fine_tune", None)
     if fine_tune is not None and has_all_classes(shared, rows):
         losses.append(validation.compute_losses(lambda train, _: fine_tune(train)))
-    chosen = choose_candidate(losses)
+    chosen = choose_candidate(losses, margin)
     if fine_tune is not None and chosen > len(PENALTIES):
         return fine_tune(rows), losses[chosen]
     return fitter.fit(np.arange(len(rows)), PENALTIES[chosen - 1]) if chosen else shared, losses[
