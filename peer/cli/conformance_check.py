@@ -96,12 +96,11 @@ class CheckOptions(SharedOptions):
 def check(**values: Any) -> int:
     """Test whether an implementation reaches a level.
 
-    The command starts the implementation itself, tests it clause by clause, and ends each level by
-    training beside real daemons. A level is reached only if all its cases ran and passed. See
-    docs/development/conformance.md for what --peer must do.
+    The command starts it as docs/development/conformance.md describes, and ends each level by
+    training beside real daemons. A level is reached only if all its cases ran and passed.
 
-    The exit code is 0 if every selected case of the level passed, 1 if not, and 2 if a program
-    crashed or could not be started, or if a case timed out on an overloaded computer.
+    The exit code is 0 if every selected case passed, 1 if not, and 2 if a program crashed or a
+    timeout was inconclusive.
     """
     from protocol.conformance.report import case_to_dict
 

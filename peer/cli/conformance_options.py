@@ -40,7 +40,7 @@ add_shared_options: Final = combine_options(
         metavar="N",
         default=1,
         show_default=True,
-        help="Seed of the first generated history of each level.",
+        help="First seed of the histories.",
     ),
     click.option(
         "--histories",
@@ -49,7 +49,7 @@ add_shared_options: Final = combine_options(
         metavar="N",
         default=1,
         show_default=True,
-        help="Number of histories to generate for each level, from consecutive seeds.",
+        help="Generated histories per level.",
     ),
     click.option("--dry-run", "is_dry", is_flag=True, help="List the cases; no target is needed."),
     click.option(

@@ -69,8 +69,8 @@ def _list_messages(status: Mapping[str, Any]) -> list[MessageFields]:
     if "messages" in status:
         return list(status["messages"])
     fields: tuple[MessageField, ...] = ("warning", "notice")
-    messages = [make_message(field, status[field]) for field in fields if status[field]]
-    if status["alarm"]:
+    messages = [make_message(field, status[field]) for field in fields if status.get(field)]
+    if status.get("alarm"):
         messages.append(make_doubt("alarm", status["alarm"], "score", status["alarm"]))
     return messages
 

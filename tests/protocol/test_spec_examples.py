@@ -426,7 +426,9 @@ def test_training_and_rescaling_match_example(monkeypatch: pytest.MonkeyPatch) -
     f, task = facts("training"), wire.decode(tasks.Task, example("Task").data)
     rows = get_example_rows(task)
     monkeypatch.setattr(
-        gossip_sgd, "sample_batches", lambda rows, steps, seed, size: [np.arange(len(rows))] * steps
+        gossip_sgd,
+        "sample_batches",
+        lambda rows, steps, seed, size: np.tile(np.arange(len(rows)), (steps, 1)),
     )
     own, other, delta = (
         compute_statistics(task, rows),

@@ -200,6 +200,7 @@ def _format_messages(out: CommandOutput, name: str, messages: Sequence[TaskMessa
     for message in messages:
         if message.doubt:
             command = shlex.join(["chinwag", "task", "dismiss", name, message.doubt.kind])
+            command = out.settings.add_home_option(command)
             others += [f"doubt: {message.text}", f"  To hide this until it changes: {command}"]
         elif message.field == "notice":
             others.append(f"{out.strong('note')}: {message.text}")

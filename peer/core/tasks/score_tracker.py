@@ -174,7 +174,9 @@ class ScoreTracker:
         if arrival is None or arrival.place != _locate_extreme_cell(opened):
             return False
         pairs = ((arrival.alone, opened.alone), (arrival.now, self.now))
-        return all(self._has_fallen(before, after, opened.test_rows) for before, after in pairs)
+        return all(
+            _has_halved(*pair) or self._has_fallen(*pair, opened.test_rows) for pair in pairs
+        )
 
     def _has_fallen(self, before: float | None, after: float | None, rows: int) -> bool:
         """Return True if a score on `rows` test rows has fallen by more than chance explains."""
@@ -248,6 +250,13 @@ class ScoreTracker:
             return []
         self.alarm = f"the score on this device's own rows fell from {reference:.3f} to {score:.3f}: check whether its data has changed"
         return [ScoreFell(self._task.name, usual=reference, now=score, rows=rows)]
+
+
+def _has_halved(before: float | None, after: float | None) -> bool:
+    """Return True if a score has lost half. The errors of a weak model cannot double."""
+    if before is None or after is None:
+        return False
+    return before - after > max(before / 2, MIN_ALARM_DROP) and before > 0.0
 
 
 def _locate_extreme_cell(opened: RowsOpened) -> str:

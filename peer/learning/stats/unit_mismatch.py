@@ -171,7 +171,7 @@ def _word_warning(
     command = shlex.join(["chinwag", "data", "map", task.name, "--unit", conversion])
     return add_hint(
         f"{', '.join(listed)}: check that all devices use the same unit{remark}.",
-        f"To multiply this device's values by a factor: {command}",
+        f"Correct the file that differs. If a factor is enough, its owner can instead run: {command}",
         column=", ".join(orders),
     )
 

@@ -438,6 +438,8 @@ class RowFilter:
             has_rows = len(complete) == len(lines)
         if has_rows:
             self._irregular.add(QUOTED, self._file, first, last=first + len(lines) - 1)
+            for line in range(first, first + len(lines) - 1):
+                self._irregular.omit(self._file, line)
 
     def note_text_only_rows(self, lines: Sequence[int], columns: Sequence[Sequence[str]]) -> None:
         """Report the rows of a block that may be wrapped text. They are kept, because they may also

@@ -142,8 +142,8 @@ LEARNING = (
     Mutant(
         "trains-on-first-rows",
         "peer/learning/training/gossip_sgd.py",
-        "random.integers(0, len(rows), (steps, BATCH))",
-        "random.integers(0, min(len(rows), 256), (steps, BATCH))",
+        "random.integers(0, len(rows), (steps, size))",
+        "random.integers(0, min(len(rows), 256), (steps, size))",
         ("7.5.4",),
     ),
     Mutant("rounds-to-the-nearest", TENSORS, "generator.random(values.shape)", "0.5", ("5.3.7",)),

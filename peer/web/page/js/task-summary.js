@@ -116,6 +116,9 @@ export function describeUntested(assessment) {
 	return names?.length ? `This device has no test row of ${nameClasses(names)}, so it cannot tell whether the model finds ${names.length > 1 ? "them" : "it"}.` : null;
 }
 
+export const explainError = (result, target) =>
+	result?.phrases === SCORE_PHRASES.error && `“Usually off by” means that half of the predictions of ${target} are closer than that.`;
+
 /** Name a result of `getScore`, for a place that shows only its numbers. */
 export const nameScore = (result) => result.phrases[3];
 
@@ -158,7 +161,6 @@ export function describeScoreBasis(task, noun = "row") {
 		isScored && heldOut > 0 && heldOut < 50 && `Tested on only ${pluralize(heldOut, noun)} of this device, so this is a rough estimate.`,
 		isScored && heldOut >= 50 && `Tested on ${pluralize(heldOut, noun)} of this device.`,
 		task.assessment?.rare_class && `Only ${formatError(100 * task.assessment.rare_class.share)} % of the rows are “${task.assessment.rare_class.name}”.`,
-		getScore(task)?.phrases === SCORE_PHRASES.error && `“Usually off by” means that half of the predictions of ${getCard(task).target} are closer than that.`,
 		task.assessment && describeBaseline(task.assessment),
 	]
 		.filter(Boolean)

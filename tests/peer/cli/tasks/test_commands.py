@@ -528,7 +528,7 @@ def test_mapping_suggestion_repeats_data_option(chinwag: Run, ready: Any, tmp_pa
     }
     assert (
         ran.err.splitlines()[-1]
-        == f"next: chinwag data map pump-faults --data={own} fault:Yes=yes temp=T temp=COLUMN"
+        == f"next: chinwag data map pump-faults --data={own} fault:Yes=yes temp=COLUMN"
     )
 
 

@@ -90,6 +90,7 @@ def record(tracker, score, line=None):
     ("lines", "scores", "is_blamed"),
     [
         ([None, 54], [0.95, 0.3], True),
+        ([None, 54], [0.25, 0.05], True),
         ([40, 54, 54], [0.95, 0.95, 0.3], True),
         ([54, 54], [0.95, 0.3], False),
         ([None, None, 54], [0.95, 0.3, 0.3], False),

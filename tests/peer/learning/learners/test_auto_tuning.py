@@ -68,12 +68,15 @@ def test_sites_with_narrow_ranges_learn_what_their_pooled_rows_teach():
     assert shared.score(test) == pytest.approx(pooled.score(test), abs=0.005)
 
 
-def test_gossip_uses_the_penalty_of_the_pooled_rows():
+def test_gossip_uses_the_penalty_of_the_pooled_rows_and_three_times_the_rate(monkeypatch):
     rows = draw(100)
     statistics = {**compute_statistics(TASK, rows), "starter": np.array(1 / 9)}
     fixed = replace_task(TASK, alpha=0.01, settings=Settings(hidden=(16,)))
     start = gossip_sgd.initial_weights(TASK), gossip_sgd.zero_control_variate(TASK)
-    tuned, expected = (gossip_sgd.train(t, rows, statistics, *start, 0, 0) for t in (TASK, fixed))
+    tuned = gossip_sgd.train(TASK, rows, statistics, *start, 0, 0)
+    monkeypatch.setattr(gossip_sgd, "BATCH", 32)
+    expected = gossip_sgd.train(fixed, rows, statistics, *start, 0, 0, rate_factor=3.0)
+    assert gossip_sgd.gains(TASK)["coef"] == pytest.approx(gossip_sgd.gains(fixed)["coef"] / 3.0)
     np.testing.assert_allclose(tuned["coef"], expected["coef"])
 
 
