@@ -21,7 +21,12 @@ from sklearn.neural_network import MLPRegressor
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 
+from peer.core.gossip.state.training_pace import FULL_RATE_EXCHANGES
 from peer.learning.encoded_dataset import Rows
+from peer.learning.fitted_models import Model
+from peer.learning.local_statistics import compute_statistics
+from peer.learning.models import fit
+from peer.learning.training import gossip_sgd
 from protocol.cards.open_revisions import make_open
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Settings, Target, Thresholds
@@ -75,12 +80,25 @@ def time_daemons() -> None:
         )
 
 
+def train_as_by_gossip(rows: Rows) -> Model:
+    """Make the local updates of a gossip run at its full rate, without any partner."""
+    statistics = {**compute_statistics(TASK, rows), "starter": np.array(1.0)}
+    weights = gossip_sgd.initial_weights(TASK)
+    control = gossip_sgd.zero_control_variate(TASK)
+    average = weights
+    for update in range(FULL_RATE_EXCHANGES):
+        weights = gossip_sgd.train(TASK, rows, statistics, weights, control, update, update)
+        average = gossip_sgd.update_average(average, weights)
+    return fit(TASK, statistics, average)
+
+
 def time_large_device() -> None:
     rows = draw_rows(100_000, 0)
     test = draw_rows(10_000, 1)
     reference = make_pipeline(StandardScaler(), MLPRegressor(random_state=0))
     trainings: dict[str, Callable[[], float]] = {
         "secure aggregation": lambda: train_securely(TASK, [rows]).score(test),
+        "gossip": lambda: train_as_by_gossip(rows).score(test),
         "scikit-learn": lambda: reference.fit(rows.X, rows.y).score(test.X, test.y),
     }
     for name, train in trainings.items():

@@ -65,6 +65,14 @@ class _ReadState:
     test_stamps: tuple[FileStamp, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class LastRead:
+    """The state of a task's files with which later ones are compared."""
+
+    stamps: tuple[FileStamp, ...]
+    state: _ReadState | None
+
+
 class DataFileWatcher:
     """Polling detector of changes to the tasks' data files since they were last read.
 
@@ -114,6 +122,19 @@ class DataFileWatcher:
         how often they are reloaded.
         """
         self._read_duration_s[task] = self._clock() - self._began[task]
+
+    def get_last_read(self, task: TaskId) -> LastRead | None:
+        """Return the record of a task's last read, or None if it has none."""
+        if task not in self._read:
+            return None
+        return LastRead(self._read[task], self._read_states.get(task))
+
+    def restore_read(self, task: TaskId, read: LastRead) -> None:
+        """Undo `begin_read` after a refused trial, so that a change is still reported."""
+        self._read[task] = read.stamps
+        self._read_states.pop(task, None)
+        if read.state is not None:
+            self._read_states[task] = read.state
 
     def schedule_retry(self, task: TaskId) -> None:
         """Schedule a task's data files to be read again after a failure, with a pause that doubles

@@ -211,7 +211,10 @@ class TrainerJobs:
         The result is reused if the task then starts with the same settings, so a large file is read
         only once.
         """
+        earlier = self._watch.get_last_read(task)
         result = await self._open_rows(task, table, is_trial=True)
+        if result.error is not None and earlier is not None:
+            self._watch.restore_read(task, earlier)
         if result.error is None:
             self._tried[task] = (table, result)
             # The release rule expects the tasks on one file to hold the same rows.

@@ -15,7 +15,7 @@ const openApprovals = new Set(); // The ids of the tasks whose optional approval
 export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
 
 /** Return true if a task's file cannot be used, or its model may not match the files for another reason. */
-export const needsAttention = ({ wait }) => ["error", "replaced", "unknown-labels"].includes(wait?.cause);
+export const needsAttention = (task) => [task, ...(task.other_waits ?? [])].some(({ wait }) => ["error", "replaced", "unknown-labels"].includes(wait?.cause));
 
 /** Render a bar for a task whose status reports the current boosting round. */
 export function renderProgressBar({ wait }) {
@@ -45,7 +45,7 @@ export function renderBlock(task) {
 /** Explain a wait that leaves the task running, with its button if the owner can end it here. */
 export function renderWait(task) {
 	const parts = [h("p", {}, task.wait.text), task.state !== "paused" && task.wait.action && renderRemedy(task)];
-	return needsAttention(task) ? h("div", { class: "trouble" }, parts) : parts;
+	return needsAttention({ wait: task.wait }) ? h("div", { class: "trouble" }, parts) : parts;
 }
 
 /** Explain the waits that accompany the main one. The page is not told when a changed file is about to be read. */

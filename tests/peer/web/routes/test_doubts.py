@@ -68,3 +68,25 @@ def test_dismissal_outlasts_growth_and_a_restart_but_hides_no_new_change(tmp_pat
             assert list_doubted_rows((await get(control))["tasks"][0]) == [200, 600]
 
     asyncio.run(run())
+
+
+@pytest.mark.slow
+def test_refused_repair_does_not_hide_the_broken_file(tmp_path):
+    log = tmp_path / "pumps.csv"
+
+    def list_causes(status):
+        task = status["tasks"][0]
+        return [
+            each["wait"]["cause"] for each in (task, *task.get("other_waits", ())) if each["wait"]
+        ]
+
+    async def run():
+        async with running(make_home(tmp_path / "laptop", ONE)) as control:
+            await post(control, "/tasks", TASK)
+            await read_log(control, log, [1])
+            log.write_text(log.read_text().replace("head", "depth"))
+            with pytest.raises(ControlError, match="no column head"):
+                await post(control, "/tasks/pumps/accept", {"map": {"head": "COLUMN"}})
+            await until(control, lambda status: "error" in list_causes(status))
+
+    asyncio.run(run())
