@@ -134,7 +134,8 @@ def test_peer_resumes_after_a_fault(kind, rule, define, tmp_path):
 
 @pytest.mark.slow
 def test_diverging_cell_does_not_end_the_sweep(define, tmp_path):
-    run = define(parameters={"rate": [0.2, 1e9]}).run(tmp_path / "run")
+    with pytest.warns(UserWarning, match="diverged"):
+        run = define(parameters={"rate": [0.2, 1e9]}).run(tmp_path / "run")
     stable, diverged = run.results.cells
     assert stable.score > 0.85
     assert "diverged" in diverged.faults_found["custom finite"]

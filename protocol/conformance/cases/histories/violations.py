@@ -103,7 +103,8 @@ class ViolationModel(Model):
 
     def _play(self, clause: str, what: str, data: bytes, code: CloseCode, is_early: bool) -> None:
         """Send legal frames and then `data`, which takes the place of HELLO if it `is_early`."""
-        wire = self.trial.await_hello(self.trial.borrow_member())
+        # A peer may refuse an offender for a while (SPEC 3.7.4), so this member is never returned.
+        wire = self.trial.await_hello(self.kit.borrow_member())
         frames = [encode_frame(0x9C, bytes(self.random.choice([0, 1, 16_000])))]
         if not is_early:
             hello = self.kit.hello(
