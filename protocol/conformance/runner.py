@@ -227,7 +227,7 @@ def measure_load() -> float:
     """Return the last minute's runnable processes per core, or 0 if the system does not tell."""
     if not hasattr(os, "getloadavg"):
         return 0.0
-    return os.getloadavg()[0] / (os.cpu_count() or 1)
+    return float(os.getloadavg()[0]) / (os.cpu_count() or 1)
 
 
 def _is_timeout(error: BaseException | None) -> bool:
