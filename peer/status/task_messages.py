@@ -19,8 +19,8 @@ DoubtKind = Literal["cell", "lines", "rows", "score", "unit"]
 
 
 class DoubtFields(TypedDict):
-    """The identity of a doubt. `cause` is a checksum, so that a dismissal stores no value. `row` is
-    the first row that is doubted, if that is only an estimate, and 0 otherwise.
+    """The identity of a doubt. `cause` is a checksum, against which a guessed value can be tested.
+    `row` is the first row that is doubted, if that is only an estimate, and 0 otherwise.
     """
 
     kind: DoubtKind

@@ -28,7 +28,7 @@ from .in_place_prediction import check_rewritable, require_every_line
 
 @dataclass(slots=True)
 class RowTally:
-    """What is known of the rows that have been taken from a `PredictedTable`."""
+    """A summary of the rows that a `PredictedTable` has yielded or refused so far."""
 
     refused: RefusedRows = field(default_factory=RefusedRows)
     last_line: int = 0

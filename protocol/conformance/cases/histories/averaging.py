@@ -41,7 +41,7 @@ INTERRUPTIONS: Final = (
     ("5.3.9", "a surplus chunk", False),
     ("5.4.4", "a restart", False),
 )
-"""What may come before COMMIT, its clause, and whether the exchange must still be applied."""
+"""The clause and description of each event before COMMIT, and whether the update must apply."""
 
 
 class AveragingModel(Model):
