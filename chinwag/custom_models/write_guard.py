@@ -385,18 +385,21 @@ def _rebind(replacements: dict[Function, Function]) -> None:
     """
     # A compiled function does not become a method when a class refers to it, so neither may its
     # replacement.
-    by_id = {
-        id(old): staticmethod(new) if inspect.isbuiltin(old) else new
+    substitutes = {
+        old: staticmethod(new) if inspect.isbuiltin(old) else new
         for old, new in replacements.items()
     }
+    # Only values of these types are looked up, because others may not be hashable. A lookup by `id`
+    # would call the audit hooks for every global of every module.
+    kinds = tuple({type(old) for old in replacements})
     for module_name, module in list(sys.modules.items()):
         if module_name in LOW_LEVEL_MODULES or not issubclass(type(module), ModuleType):
             continue
         # This does not trigger the import of a lazy module.
         namespace = object.__getattribute__(module, "__dict__")
         for name, value in list(namespace.items()):
-            if id(value) in by_id:
-                namespace[name] = by_id[id(value)]
+            if type(value) in kinds and value in substitutes:
+                namespace[name] = substitutes[value]
 
 
 def skip_programs(is_active: Callable[[], bool]) -> None:
