@@ -73,9 +73,9 @@ demo: .venv/installed
 	@.venv/bin/chinwag demo $(ARGS)
 
 # The sequences on both sides of "+" run side by side. The idle suites use the time that real daemons spend waiting.
-# They end with a suite that has two workers, so that both cores stay busy.
+# The two sides take about equally long, or one ends with a suite that has two workers, so that both cores stay busy.
 # Conformance runs alone: its daemons start their own sessions, and Linux applies `nice` only within a session.
-GATE_SUITES := eslint slow-timed,lan+typing,scenarios,soak,docs,slow-untimed page,mutants+examples,versions conformance
+GATE_SUITES := eslint,slow-timed,lan+scenarios,slow-untimed page,mutants,soak,docs,typing+examples,versions conformance
 # At full size, the scenarios need both cores.
 LONG_SUITES := eslint typing slow lan platforms+fuzz page,versions,docs+examples scenarios soak conformance mutants
 

@@ -142,8 +142,9 @@ def open_window(
 
 def find_violations(page: Page) -> list[str]:
     """Run axe-core on the page and return each violation's rule, element and description."""
-    # The page's Content Security Policy stays enabled and would block a script element.
-    page.evaluate(files("axe_playwright_python").joinpath("axe.min.js").read_text("utf-8"))
+    if not page.evaluate("'axe' in window"):
+        # The page's Content Security Policy stays enabled and would block a script element.
+        page.evaluate(files("axe_playwright_python").joinpath("axe.min.js").read_text("utf-8"))
     found: Mapping[str, Any] = page.evaluate(
         "rules => axe.run(document, { runOnly: rules, resultTypes: ['violations'] })", RULES
     )

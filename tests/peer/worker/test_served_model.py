@@ -52,7 +52,9 @@ def check_agreement(folder, task, own, statistics, weights=None):
 
 
 @pytest.mark.parametrize("model", [model for model in KINDS if model != "forecast"])
-def test_stored_model_agrees_for_every_family(make_task, make_file, tmp_path, model):
+def test_stored_model_agrees_for_every_family(make_task, make_file, tmp_path, monkeypatch, model):
+    # The two models must agree whether or not a network has converged.
+    monkeypatch.setattr("peer.learning.training.local_baseline.MAX_UPDATES", 20)
     settings = {"hidden": (4,)} if "hidden" in KINDS[model].settings else {}
     if KINDS[model].has_target and "size" in KINDS[model].settings:
         settings = {"size": 4}
