@@ -1,8 +1,8 @@
 """The renewal and deletion of the stored models from which this device predicts.
 
-A change of the owner's settings, a taught example and a file that shrinks are taken over at once.
-Other changes of the rows or of the shared model are paced by a token bucket, because a log and a
-gossiping task never stop changing.
+A change of the owner's settings, a taught example, a file that shrinks and the model of a new
+training run are taken over at once. Other changes of the rows or of the shared model are paced by a
+token bucket, because a log and a gossiping task never stop changing.
 """
 
 from __future__ import annotations
@@ -47,7 +47,8 @@ class ServingInputs(NamedTuple):
     """A task's signed card, the owner's settings for it, and the arrays of its shared model.
 
     `is_learning` is False while the task may not share or has ended. The core then leaves changes
-    of its file unread.
+    of its file unread. `run` numbers the gossip training behind the arrays. A new run begins when
+    rows are withdrawn.
     """
 
     card: bytes
@@ -56,6 +57,7 @@ class ServingInputs(NamedTuple):
     arrays: Arrays
     is_media: bool
     is_learning: bool
+    run: int = 0
 
 
 class _Read(NamedTuple):
@@ -73,6 +75,7 @@ class _TaskState:
         self.read: _Read | None = None
         self.next_renewal = -math.inf
         self.has_failed = False
+        self.run = 0
         self._arrays: Arrays = {}
         self._digest = hash_shared_model({})
 
@@ -140,6 +143,7 @@ class ServedModels:
             job = await asyncio.to_thread(_plan_renewal, state, inputs)
             if self._is_due(state, job, inputs):
                 await self._renew(state, Train(task, job, inputs.arrays))
+                state.run = inputs.run
             index = state.file.read_index()
         if index is None or not index.basis.has_settings_of(job.basis):
             return None
@@ -164,7 +168,9 @@ class ServedModels:
         if inputs.is_learning and not follows_read and growth_bytes > 0 and not index.problem:
             # The task is about to read its file. A log must not be read twice.
             return False
-        return index.basis != job.basis and (is_rested or inputs.is_media or growth_bytes < 0)
+        return index.basis != job.basis and (
+            is_rested or inputs.is_media or growth_bytes < 0 or inputs.run != state.run
+        )
 
     async def _renew(self, state: _TaskState, request: Train) -> None:
         result = (await self._run_job(request)).result

@@ -259,7 +259,8 @@ class TrainerJobs:
         participation = self._node.ledger.context.table.supported[task_id]
         is_learning = participation.may_share and not participation.has_ended(self._clock.now())
         card = self._node.card(task_id)
-        return ServingInputs(card, table, settings, arrays, is_media, is_learning)
+        run = 0 if participation.gossip_weights is None else participation.gossip_weights.served_run
+        return ServingInputs(card, table, settings, arrays, is_media, is_learning, run)
 
     def _build_settings(self, task: TaskId, table: TaskTable) -> ReadSettings:
         first_revision = [task, *self._node.lineage.list_former(task)][-1]

@@ -27,6 +27,7 @@ class Device:
         self.table = TaskTable(source=str(self.path), use="local")
         self.now = 0.0
         self.n_renewals = 0
+        self.run = 0
         self.runner = jobs.JobRunner(str(home))
         self.models = ServedModels(home, self.get_inputs, self.run_job, lambda: self.now)
         self.file = self.models.get_file(TASK_ID)
@@ -48,7 +49,8 @@ class Device:
         self.table = msgspec.structs.replace(self.table, **fields)
 
     def get_inputs(self, task):
-        return ServingInputs(b"", self.table, {"source": str(self.path)}, self.arrays, False, True)
+        settings = {"source": str(self.path)}
+        return ServingInputs(b"", self.table, settings, self.arrays, False, True, self.run)
 
     async def run_job(self, request):
         self.n_renewals += 1
@@ -97,6 +99,16 @@ def test_gossip_is_paced_but_the_owner_is_not(device):
     assert device.count_rows() == 80
     device.choose(use="auto")
     assert device.refresh().variant == "auto"
+
+
+def test_model_without_withdrawn_rows_is_stored_despite_the_pace(device):
+    device.gossip(100)
+    n_renewals = device.n_renewals
+    device.run += 1
+    device.gossip(1)
+    assert device.n_renewals == n_renewals + 1
+    device.gossip(20)
+    assert device.n_renewals == n_renewals + 1
 
 
 def test_paused_task_drops_deleted_rows(device):

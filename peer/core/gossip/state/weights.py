@@ -200,6 +200,11 @@ class WeightsPart(Part):
         return self.run.contributors.keys()
 
     @property
+    def served_run(self) -> int:
+        """The number of the run whose model is in use, or a bound on it during a handover."""
+        return self.run.number - 1 if self._handover.scaling else self.run.number
+
+    @property
     def fit_number(self) -> int:
         return self.run.number
 

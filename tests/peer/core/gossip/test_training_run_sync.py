@@ -116,11 +116,12 @@ def test_departed_device_is_forgotten_while_the_old_model_is_served(departure, s
     network.wake(founder)
     network.run(1.0)
     assert network.get_weights(0).run.number == 1
+    assert network.get_weights(0).served_run == 0
     assert network.predict_centres() == [0, 1, 2]
     assert "withdrawn rows" in network.get_coverage()["summary"]
     assert len(network.get_coverage()["devices"]) == 3
     network.run(15.0)
-    assert network.get_weights(0).run.number == 1
+    assert network.get_weights(0).run.number == network.get_weights(0).served_run == 1
     assert network.predict_centres() == [0, 1, 1]
     assert network.get_coverage()["summary"] is None
     assert [device["name"] for device in network.get_coverage()["devices"]] == ["a", "b"]
