@@ -225,7 +225,7 @@ def _describe_task_stop(task: Task) -> str:
     if task.has_private_sums and task.updates in (None, "batched"):
         return "Your rows stay in the model until enough others have new rows."
     if task.stores_statistics:
-        return "Nothing sent can be recalled. Switching off or limiting hours keeps your rows in."
+        return "Nothing sent can be recalled. Switching off or limiting hours removes no rows."
     return "Nothing sent can be recalled."
 
 

@@ -264,7 +264,9 @@ def load_config(home: Home) -> Config:
     try:
         text = home.config.read_bytes().decode("utf-8-sig")  # Some editors write a byte order mark.
     except FileNotFoundError:
-        raise NoPeerHere(f"There is no peer in {home.path} yet.", INIT) from None
+        raise NoPeerHere(
+            f"There is no peer in {home.path} yet. A peer in another folder needs --home.", INIT
+        ) from None
     except UnicodeDecodeError:
         raise ConfigError(f"{home.config} is not text in UTF-8.") from None
     except OSError as error:

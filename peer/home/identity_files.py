@@ -101,7 +101,9 @@ def load_identity(home: Home) -> Identity:
 
     folder = _staged_identity(home) if _staged_identity(home).is_dir() else home.identity
     if not folder.is_dir():
-        raise NoPeerHere(f"There is no peer in {home.path} yet.", INIT)
+        raise NoPeerHere(
+            f"There is no peer in {home.path} yet. A peer in another folder needs --home.", INIT
+        )
     [root] = _read_certificates(folder / ROOT, 1)
     leaf, inviter = _read_certificates(folder / LEAF, 2)
     authority = (

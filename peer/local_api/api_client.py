@@ -278,7 +278,11 @@ def make_not_running_error(home: Path | None) -> ControlError:
     from ..text.exit_diagnosis import diagnose_exit
 
     if home is not None and not (home / "identity").exists():
-        return ControlError(f"There is no peer in {home} yet.", "chinwag init", Exit.NOT_RUNNING)
+        return ControlError(
+            f"There is no peer in {home} yet. A peer in another folder needs --home.",
+            "chinwag init",
+            Exit.NOT_RUNNING,
+        )
     if home is None or (diagnosis := diagnose_exit(home)) is None:
         return ControlError("The daemon is not running.", START_COMMAND, Exit.NOT_RUNNING)
     reason, remedy = diagnosis

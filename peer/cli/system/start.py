@@ -207,7 +207,7 @@ def _run_in_background(out: CommandOutput, home: Home, config: Config) -> None:
         f"{out.strong(status.name)} runs in the background at {where} (process {status.pid}).",
     )
     out.print_info(*_describe_interface_problems(config), f"Its log: {home.log}")
-    out.next("chinwag status", "chinwag stop stops it")
+    out.next("chinwag status", f"{out.settings.add_home_option('chinwag stop')} stops it")
 
 
 def ensure_daemon(out: CommandOutput, home: Home) -> Control:

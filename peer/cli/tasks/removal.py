@@ -129,7 +129,7 @@ def _describe_open_removal(control: Control, card: Task) -> Removal:
     reason = card.removal or ""
     if not _tracks_departures(control):
         return Removal([reason], False, reason)
-    heard = "Another participant has heard, so this device need not stay on."
+    heard = "Another participant has received the withdrawal, so this device need not stay on."
     return Removal([heard, reason], False, reason)
 
 

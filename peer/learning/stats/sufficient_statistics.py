@@ -278,5 +278,5 @@ def describe_unlisted_categories(task: Task, statistics: Arrays) -> str | None:
         if percentage >= MIN_UNLISTED_PERCENT
     ]
     return (
-        f"{', '.join(clauses)} that is missing or that the card doesn't name" if clauses else None
+        f"{', '.join(clauses)} that is missing or that the task doesn't name" if clauses else None
     )

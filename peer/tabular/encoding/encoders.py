@@ -243,7 +243,7 @@ class CategoryEncoder:
                 f"{source}: missing values count as other ({self._missing.format_count()})."
             )
         if rows := self._unknown.count:
-            reader, first = "model" if is_model else "card", self._unknown.texts[0]
+            reader, first = "model" if is_model else "task", self._unknown.texts[0]
             message = (
                 f"{self._unknown.format_count()} {'has' if rows == 1 else 'have'} a {source} that the {reader} doesn't "
                 f"know ({self._unknown})"

@@ -129,7 +129,7 @@ def test_two_devices_join_train_and_leave(
     assert accepted.code == 0, accepted.err
     assert "temp was converted from °F to °C." in accepted.out
     assert "  site: west\n" in accepted.out
-    assert "the card doesn't know" not in accepted.out
+    assert "the task doesn't know" not in accepted.out
 
     for run in (pi, laptop):
         # Stored statistics can complete the model before the first exchange.

@@ -196,5 +196,5 @@ def test_unlisted_category_percentage_is_reported(make_task, model):
     X = np.column_stack([np.arange(50.0), np.arange(50) < 9])
     rows = Rows(X, np.arange(50) % 2 if model in CLASSIFIERS else np.arange(50.0))
     notice = kind_of(task).notice(task, compute_statistics(task, rows))
-    assert notice == "18 % of all rows have a ward that is missing or that the card doesn't name"
+    assert notice == "18 % of all rows have a ward that is missing or that the task doesn't name"
     assert kind_of(task).notice(task, compute_statistics(task, rows.take(np.arange(9, 50)))) is None

@@ -27,7 +27,10 @@ def test_move_stops_daemon_and_preserves_identity(chinwag: Run, home: Path, tmp_
     assert left.code == 0, left.err
     assert has_exited(started["pid"])
     assert "next: chinwag identity move --from FOLDER" in left.out
-    assert chinwag("start").err == f"There is no peer in {home} yet.\nnext: chinwag init\n"
+    assert (
+        chinwag("start").err
+        == f"There is no peer in {home} yet. A peer in another folder needs --home.\nnext: chinwag init\n"
+    )
 
     new = ("--home", str(tmp_path / "new"))
     assert (

@@ -53,7 +53,7 @@ def test_unknown_categories_are_reported_and_can_be_mapped(wards, make_file):
     rows = read_rows(wards, source, {})
     assert rows.notes == (
         "ward: missing values count as other (1 row).",
-        "2 rows have a ward that the card doesn't know (Chirurgie): it counts as other. "
+        "2 rows have a ward that the task doesn't know (Chirurgie): it counts as other. "
         "If Chirurgie is another name for one: chinwag data map pumps ward:Chirurgie=TEXT",
     )
     assert read_rows(wards, source, {"ward:Chirurgie": "surgery"}).X[:, :3].tolist() == [
@@ -67,7 +67,7 @@ def test_unknown_categories_are_reported_and_can_be_mapped(wards, make_file):
 def test_mapping_to_unknown_category_gives_other(wards, make_file):
     rows = read_rows(wards, make_file(table("ward", "Chirurgie")), {"ward:Chirurgie": "Surgey"})
     assert rows.X[0, :3].tolist() == [0, 0, 1]
-    assert "that the card doesn't know (Chirurgie)" in rows.notes[0]
+    assert "that the task doesn't know (Chirurgie)" in rows.notes[0]
 
 
 def test_missing_can_be_a_listed_category(make_task, make_file):
