@@ -117,7 +117,7 @@ def study() -> None:
 @click.option(
     "--max-sites",
     type=click.IntRange(33, 128),
-    help="Allow more than 32 sites. Devices on release 0.3.0 cannot join.",
+    help="Allow more than 32 sites.",
 )
 @click.option(
     "--exact-times", is_flag=True, help="Allow survival curves that reveal each event time."
