@@ -32,6 +32,7 @@ from ..discovery.interfaces import (
     list_multicast_sources,
     read_interfaces,
 )
+from ..home.layout import INIT, NO_PEER
 from ..home.phone_files import read_phone_port
 from ..learning.model_plugins import list_plugin_problems
 from ..software_updates.installation import Installation, UpdateError
@@ -275,7 +276,7 @@ def check_libraries(requirements: Iterable[str], installed: Callable[[str], str 
 def check_folder(home: Path) -> Check:
     """Check that the home folder exists, is writable and is private to its owner."""
     if not home.is_dir():
-        return Check("folder", False, f"There is no peer in {home} yet.", "chinwag init")
+        return Check("folder", False, NO_PEER.format(home=home), INIT)
     try:
         probe = home / f".doctor-{secrets.token_hex(4)}"
         probe.touch(0o600)

@@ -28,7 +28,7 @@ from .identity_files import install_staged_identity as install_staged_identity
 from .identity_files import load_identity as load_identity
 from .identity_files import save_identity as save_identity
 from .identity_files import save_leaf as save_leaf
-from .layout import INIT
+from .layout import INIT, NO_PEER
 from .layout import ConfigError as ConfigError
 from .layout import Home as Home
 from .layout import IdentityDamaged as IdentityDamaged
@@ -264,9 +264,7 @@ def load_config(home: Home) -> Config:
     try:
         text = home.config.read_bytes().decode("utf-8-sig")  # Some editors write a byte order mark.
     except FileNotFoundError:
-        raise NoPeerHere(
-            f"There is no peer in {home.path} yet. A peer in another folder needs --home.", INIT
-        ) from None
+        raise NoPeerHere(NO_PEER.format(home=home.path), INIT) from None
     except UnicodeDecodeError:
         raise ConfigError(f"{home.config} is not text in UTF-8.") from None
     except OSError as error:

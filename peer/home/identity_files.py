@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from .atomic_files import make_private_folder, restrict_permissions, sync_folder, write_atomic
-from .layout import INIT, ConfigError, Home, IdentityDamaged, NoPeerHere
+from .layout import INIT, NO_PEER, ConfigError, Home, IdentityDamaged, NoPeerHere
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -101,9 +101,7 @@ def load_identity(home: Home) -> Identity:
 
     folder = _staged_identity(home) if _staged_identity(home).is_dir() else home.identity
     if not folder.is_dir():
-        raise NoPeerHere(
-            f"There is no peer in {home.path} yet. A peer in another folder needs --home.", INIT
-        )
+        raise NoPeerHere(NO_PEER.format(home=home.path), INIT)
     [root] = _read_certificates(folder / ROOT, 1)
     leaf, inviter = _read_certificates(folder / LEAF, 2)
     authority = (

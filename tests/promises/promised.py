@@ -1,4 +1,4 @@
-"""The released public interface: the Python names up to 0.10.0, and the commands, flags, JSON keys,
+"""The released public interface: the Python names up to 0.11.0, and the commands, flags, JSON keys,
 settings and routes of 0.1.0.
 
 The tests in this folder check the current code against these tables. Releases only add entries.

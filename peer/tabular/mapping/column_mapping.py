@@ -92,7 +92,7 @@ class ColumnMismatch(DataError):
                 f"{sentence}; {request.noun} accept takes another with --data FILE.", f"{sentence}."
             )
         elif optional:
-            sentence += f" Restore {optional[0]} if it was lost. If this device does not record {optional[0]}, map it to NA (not available). {ABSENCE_COST}"
+            sentence += f" If the file had {optional[0]} before, restore it. If this device does not record {optional[0]}, map it to NA (not available). {ABSENCE_COST}"
         questions = _find_unit_questions(request, table, suggested)
         if questions:
             sentence = join_messages(sentence, f"The file {describe_unit_questions(questions)}")

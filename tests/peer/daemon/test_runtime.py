@@ -6,7 +6,9 @@ import asyncio
 from pathlib import Path
 from unittest.mock import Mock
 
-from peer.core.events import RowsChanged, TaskId, Train, Trained
+import pytest
+
+from peer.core.events import LeaveTask, RowsChanged, TaskId, Train, Trained
 from peer.core.jobs import LoadRows, RowsOpened, ScoreModel
 from peer.daemon.core_event_loop import MonotonicWallClock
 from peer.daemon.data_sources import DataSources
@@ -14,6 +16,7 @@ from peer.daemon.data_watcher import MAX_DEBOUNCE_S, DataFileWatcher
 from peer.daemon.trainer import OUT_OF_MEMORY
 from peer.daemon.trainer_jobs import TrainerJobs
 from peer.home.config import Config, Home, PeerTable, TaskTable
+from tests.peer.core.gossip.test_training_run_sync import Network
 
 TASK = TaskId(b"\x01" * 32)
 
@@ -60,3 +63,13 @@ def test_queued_load_of_a_superseded_revision_is_skipped(tmp_path):
     jobs._run_open_job = load
     asyncio.run(load_all())
     assert loaded == [b"first", b"third"]
+
+
+@pytest.mark.slow
+def test_stored_model_learns_of_the_run_that_follows_a_withdrawal(tmp_path):
+    network = Network()
+    jobs = make_jobs(tmp_path, network.devices[0].node)
+    assert jobs._get_serving_inputs(network.id).run == 0
+    network.devices[2].feed(LeaveTask(network.id, erase=False))
+    network.run(25.0)
+    assert jobs._get_serving_inputs(network.id).run == 1

@@ -29,7 +29,7 @@ def test_move_stops_daemon_and_preserves_identity(chinwag: Run, home: Path, tmp_
     assert "next: chinwag identity move --from FOLDER" in left.out
     assert (
         chinwag("start").err
-        == f"There is no peer in {home} yet. A peer in another folder needs --home.\nnext: chinwag init\n"
+        == f"There is no peer in {home} yet. To use another folder, name it with --home or CHINWAG_HOME.\nnext: chinwag init\n"
     )
 
     new = ("--home", str(tmp_path / "new"))
