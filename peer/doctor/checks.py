@@ -32,12 +32,12 @@ from ..discovery.interfaces import (
     list_multicast_sources,
     read_interfaces,
 )
-from ..home.layout import INIT, NO_PEER
 from ..home.phone_files import read_phone_port
 from ..learning.model_plugins import list_plugin_problems
 from ..software_updates.installation import Installation, UpdateError
 from ..text.clock_sync_advice import clock_sync_command
 from ..text.formatting import format_duration
+from ..text.user_messages import NO_PEER
 from . import firewall
 from .check_result import Check as Check
 from .datasets import check_datasets
@@ -276,7 +276,7 @@ def check_libraries(requirements: Iterable[str], installed: Callable[[str], str 
 def check_folder(home: Path) -> Check:
     """Check that the home folder exists, is writable and is private to its owner."""
     if not home.is_dir():
-        return Check("folder", False, NO_PEER.format(home=home), INIT)
+        return Check("folder", False, NO_PEER.format(home=home), "chinwag init")
     try:
         probe = home / f".doctor-{secrets.token_hex(4)}"
         probe.touch(0o600)

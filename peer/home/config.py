@@ -20,6 +20,7 @@ from msgspec import Meta
 
 from protocol.wire import Text, WireError
 
+from ..text.user_messages import NO_PEER
 from . import toml
 from .atomic_files import make_private_folder, write_atomic
 from .identity_files import KEY as KEY
@@ -28,7 +29,7 @@ from .identity_files import install_staged_identity as install_staged_identity
 from .identity_files import load_identity as load_identity
 from .identity_files import save_identity as save_identity
 from .identity_files import save_leaf as save_leaf
-from .layout import INIT, NO_PEER
+from .layout import INIT
 from .layout import ConfigError as ConfigError
 from .layout import Home as Home
 from .layout import IdentityDamaged as IdentityDamaged

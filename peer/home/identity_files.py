@@ -14,8 +14,9 @@ import ssl
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from ..text.user_messages import NO_PEER
 from .atomic_files import make_private_folder, restrict_permissions, sync_folder, write_atomic
-from .layout import INIT, NO_PEER, ConfigError, Home, IdentityDamaged, NoPeerHere
+from .layout import INIT, ConfigError, Home, IdentityDamaged, NoPeerHere
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey

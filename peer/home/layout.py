@@ -16,10 +16,6 @@ from protocol.light_dataclasses import dataclass
 
 INIT: Final = "chinwag init"
 
-NO_PEER: Final = (
-    "There is no peer in {home} yet. To use another folder, name it with --home or CHINWAG_HOME."
-)
-
 
 @dataclass(frozen=True, slots=True)
 class HomeEntry:

@@ -22,7 +22,7 @@ from urllib.parse import quote, urlsplit
 from protocol.light_dataclasses import dataclass
 
 from ..text.password_redaction import redact_passwords
-from ..text.user_messages import restore_message
+from ..text.user_messages import NO_PEER, restore_message
 from .loopback_http import MalformedMessage, encode_request, read_response
 
 API: Final = "/api/v1"
@@ -275,11 +275,10 @@ def make_not_running_error(home: Path | None) -> ControlError:
     """Return the ControlError that tells the user that the daemon is not running, with the cause
     (if known) and a suggested command.
     """
-    from ..home.layout import INIT, NO_PEER
     from ..text.exit_diagnosis import diagnose_exit
 
     if home is not None and not (home / "identity").exists():
-        return ControlError(NO_PEER.format(home=home), INIT, Exit.NOT_RUNNING)
+        return ControlError(NO_PEER.format(home=home), "chinwag init", Exit.NOT_RUNNING)
     if home is None or (diagnosis := diagnose_exit(home)) is None:
         return ControlError("The daemon is not running.", START_COMMAND, Exit.NOT_RUNNING)
     reason, remedy = diagnosis

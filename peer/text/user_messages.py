@@ -10,7 +10,11 @@ before it is stored or sent to a peer.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
+
+NO_PEER: Final = (
+    "There is no peer in {home} yet. To use another folder, name it with --home or CHINWAG_HOME."
+)
 
 
 class UserMessage(str):

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 
 from ...client import routes
-from ...home.layout import INIT, NO_PEER
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
+from ...text.user_messages import NO_PEER
 from ..root_command import Group
 from .start import START_TIMEOUT_S, stop_daemon
 
@@ -217,7 +217,7 @@ def _build_plan(out: CommandOutput, is_system: bool) -> ServicePlan:
     from ...service import install as installer
 
     if not out.home.is_dir():
-        raise ControlError(NO_PEER.format(home=out.home), INIT, Exit.USAGE)
+        raise ControlError(NO_PEER.format(home=out.home), "chinwag init", Exit.USAGE)
     return installer.build_service_plan(out.home, is_system=is_system)
 
 
