@@ -120,8 +120,8 @@ def test_version_is_defined_once() -> None:
         for path in files
         if path.is_file() and literal.search(path.read_text())
     }
-    # setup.cfg names the build folder after the version.
-    assert text == {"peer/__init__.py", "CHANGELOG.md", "setup.cfg"}
+    # setup.cfg names the build folder after the version. A pinned tool may have the same number.
+    assert text - {"constraints.txt"} == {"peer/__init__.py", "CHANGELOG.md", "setup.cfg"}
     assert METADATA["metadata"]["version"] == "attr: peer.__version__"
     assert version("chinwag") == chinwag.__version__
 
