@@ -41,7 +41,7 @@ from protocol.model_registry import KINDS
 from scenarios.datasets import concatenate_rows
 
 from .. import real_sites
-from .common_tables import FAULT, list_fault_tables, list_general_tables
+from .joining_tables import FAULT, list_fault_tables, list_general_tables
 from .public_tables import MAX_ROWS, MIN_DISTINCT_VALUES, MIN_ROWS, find_labels, load_frame
 from .trials import NETWORK
 
