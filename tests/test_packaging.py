@@ -114,14 +114,16 @@ def test_pyproject_contains_only_build_system() -> None:
 
 def test_version_is_defined_once() -> None:
     literal = re.compile(rf"""(?<![\d.]){re.escape(chinwag.__version__)}(?![\d.])""")
+    # A pinned tool may happen to have the same number.
+    other_pin = re.compile(r"^(?!chinwag)[\w-]+==[\d.]+$", re.MULTILINE)
     files = (*ROOT.glob("*.*"), *(path for name in SHIPPED for path in (ROOT / name).rglob("*.py")))
     text = {
         path.relative_to(ROOT).as_posix()
         for path in files
-        if path.is_file() and literal.search(path.read_text())
+        if path.is_file() and literal.search(other_pin.sub("", path.read_text()))
     }
-    # setup.cfg names the build folder after the version. A pinned tool may have the same number.
-    assert text - {"constraints.txt"} == {"peer/__init__.py", "CHANGELOG.md", "setup.cfg"}
+    # setup.cfg names the build folder after the version.
+    assert text == {"peer/__init__.py", "CHANGELOG.md", "setup.cfg"}
     assert METADATA["metadata"]["version"] == "attr: peer.__version__"
     assert version("chinwag") == chinwag.__version__
 
