@@ -10,6 +10,7 @@ import shutil
 import signal
 import tempfile
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -75,6 +76,9 @@ class Device:
 
     def fetch_status(self) -> dict:
         return json.loads(self.terminal.read("--json status").text.splitlines()[0])
+
+    def count_read_rows(self) -> list[int | None]:
+        return [task["rows"] for task in self.fetch_status()["tasks"]]
 
 
 class Household:
@@ -166,8 +170,10 @@ class Household:
             case "restart" | "sleep":
                 device.type("stop")
                 if event == "sleep":
-                    self._grow(next(each for each in self.list_members() if each != device), 80)
-                    time.sleep(12)  # The other device reads its file meanwhile.
+                    other = next(each for each in self.list_members() if each != device)
+                    rows_before = other.count_read_rows()
+                    self._grow(other, 80)
+                    _wait_until(lambda: other.count_read_rows() != rows_before)
                 device.type("start --background")
             case "pause":
                 device.type("pause")
@@ -221,9 +227,7 @@ class Household:
         before = self.list_models()
         for each in self.devices:
             self._grow(each, 60)
-        deadline = time.monotonic() + UPDATE_S
-        while not self._has_grown(device, before) and time.monotonic() < deadline:
-            time.sleep(1)
+        _wait_until(lambda: self._has_grown(device, before))
         device.type("stop")
         shutil.rmtree(home)
         backup.rename(home)
@@ -271,3 +275,10 @@ class Household:
 
 def _find_link(screen: Screen) -> str:
     return re.findall(r"chinwag:\w+", screen.text)[0]
+
+
+def _wait_until(is_done: Callable[[], bool]) -> None:
+    """Wait for at most `UPDATE_S`. A blocked task is left to the owner and the oracle."""
+    deadline = time.monotonic() + UPDATE_S
+    while not is_done() and time.monotonic() < deadline:
+        time.sleep(1)

@@ -574,10 +574,17 @@ def test_an_expired_members_link_is_closed() -> None:
     assert all(len(data) < 64 for source, _, data in group.sent[mark:] if source == 0)
 
 
+@pytest.fixture(scope="module")
+def trained_group():
+    """Return four devices that have trained by gossip. Tests must not change them."""
+    group = Group(4, model="logistic", alpha=0.01)
+    group.run(90.0)
+    return group
+
+
 @pytest.mark.slow
-def test_excessive_averaging_weight_is_rejected() -> None:
-    group = Group(3, model="logistic", alpha=0.01)
-    group.run(60.0)
+def test_excessive_averaging_weight_is_rejected(trained_group) -> None:
+    group = trained_group
     node = group.hosts[0].node
     assert node is not None
     for part, fair, unfair in (("statistics", 1, 2), ("weights", 80, 481)):
@@ -648,9 +655,8 @@ def test_garbage_from_a_neighbour_ends_that_link_only() -> None:
 
 
 @pytest.mark.slow
-def test_gossip_sgd_matches_pooled_baseline() -> None:
-    group = Group(4, model="logistic", alpha=0.01)
-    group.run(90.0)
+def test_gossip_sgd_matches_pooled_baseline(trained_group) -> None:
+    group = trained_group
     pooled = (
         build_logistic_regression(0.01 * len(everything.y))
         .fit(everything.X, everything.y)

@@ -112,8 +112,19 @@ def with_trainer(use: Callable[[Trainer], Coroutine[Any, Any, None]], **options:
     asyncio.run(asyncio.wait_for(run(), 60))
 
 
+@pytest.fixture(scope="module")
+def with_shared_trainer():
+    """Yield a variant of `with_trainer` whose worker serves many tests. Each of them must begin by
+    opening its rows, which replaces the previous ones.
+    """
+    with asyncio.Runner() as runner:
+        trainer = Trainer()
+        yield lambda use: runner.run(asyncio.wait_for(use(trainer), 60))
+        runner.run(trainer.close())
+
+
 @pytest.mark.slow
-def test_open_train_and_score_jobs(rows):
+def test_open_train_and_score_jobs(with_shared_trainer, rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
         assert opened.error is None
@@ -151,7 +162,7 @@ def test_open_train_and_score_jobs(rows):
         assert scored.result.now >= 0.9
         assert sum(scored.result.importance.values()) == pytest.approx(1.0)
 
-    with_trainer(use)
+    with_shared_trainer(use)
 
 
 @pytest.mark.slow
@@ -174,7 +185,7 @@ def test_large_file_reports_read_progress(rows):
 
 
 @pytest.mark.slow
-def test_test_file_replaces_holdout(rows, tmp_path):
+def test_test_file_replaces_holdout(with_shared_trainer, rows, tmp_path):
     extra = tmp_path / "test.csv"
     extra.write_text("temp,rpm,fault\n50,1000,no\n70,1300,yes\n")
 
@@ -182,11 +193,11 @@ def test_test_file_replaces_holdout(rows, tmp_path):
         opened = (await trainer.run(make_open_job(rows, test=str(extra)))).result
         assert (opened.train_rows, opened.test_rows, opened.alone) == (100, 2, 1.0)
 
-    with_trainer(use)
+    with_shared_trainer(use)
 
 
 @pytest.mark.slow
-def test_too_few_training_rows_add_note(rows):
+def test_too_few_training_rows_add_note(with_shared_trainer, rows):
     task = replace(TASK, thresholds=Thresholds(81, 1))
     card = sign_card("task", task.encode(), Ed25519PrivateKey.from_private_bytes(bytes(32)))
 
@@ -196,22 +207,22 @@ def test_too_few_training_rows_add_note(rows):
             "The task needs 81 training rows, so this device only predicts until it has that many."
         ]
 
-    with_trainer(use)
+    with_shared_trainer(use)
 
 
 @pytest.mark.slow
-def test_zero_holdout_adds_note(rows):
+def test_zero_holdout_adds_note(with_shared_trainer, rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows, holdout=0.0))
         assert opened.result.test_rows == 0
         assert "held out" in opened.result.notes[0]
         assert (await trainer.run(make_score_job(opened))).result.now == pytest.approx(0.5)
 
-    with_trainer(use)
+    with_shared_trainer(use)
 
 
 @pytest.mark.slow
-def test_worker_opens_bundled_dataset():
+def test_worker_opens_bundled_dataset(with_shared_trainer):
     columns = tuple(Column(n, False) for n in ("sepal length (cm)", "petal width (cm)"))
     target = Target("target", ("setosa", "versicolor", "virginica"))
     task = Task(
@@ -236,7 +247,7 @@ def test_worker_opens_bundled_dataset():
         assert opened.error is None
         assert opened.result.alone > 0.8
 
-    with_trainer(use)
+    with_shared_trainer(use)
 
 
 @pytest.mark.slow
@@ -262,7 +273,7 @@ def test_unusable_data_returns_error_and_fix(tmp_path):
 
 
 @pytest.mark.slow
-def test_empty_average_and_internal_error_return_messages(rows):
+def test_empty_average_and_internal_error_return_messages(with_shared_trainer, rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
         empty = {n: np.zeros_like(a) for n, a in opened.arrays.items()}
@@ -281,12 +292,12 @@ def test_empty_average_and_internal_error_return_messages(rows):
         assert fault.result.exit == 1
         assert (await trainer.run(make_score_job(opened))).error is None
 
-    with_trainer(use)
+    with_shared_trainer(use)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("large_table_rows", [module.LARGE_TABLE_ROWS, 1])
-def test_failed_open_keeps_previous_data(rows, monkeypatch, large_table_rows):
+def test_failed_open_keeps_previous_data(with_shared_trainer, rows, monkeypatch, large_table_rows):
     monkeypatch.setattr(module, "LARGE_TABLE_ROWS", large_table_rows)
 
     async def use(trainer: Trainer) -> None:
@@ -294,18 +305,18 @@ def test_failed_open_keeps_previous_data(rows, monkeypatch, large_table_rows):
         assert (await trainer.run(make_open_job(rows + ".absent"))).error
         assert (await trainer.run(make_score_job(opened))).error is None
 
-    with_trainer(use)
+    with_shared_trainer(use)
 
 
 @pytest.mark.slow
-def test_short_table_stays_in_use_while_its_file_is_missing(rows):
+def test_short_table_stays_in_use_while_its_file_is_missing(with_shared_trainer, rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
         Path(rows).unlink()
         assert (await trainer.run(make_open_job(rows))).error
         assert (await trainer.run(make_score_job(opened))).error is None
 
-    with_trainer(use)
+    with_shared_trainer(use)
 
 
 @pytest.mark.slow
@@ -379,7 +390,7 @@ def test_out_of_memory_exit_is_recognized(tmp_path, monkeypatch, rows, end):
 @pytest.mark.skipif(
     not Path("/proc/self/oom_score_adj").exists(), reason="needs the Linux OOM killer"
 )
-def test_worker_has_higher_oom_score_than_daemon(rows):
+def test_worker_has_higher_oom_score_than_daemon(with_shared_trainer, rows):
     async def use(trainer: Trainer) -> None:
         assert (await trainer.run(make_open_job(rows))).error is None
         assert trainer._process is not None
@@ -389,7 +400,7 @@ def test_worker_has_higher_oom_score_than_daemon(rows):
         )
         assert workers > own
 
-    with_trainer(use)
+    with_shared_trainer(use)
 
 
 def test_missing_interpreter_is_reported(monkeypatch, rows):
@@ -461,7 +472,7 @@ def test_worker_is_reaped_after_repeated_cancellation(monkeypatch, rows, is_used
 
 
 @pytest.mark.slow
-def test_concurrent_jobs_get_their_own_results(rows):
+def test_concurrent_jobs_get_their_own_results(with_shared_trainer, rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
         jobs = [
@@ -474,7 +485,7 @@ def test_concurrent_jobs_get_their_own_results(rows):
         assert [answer.job for answer in answers] == [request.job for request in jobs]
         assert [a.error is None for a in answers] == [True, True, False, True]
 
-    with_trainer(use)
+    with_shared_trainer(use)
 
 
 @pytest.mark.slow
