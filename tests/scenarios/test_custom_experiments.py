@@ -1,5 +1,7 @@
 """Tests for scenarios with the user's own model, merge rule and choice of partners."""
 
+from contextlib import nullcontext
+
 import numpy as np
 import pytest
 from sklearn.linear_model import SGDClassifier, SGDRegressor
@@ -123,9 +125,11 @@ def test_peer_resumes_after_a_fault(kind, rule, define, tmp_path):
     fault = {"kind": kind, "peers": [0], "at_s": 2.5, "until_s": 12}
     if kind == "erase":
         fault |= {"kind": "leave", "value": 1}
-    run = define(algorithm=rule | {"deadline_s": 3}, fault=[fault], stop={"seconds": 20}).run(
-        tmp_path / "run"
-    )
+    scenario = define(algorithm=rule | {"deadline_s": 3}, fault=[fault], stop={"seconds": 20})
+    # Synchronous rounds wait for a peer that is cut off without notice.
+    is_late = bool(rule) and kind in ("partition", "one_way")
+    with pytest.warns(UserWarning, match="deadlines") if is_late else nullcontext():
+        run = scenario.run(tmp_path / "run")
     rounds = run.to_frame().pivot(index="time_s", columns="peer", values="exchanges")
     assert not run.results.cells[0].faults_found
     assert rounds.loc[12, 0] < rounds.loc[12].max()
