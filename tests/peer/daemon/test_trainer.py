@@ -297,7 +297,7 @@ def test_empty_average_and_internal_error_return_messages(with_shared_trainer, r
 
 @pytest.mark.slow
 @pytest.mark.parametrize("large_table_rows", [module.LARGE_TABLE_ROWS, 1])
-def test_failed_open_keeps_previous_data(with_shared_trainer, rows, monkeypatch, large_table_rows):
+def test_failed_open_keeps_previous_data(rows, monkeypatch, large_table_rows):
     monkeypatch.setattr(module, "LARGE_TABLE_ROWS", large_table_rows)
 
     async def use(trainer: Trainer) -> None:
@@ -305,18 +305,18 @@ def test_failed_open_keeps_previous_data(with_shared_trainer, rows, monkeypatch,
         assert (await trainer.run(make_open_job(rows + ".absent"))).error
         assert (await trainer.run(make_score_job(opened))).error is None
 
-    with_shared_trainer(use)
+    with_trainer(use)
 
 
 @pytest.mark.slow
-def test_short_table_stays_in_use_while_its_file_is_missing(with_shared_trainer, rows):
+def test_short_table_stays_in_use_while_its_file_is_missing(rows):
     async def use(trainer: Trainer) -> None:
         opened = await trainer.run(make_open_job(rows))
         Path(rows).unlink()
         assert (await trainer.run(make_open_job(rows))).error
         assert (await trainer.run(make_score_job(opened))).error is None
 
-    with_shared_trainer(use)
+    with_trainer(use)
 
 
 @pytest.mark.slow
