@@ -56,5 +56,6 @@ class DismissedDoubts:
 
     def _save(self, task: str, doubts: list[DoubtFields]) -> None:
         updated = {key: each for key, each in (self._doubts | {task: doubts}).items() if each}
-        write_atomic(self._file, msgspec.json.encode(updated))
+        if updated != self._doubts:
+            write_atomic(self._file, msgspec.json.encode(updated))
         self._doubts = updated

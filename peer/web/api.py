@@ -352,8 +352,14 @@ class Api:
 
     async def leave_task(self, request: Request, params: Departure) -> TaskNamed:
         """Leave a task, or refuse to take part in it."""
-        task, _ = resolve_task(self._daemon, request)
+        task, summary = resolve_task(self._daemon, request)
         await submit_command(self._daemon, LeaveTask(task, params.erase, params.at_once))
+        if params.erase:
+            try:
+                self._daemon.dismissed.restore(summary["original_id"], None)
+            except OSError as error:
+                sentence = f"The task is erased, but its dismissed doubts remain: {error.strerror}."
+                raise ControlError(sentence, "free some disk space", Exit.FAILED) from None
         return TaskNamed(id=task.hex())
 
     async def grants(self, request: Request) -> activities.AllGrants:

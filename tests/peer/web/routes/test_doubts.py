@@ -90,3 +90,18 @@ def test_refused_repair_does_not_hide_the_broken_file(tmp_path):
             await until(control, lambda status: "error" in list_causes(status))
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("erase", [False, True])
+def test_only_erasing_a_task_deletes_its_dismissals(tmp_path, erase):
+    home = make_home(tmp_path / "laptop", ONE)
+
+    async def run():
+        async with running(home) as control:
+            await post(control, "/tasks", TASK)
+            await read_log(control, tmp_path / "pumps.csv", [1, 3])
+            await post(control, "/tasks/pumps/dismiss", {})
+            await post(control, "/tasks/pumps/leave", {"erase": erase})
+
+    asyncio.run(run())
+    assert ("cause" in (home.path / "dismissed.json").read_text()) != erase
