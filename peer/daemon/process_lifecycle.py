@@ -64,7 +64,7 @@ from .network_advice import advise_network
 from .runtime import PeerRuntime
 from .sd_notify import SystemdNotifier
 from .served_models import ServedModels
-from .serving_warning import add_serving_warning, add_stored_model_notices
+from .serving_warning import add_serving_warning, add_stored_model_notices, add_threshold_warning
 from .stop_signals import handle_signals, watch_stdin
 from .task_tables import TaskTables
 
@@ -239,6 +239,7 @@ class Daemon:
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
         tasks = self._active_runtime.jobs.add_data_status(tasks)
         tasks = [add_serving_warning(task) for task in self.sources.add_serving(tasks)]
+        tasks = [add_threshold_warning(task, self.tasks) for task in tasks]
         advise = partial(advise_network, self.home, self.tasks)
         tasks = [add_stored_model_notices(task, self.served_models, advise) for task in tasks]
         if self.dismissed:

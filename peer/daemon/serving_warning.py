@@ -48,6 +48,26 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
     return status | {"is_worse_than_local": True}
 
 
+def add_threshold_warning(
+    status: dict[str, Any], list_tasks: Callable[[], list[dict[str, Any]]]
+) -> dict[str, Any]:
+    """Return a task's entry in `GET /status`, with a warning if its threshold names a class that
+    the task lacks. That follows an edit of config.toml, or a later task of the same name.
+    """
+    positive = status["serving"].get("positive")
+    if positive is None or status["serving"]["threshold"] == 0.5:
+        return status
+    if any(each["id"] == status["id"] and positive in each["classes"] for each in list_tasks()):
+        return status
+    command = shlex.join(["chinwag", "model", "use", status["name"], "--threshold", "0.5"])
+    warning = add_hint(
+        f"The threshold is set for the class {positive!r}, which this task does not have. "
+        "With two classes, it applies to the default positive class instead.",
+        f"To remove it: {command}",
+    )
+    return _add_message(status, "warning", warning)
+
+
 def add_stored_model_notices(
     status: dict[str, Any],
     models: ServedModels,

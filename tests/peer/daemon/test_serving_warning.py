@@ -2,7 +2,7 @@
 
 import pytest
 
-from peer.daemon.serving_warning import add_serving_warning
+from peer.daemon.serving_warning import add_serving_warning, add_threshold_warning
 
 
 def make_status(shared=0.11, verdict="worse", use="shared", **fields):
@@ -32,3 +32,15 @@ def test_clearly_worse_shared_model_is_a_warning_with_its_remedy():
 )
 def test_other_statuses_get_no_warning(fields):
     assert add_serving_warning(make_status(**fields)) == make_status(**fields)
+
+
+@pytest.mark.parametrize(
+    ("threshold", "positive", "is_warned"),
+    [(0.1, "sick", True), (0.1, "ill", False), (0.1, None, False), (0.5, "sick", False)],
+)
+def test_threshold_for_a_class_that_the_task_lacks_is_a_warning(threshold, positive, is_warned):
+    tasks = [{"id": "a", "classes": ["well", "ill"]}, {"id": "b", "classes": ["well", "sick"]}]
+    status = make_status(id="a", serving={"threshold": threshold, "positive": positive})
+    warning = add_threshold_warning(status, lambda: tasks)["warning"]
+    assert ("'sick', which this task does not have" in warning) == is_warned
+    assert warning.endswith("chinwag model use 'my pumps' --threshold 0.5") == is_warned
