@@ -35,7 +35,7 @@ MARGIN: Final = 0.55
 """The amount by which a score may exceed that of a typical example. Its unit is the
 geometric mean of the variance within classes and the squared distance between them.
 
-It was chosen on the birds and the queries that benchmarks/MEDIA.md marks as development sets.
+It was chosen on photos of birds and on short queries, which benchmarks/MEDIA.md names.
 """
 
 MIN_SEPARATION: Final = 0.5
