@@ -38,6 +38,7 @@ from peer.daemon.core_event_loop import MonotonicWallClock
 from peer.daemon.event_stream import EventRing
 from peer.home.audit_log import read_audit_log
 from peer.home.config import Home, TaskTable
+from peer.home.dismissed_doubts import DismissedDoubts
 from peer.home.store import Store
 from peer.local_api.api_client import Control, ControlError, Exit
 from peer.status.wording import NEEDS_UPDATE
@@ -70,6 +71,7 @@ class Stub:
 
     def __init__(self, home: Path) -> None:
         self.home = Home(home)
+        self.dismissed = DismissedDoubts(home)
         self.clock = MonotonicWallClock()
         self.ring = EventRing(1)
         self.identity: Identity = found_network(b"r" * 32, b"a" * 32, b"p" * 32, self.clock.now())
