@@ -239,7 +239,12 @@ class Daemon:
         tasks = [task | DECLINED if task["id"] in declined else task for task in result["tasks"]]
         tasks = self._active_runtime.jobs.add_data_status(tasks)
         tasks = [add_serving_warning(task) for task in self.sources.add_serving(tasks)]
-        tasks = [add_threshold_warning(task, self.tasks) for task in tasks]
+        classes = {
+            task_id.hex(): participation.task.target.classes
+            for task_id, participation in self.node.ledger.context.table.supported.items()
+            if participation.decision != "offered"
+        }
+        tasks = [add_threshold_warning(task, classes.get(task["id"], ())) for task in tasks]
         advise = partial(advise_network, self.home, self.tasks)
         tasks = [add_stored_model_notices(task, self.served_models, advise) for task in tasks]
         if self.dismissed:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from ..core.events import TaskId
@@ -48,24 +48,21 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
     return status | {"is_worse_than_local": True}
 
 
-def add_threshold_warning(
-    status: dict[str, Any], list_tasks: Callable[[], list[dict[str, Any]]]
-) -> dict[str, Any]:
-    """Return a task's entry in `GET /status`, with a warning if its threshold names a class that
-    the task lacks. That follows an edit of config.toml, or a later task of the same name.
+def add_threshold_warning(status: dict[str, Any], classes: Sequence[str]) -> dict[str, Any]:
+    """Return a task's entry in `GET /status`, with a warning if its threshold does not suit its
+    `classes`. That follows a new class, an edit of config.toml, or a later task of the same name.
     """
-    positive = status["serving"].get("positive")
-    if positive is None or status["serving"]["threshold"] == 0.5:
+    if status["serving"]["threshold"] == 0.5 or len(classes) < 2:
         return status
-    if any(each["id"] == status["id"] and positive in each["classes"] for each in list_tasks()):
+    positive = status["serving"].get("positive")
+    if len(classes) > 2:
+        problem = "The threshold has no effect, because this task has more than two classes."
+    elif positive not in (None, *classes):
+        problem = f"This task has no class {positive!r}, so the threshold applies to the default positive class."
+    else:
         return status
     command = shlex.join(["chinwag", "model", "use", status["name"], "--threshold", "0.5"])
-    warning = add_hint(
-        f"The threshold is set for the class {positive!r}, which this task does not have. "
-        "With two classes, it applies to the default positive class instead.",
-        f"To remove it: {command}",
-    )
-    return _add_message(status, "warning", warning)
+    return _add_message(status, "warning", add_hint(problem, f"To remove it: {command}"))
 
 
 def add_stored_model_notices(

@@ -35,12 +35,21 @@ def test_other_statuses_get_no_warning(fields):
 
 
 @pytest.mark.parametrize(
-    ("threshold", "positive", "is_warned"),
-    [(0.1, "sick", True), (0.1, "ill", False), (0.1, None, False), (0.5, "sick", False)],
+    ("positive", "classes", "problem"),
+    [
+        ("sick", ["well", "ill"], "no class 'sick'"),
+        ("ill", ["well", "ill", "dead"], "more than two classes"),
+        (None, ["well", "ill", "dead"], "more than two classes"),
+    ],
 )
-def test_threshold_for_a_class_that_the_task_lacks_is_a_warning(threshold, positive, is_warned):
-    tasks = [{"id": "a", "classes": ["well", "ill"]}, {"id": "b", "classes": ["well", "sick"]}]
-    status = make_status(id="a", serving={"threshold": threshold, "positive": positive})
-    warning = add_threshold_warning(status, lambda: tasks)["warning"]
-    assert ("'sick', which this task does not have" in warning) == is_warned
-    assert warning.endswith("chinwag model use 'my pumps' --threshold 0.5") == is_warned
+def test_threshold_that_does_not_suit_the_classes_is_a_warning(positive, classes, problem):
+    status = make_status(serving={"threshold": 0.1, "positive": positive})
+    warning = add_threshold_warning(status, classes)["warning"]
+    assert problem in warning
+    assert warning.endswith("chinwag model use 'my pumps' --threshold 0.5")
+
+
+@pytest.mark.parametrize(("threshold", "positive"), [(0.1, "ill"), (0.1, None), (0.5, "sick")])
+def test_suitable_threshold_gets_no_warning(threshold, positive):
+    status = make_status(serving={"threshold": threshold, "positive": positive})
+    assert add_threshold_warning(status, ["well", "ill"]) == status
