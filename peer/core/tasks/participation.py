@@ -22,9 +22,9 @@ from protocol.tensors import Arrays
 from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
 from ..events import Action, Notify, Persist, TaskId, Train, Trained
+from ..gossip.state.epoch_bound_weights import CompatibleWeights
 from ..gossip.state.gossip_average import EPOCH_S
 from ..gossip.state.iterative_statistics import IterativeStatistics
-from ..gossip.state.weights import WeightsPart
 from ..jobs import JobFailed, LoadRows, RowsOpened, ScoreModel
 from ..model_state import Part, TaskContext
 from ..notifications import (
@@ -95,7 +95,7 @@ class Participation:
         """
         self.statistics.restore_erased_epoch(saved)
         weights = self.parts.get("weights")
-        self.gossip_weights = weights if isinstance(weights, WeightsPart) else None
+        self.gossip_weights = weights if isinstance(weights, CompatibleWeights) else None
         """The weights part, if the model is trained by gossip SGD."""
         self._model = next(part for part in reversed(self.parts.values()) if part.makes_model)
         self.unlearning = UnlearningTracker(is_exact=has_exact_unlearning(task))

@@ -11,19 +11,25 @@ from random import Random
 from typing import Final
 
 from ..gossip.state.control_variate_correction import DriftPart
+from ..gossip.state.epoch_bound_weights import CompatibleWeights
 from ..gossip.state.evaluation import EvaluationPart
 from ..gossip.state.iterative_statistics import IterationParametersPart, IterativeStatistics
 from ..gossip.state.robust_weights import RobustWeights
 from ..gossip.state.statistics import StatisticsPart
 from ..gossip.state.stored_statistics import StoredStatistics, uses_stored_statistics
-from ..gossip.state.weights import WeightsPart
 from ..model_state.base import Part, TaskContext
 from ..secagg.model_weights import SecureWeights
 from ..secagg.statistics import SecureEvaluation, SecureIterativeStatistics, SecureStatistics
 
 PARTS: Final[Mapping[str, type[Part]]] = {
     part.name: part
-    for part in (StatisticsPart, IterationParametersPart, WeightsPart, DriftPart, EvaluationPart)
+    for part in (
+        StatisticsPart,
+        IterationParametersPart,
+        CompatibleWeights,
+        DriftPart,
+        EvaluationPart,
+    )
 }
 
 

@@ -10,7 +10,7 @@ exchanges stay within an epoch and preserve the sum of n * h, so the contributio
 while training continues.
 
 When the average converges, each peer subtracts it. If it changes later, because a peer joins or
-data changes, each peer subtracts the difference (`WeightsPart.recentre`). Both happen in the
+data changes, each peer subtracts the difference (`CompatibleWeights.recentre`). Both happen in the
 exchange's transaction, so nothing is subtracted twice.
 
 As part of the statistics, this average would miscount weight exchanges that straddle a restart.
@@ -32,8 +32,8 @@ from ....learning.training.control_variate_drift import (
     weighted_control,
 )
 from ...model_state.base import TaskContext
+from .epoch_bound_weights import CompatibleWeights
 from .gossip_average import AveragedPart
-from .weights import WeightsPart
 
 DRIFT_TOLERANCE: Final = 1e-4
 """Relative change below which the drift counts as converged. Errors cancel across peers, leaving
@@ -58,12 +58,12 @@ class DriftPart(AveragedPart):
         self.tolerance = DRIFT_TOLERANCE
 
     @property
-    def weights(self) -> WeightsPart:
+    def weights(self) -> CompatibleWeights:
         """The component of the task's state that holds the model weights and the control variate to
         be corrected.
         """
         part = self._context.parts["weights"]
-        assert isinstance(part, WeightsPart)
+        assert isinstance(part, CompatibleWeights)
         return part
 
     def synchronize(self, now: float) -> list[Any]:

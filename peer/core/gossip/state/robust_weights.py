@@ -23,7 +23,7 @@ from ....learning.training.robust_aggregation import aggregate_robustly
 from ...model_state.base import Snapshot, TaskContext
 from ...persisted_records import KeepResult
 from ..rounds.gossip import GossipRounds
-from .weights import WeightsPart
+from .epoch_bound_weights import CompatibleWeights
 
 MAX_PARTNERS: Final = 9
 """The number of partners whose weights are kept. Older weights would slow down training more than
@@ -36,7 +36,7 @@ accuracy on skewed data.
 """
 
 
-class RobustWeights(WeightsPart):
+class RobustWeights(CompatibleWeights):
     """Model weights that are updated by Byzantine-robust aggregation of recent partners' weights
     instead of pairwise averaging.
     """

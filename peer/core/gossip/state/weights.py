@@ -5,6 +5,8 @@ of K steps followed by one exchange. Two peers exchange weights only in the same
 which `training_run_sync.py` supplies. Weights are sent as int8, and both sides compute the
 update from the transmitted bytes. A new run starts from the initial weights, and the previous model
 is served until it has caught up.
+
+`epoch_bound_weights.py` has the exceptions for tasks that cannot use training runs.
 """
 
 from __future__ import annotations
@@ -13,13 +15,13 @@ import math
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from random import Random
-from typing import Any, ClassVar, Final
+from typing import Any, Final
 
 import numpy as np
 
 from protocol.exchange import TERMS_PREFIX, Epoch, Refusal
 from protocol.membership.identity import PeerId
-from protocol.tensors import Array, Arrays
+from protocol.tensors import Arrays
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from ....learning.local_statistics import MAX_ROWS
@@ -90,9 +92,6 @@ class WeightsPart(Part):
     makes_model = True
     job = UpdateWeights
 
-    has_runs: ClassVar = True
-    """True if the part can train independently of the epochs of the statistics."""
-
     def __init__(self, context: TaskContext, period_s: float | None, random: Random) -> None:
         self._random = Random(random.getrandbits(64))
         super().__init__(context, period_s, random)
@@ -101,7 +100,7 @@ class WeightsPart(Part):
         self.is_training = False
         self.round = 0
         """The number of weight exchanges in all runs."""
-        self.run = TrainingRun(follows_epochs=not self.has_runs)
+        self.run = self._create_first_run()
         self.replica = SgdReplica(self._task)
         self._last_weight = 0
         """The averaging weight with which this peer took part in its last exchange."""
@@ -115,9 +114,11 @@ class WeightsPart(Part):
         if RUN_STORAGE_NAME in context.states:
             self.run = TrainingRun.from_facts(context.states[RUN_STORAGE_NAME].facts)
 
+    def _create_first_run(self) -> TrainingRun:
+        return TrainingRun()
+
     def _reset_training(self) -> None:
         self.replica.reset()
-        self.taken = gossip_sgd.zero_control_variate(self._task)
         self.preparation: KeepResult | None = None
         """The statistics with which features are standardized for training."""
         self.pace = TrainingPace()
@@ -136,7 +137,6 @@ class WeightsPart(Part):
 
     def _restore(self, saved: HoldState) -> None:
         self.replica.restore(saved.arrays)
-        self.taken = select_prefix(saved.arrays, "taken/") or self.taken
         self.round = int(saved.facts["round"])
         self.pace.eager = int(saved.facts.get("eager", 0))
         self.is_trained = bool(saved.facts["is_trained"])
@@ -163,7 +163,7 @@ class WeightsPart(Part):
 
     @property
     def sketch_epoch(self) -> Epoch | None:
-        return Epoch(self.run.number, NO_STARTER) if self.has_runs else None
+        return Epoch(self.run.number, NO_STARTER)
 
     @property
     def scale(self) -> KeepResult | None:
@@ -222,16 +222,17 @@ class WeightsPart(Part):
         rows = min(rows, int(MAX_ROWS))  # Sample weights can exceed the limit of the wire format.
         if self.rows > 0:
             self._resume_full_rate(now)  # Corrected labels may leave all statistics as they were.
-        if not self.run.follows_epochs:
-            self.is_trained = False  # The next exchange should already reflect these rows.
         earlier_rows = self.replica.control_rows or rows
         self.rows = rows
         self.replica.control_rows = rows
+        self._adapt_to_rows(earlier_rows)
         if self.preparation is None or earlier_rows == rows:
             return []
-        if not self.run.follows_epochs:
-            self.replica.scale_control(earlier_rows / rows)
         return [self._make_state_record()]
+
+    def _adapt_to_rows(self, earlier_rows: int) -> None:
+        self.is_trained = False  # The next exchange should already reflect these rows.
+        self.replica.scale_control(earlier_rows / self.rows)
 
     def withdraw(self) -> None:
         self.rows = 0
@@ -242,12 +243,10 @@ class WeightsPart(Part):
         """
         statistics = self._context.parts["statistics"]
         statistics.rounds.slow_down(self._choose_slowdown())
-        self.pace.is_stale = self.pace.has_paused(now) and not self.run.follows_epochs
+        self.pace.is_stale = self.pace.has_paused(now)
         settled = statistics.result
         if settled is None or not settled.facts["is_settled"]:
             return []
-        if self.run.follows_epochs:
-            return self.prepare(settled, now)
         if self.scale is None and not is_shared(settled):
             return self.prepare(settled, now)
         known = self._known_statistics
@@ -264,7 +263,7 @@ class WeightsPart(Part):
         """Return the minimum period of the statistics, as a multiple of that of the weights. A run
         does not wait for them.
         """
-        if self.run.follows_epochs or self.epoch is None or self.has_plateaued:
+        if self.epoch is None or self.has_plateaued:
             return 0.0
         return EARLY_SLOWDOWN if self.round < EARLY_EXCHANGES else 1.0
 
@@ -297,18 +296,13 @@ class WeightsPart(Part):
         """Convert the weights and control variate to the feature standardization given by
         `statistics`. Return the records to persist.
         """
+        if self._has_scaling_of(statistics):
+            return self._add_new_classes(statistics, now)
         records: list[Any] = []
         if self.preparation is not None:
-            if self.preparation.epoch == statistics.epoch and is_shared(
-                self.preparation
-            ) == is_shared(statistics):
-                return self._add_new_classes(statistics, now)
             before = self.preparation.arrays
             after = statistics.arrays
-            is_in_run = self.run.revision > 0 and not self.run.follows_epochs
-            self.replica.rescale(
-                before, after, is_young=is_in_run and self.age < HANDOVER_EXCHANGES
-            )
+            self.replica.rescale(before, after, is_young=self._is_young)
             if self._anchor.weights is not None:
                 self._anchor.weights = gossip_sgd.rescale_weights(
                     self._task, self._anchor.weights, before, after
@@ -322,21 +316,30 @@ class WeightsPart(Part):
             ):
                 # Rescale the published model too, so that its weights always match the stored
                 # scaling, even after a crash.
-                facts = dict(self.result.facts)
-                if self.run.follows_epochs:
-                    facts["peers"] = statistics.facts["peers"]
-                arrays = gossip_sgd.rescale_weights(self._task, self.result.arrays, before, after)
-                self.result = KeepResult(self._task_id, self.name, statistics.epoch, arrays, facts)
+                self.result = self._rescale_result(self.result, before, statistics)
                 records.append(self.result)
         if self.result is not None and self._handover.scaling:
             # Readers of the store pair a result with the state of the same epoch.
             self.result = replace(self.result, epoch=statistics.epoch)
             records.append(self.result)
         self.preparation = statistics
-        self.taken = gossip_sgd.zero_control_variate(self._task)
         self._start = None
         self.rounds.start(now)
         return [self._make_state_record(), *records]
+
+    def _has_scaling_of(self, statistics: KeepResult) -> bool:
+        current = self.preparation
+        if current is None or current.epoch != statistics.epoch:
+            return False
+        return is_shared(current) == is_shared(statistics)
+
+    @property
+    def _is_young(self) -> bool:
+        return self.run.revision > 0 and self.age < HANDOVER_EXCHANGES
+
+    def _rescale_result(self, result: KeepResult, before: Arrays, after: KeepResult) -> KeepResult:
+        arrays = gossip_sgd.rescale_weights(self._task, result.arrays, before, after.arrays)
+        return replace(result, epoch=after.epoch, arrays=arrays)
 
     def _add_new_classes(self, statistics: KeepResult, now: float) -> list[Any]:
         """Update the class counts and resume full-rate training if `statistics` has a class that
@@ -355,35 +358,13 @@ class WeightsPart(Part):
         self.rounds.start(now)
         return [self._make_state_record()]
 
-    def recentre(self, shift: Arrays) -> list[Any]:
-        """Centre this peer's control variate on `shift`, the latest estimate of the mean over all
-        peers. Return the records to persist.
-        """
-        if all(np.array_equal(shift[name], self.taken[name]) for name in shift):
-            return []
-        self.replica.control = {
-            name: value - (shift[name] - self.taken[name])
-            for name, value in self.replica.control.items()
-        }
-        self.taken = dict(shift)
-        return [self._make_state_record()]
-
-    @property
-    def uncentred(self) -> dict[str, Array]:
-        """This peer's SGD control variate without centring, that is, with the estimated mean over
-        all peers added back.
-        """
-        return {name: value + self.taken[name] for name, value in self.replica.control.items()}
-
     # Training and exchanges
 
     def next_job(self, *, has_partners: bool = True) -> Train | None:
         """Return a worker job that runs the next local SGD steps, or None if no training is due."""
         if self.preparation is None or self.rows == 0 or self.is_training:
             return None
-        solo_updates = (
-            INTERIM_UPDATES if has_partners and not self.run.follows_epochs else MAX_SOLO_UPDATES
-        )
+        solo_updates = INTERIM_UPDATES if has_partners else MAX_SOLO_UPDATES
         if self.is_trained and (
             self.scale is not None or self.age > 0 or self.alone_rounds >= solo_updates
         ):
@@ -397,14 +378,15 @@ class WeightsPart(Part):
         self._start = dict(self.replica.weights)
         seed = self._random.getrandbits(63)
         number = min(self.age, FULL_RATE_EXCHANGES) or self.alone_rounds
-        job = UpdateWeights(seed, number)
-        if self.scale is not None and not self.run.follows_epochs:
-            rate_factor = self.rows / self._averaging_weight
-            steps = self._learner.run_steps
-            if steps is not None:
-                steps = self._choose_steps(steps)
-            job = UpdateWeights(seed, number, steps, rate_factor)
-        return Train(self._task_id, job, arrays)
+        return Train(self._task_id, self._plan_update(seed, number), arrays)
+
+    def _plan_update(self, seed: int, number: int) -> UpdateWeights:
+        if self.scale is None:
+            return UpdateWeights(seed, number)
+        steps = self._learner.run_steps
+        if steps is not None:
+            steps = self._choose_steps(steps)
+        return UpdateWeights(seed, number, steps, self.rows / self._averaging_weight)
 
     def _choose_steps(self, initial_steps: int) -> int:
         """Return the number of SGD steps in the next local update of a training run."""
@@ -419,12 +401,7 @@ class WeightsPart(Part):
         The running average of the statistics counts those in the whole network, but takes a minute
         to drop a device that is switched off. Its neighbours know sooner.
         """
-        if (
-            self.scale is None
-            or self.run.follows_epochs
-            or self.age < MIN_ANCHORED_EXCHANGES
-            or not self._learner.has_hidden
-        ):
+        if self.scale is None or self.age < MIN_ANCHORED_EXCHANGES or not self._learner.has_hidden:
             self._anchor = AbsenceAnchor()
             return
         statistics = self._context.parts["statistics"]
@@ -472,15 +449,6 @@ class WeightsPart(Part):
             return Refusal("nothing-yet", BUSY_MS)
         if not self.is_trained or self.is_training:
             return Refusal("busy", BUSY_MS)
-        snapshot = Snapshot(
-            self.epoch,
-            self.replica.weights,
-            self._task.encoding,
-            self.rows,
-            self._random.getrandbits(63),
-        )
-        if self.run.follows_epochs:
-            return snapshot
         weight = self._averaging_weight
         if self.pace.is_stale:
             weight = max(round(STALE_SHARE * weight), 1)
@@ -491,23 +459,17 @@ class WeightsPart(Part):
             "weight": np.array(float(weight)),
             **add_prefix("scaling/", self.scale.arrays),
         }
-        return replace(snapshot, weight=weight, terms=terms)
+        seed = self._random.getrandbits(63)
+        return Snapshot(self.epoch, self.replica.weights, self._task.encoding, weight, seed, terms)
 
     def check_weight(self, weight: int) -> str | None:
         """Validate the row count that a neighbour claims as its averaging weight.
 
         Return the rejection reason "weight" if it exceeds twice the network's total row count, or
-        None otherwise. A training run starts before that count is known, so its limit applies only
-        once the statistics have converged.
+        None otherwise.
         """
-        statistics = self.preparation if self.run.follows_epochs else self._known_statistics
-        if statistics is None:
-            return None
-        if not self.run.follows_epochs and not (
-            is_shared(statistics) and statistics.facts["is_settled"]
-        ):
-            return None
-        rows = pooled_rows(statistics.arrays)
+        statistics = self._get_counted_statistics()
+        rows = None if statistics is None else pooled_rows(statistics.arrays)
         if rows is None:
             return None
         if self.scale is not None:
@@ -515,19 +477,22 @@ class WeightsPart(Part):
             rows = max(rows, float(self.scale.arrays["rows"]))
         return None if weight <= 2 * rows else "weight"
 
+    def _get_counted_statistics(self) -> KeepResult | None:
+        """Return the statistics that count all rows, or None. A run starts before they converge."""
+        known = self._known_statistics
+        if known is not None and is_shared(known) and known.facts["is_settled"]:
+            return known
+        return None
+
     def _mix(self, delta: Arrays) -> None:
         assert self.preparation is not None
-        replica = self.replica
         terms = select_prefix(delta, TERMS_PREFIX)
-        if terms:
-            self._last_weight = int(terms["weight"])
-            replica.apply_exchange(delta, terms, self.preparation.arrays, self.rows)
-            return
-        # Beside a release without training runs, the earlier rule of SPEC 7.5.4 applies.
-        self._last_weight = replica.control_rows
-        replica.weights, replica.control = gossip_sgd.apply_exchange(
-            self._task, replica.weights, replica.control, delta
-        )
+        self._last_weight = int(terms["weight"])
+        self.replica.apply_exchange(delta, terms, self.preparation.arrays, self.rows)
+
+    def _measure_disagreement(self, delta: Arrays) -> None:
+        is_overtime = self.pace.is_due_to_slow_down(self.age)
+        self.pace.disagreement.update(delta, self.replica.weights, is_overtime=is_overtime)
 
     def apply_exchange(self, delta: Arrays, took_s: float, now: float) -> list[Any]:
         if (
@@ -536,9 +501,7 @@ class WeightsPart(Part):
         ):
             return []
         self._mix(delta)
-        if not self.run.follows_epochs:
-            is_overtime = self.pace.is_due_to_slow_down(self.age)
-            self.pace.disagreement.update(delta, self.replica.weights, is_overtime=is_overtime)
+        self._measure_disagreement(delta)
         is_catching_up = self.pace.is_stale and self.age > 0
         if self.pace.is_stale:
             self.replica.average = dict(self.replica.weights)
@@ -564,19 +527,22 @@ class WeightsPart(Part):
         if self._handover.scaling and self.age < self._handover.age:
             return None
         self._handover.end()
-        peers = self.preparation.facts["peers"]
-        facts = {"is_settled": self.has_plateaued, "exchanges": self.round, "peers": peers}
-        if not self.run.follows_epochs:
-            # The list of contributors is complete in a small network, even with older releases.
-            peers = max(self.devices.count, len(self.run.contributors))
-            is_exact = self.devices.is_exact or peers <= MAX_LISTED_CONTRIBUTORS
-            facts["peers"] = float(peers)
-            facts["is_peers_estimated"] = not is_exact
-            facts["is_count_complete"] = not self.devices.is_partial
+        facts = {"is_settled": self.has_plateaued, "exchanges": self.round, **self._count_devices()}
         self.result = KeepResult(
             self._task_id, self.name, self.preparation.epoch, dict(self.replica.average), facts
         )
         return self.result
+
+    def _count_devices(self) -> dict[str, Any]:
+        """Return the facts of a result that count its devices, as JSON values."""
+        # The list of contributors is complete in a small network, even with older releases.
+        peers = max(self.devices.count, len(self.run.contributors))
+        is_exact = self.devices.is_exact or peers <= MAX_LISTED_CONTRIBUTORS
+        return {
+            "peers": float(peers),
+            "is_peers_estimated": not is_exact,
+            "is_count_complete": not self.devices.is_partial,
+        }
 
     def on_fetched(
         self, epoch: Epoch, arrays: Arrays, now: float, *, is_listening: bool
@@ -623,8 +589,8 @@ class WeightsPart(Part):
         """Return the epoch in which scores are averaged. Unlike a scaling it keeps changing, so
         that outdated scores drop out.
         """
-        if self.run.follows_epochs or self.epoch is None:
-            return self.epoch
+        if self.epoch is None:
+            return None
         statistics = self._context.parts["statistics"].get_current_model()
         return statistics.epoch if statistics is not None else None
 
@@ -640,7 +606,7 @@ class WeightsPart(Part):
         self._reset_training()
         self.result = None
         self.round = 0
-        self.run = TrainingRun(follows_epochs=not self.has_runs)
+        self.run = self._create_first_run()
         self._handover.end()
 
     @property
@@ -676,8 +642,6 @@ class WeightsPart(Part):
     def _make_state_record(self) -> HoldState:
         assert self.preparation is not None
         arrays = self.replica.to_arrays()
-        if self.run.follows_epochs:
-            arrays |= add_prefix("taken/", self.taken)
         # "preparation/" is always the scaling of the model in use, because commands read it from
         # the store.
         arrays |= add_prefix("preparation/", self._handover.scaling or self.preparation.arrays)
