@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from . import measures
+from . import measures, sleepers
 
 EXPERIMENTS: Final = {
     "worlds": (measures.compare_in_world, 30),
@@ -19,6 +19,8 @@ EXPERIMENTS: Final = {
     "records": (measures.measure_peer_records, 2),
     "departure": (measures.measure_departure, 4),
     "long-absence": (measures.measure_long_absence, 2),
+    "sleeper": (sleepers.measure_tuning_table, 5),
+    "held-out-sleepers": (sleepers.measure_held_out_table, 10),
 }
 """Each experiment with its default number of seeds."""
 

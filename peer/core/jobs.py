@@ -107,13 +107,14 @@ class ComputeStatistics(Job[JobDone], frozen=True):
 
 class UpdateWeights(Job[JobDone], frozen=True):
     """Run local SGD from the arrays `statistics/…`, `weights/…` and `control/…`, and return the new
-    `weights/…`.
+    `weights/…`. With a `rehearsal_weight`, `teacher/…` labels rows that are drawn from `absent/…`.
     """
 
     seed: int
     round: int
     steps: int | None = None
     rate_factor: float = 1.0
+    rehearsal_weight: float = 0.0
 
 
 class ModelScored(JobResult, frozen=True):

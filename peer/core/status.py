@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 from protocol.membership.identity import PeerId, format_short_id
-from protocol.tensors import decode
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from ..consent.short_forms import describe_participants
@@ -17,7 +16,7 @@ from ..status.wording import Subject, describe_block, describe_task_wait, descri
 from ..text.formatting import format_duration, join_names
 from ..text.user_messages import UserMessage
 from .connections import ConnectionManager
-from .events import Seconds
+from .events import Seconds, TaskId
 from .exchange_coordinator import ExchangeCoordinator
 from .forwarding.coordinator import Forwarding
 from .forwarding.missing_links import LinkDiagnosis
@@ -34,7 +33,12 @@ from .tasks.data_waits import find_file_wait, find_label_wait
 from .tasks.departure_advice import DepartureAdvisor
 from .tasks.lifecycle import TaskLifecycle
 from .tasks.participation import Participation
-from .tasks.participation_status import describe_status, find_removal_wait, find_state
+from .tasks.participation_status import (
+    describe_status,
+    find_earlier_model_wait,
+    find_removal_wait,
+    find_state,
+)
 from .tasks.shortage_advice import ShortageAdvisor
 from .tasks.status_fields import CoveredDevice, TaskStatus
 
@@ -77,7 +81,8 @@ class StatusReporter:
             task_status |= self._describe_state(
                 p, now, diagnosis, needs_approval=task_status["approval"] is not None
             )
-            task_status |= describe_stored_coverage(p, self._me, self._view, now)
+            former = self._table.lineage.list_former(p.task_id)
+            task_status |= describe_stored_coverage(p, former, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
             scales = list_scale_messages(p, self._view)
             task_status |= add_messages(task_status, [*scales, *list_file_messages(p)])
@@ -181,6 +186,7 @@ class StatusReporter:
         others = [
             *departures.list_waits(wait, maintainer),
             find_file_wait(participation),
+            find_earlier_model_wait(participation, self._view),
             find_label_wait(participation, shortage.name_maintainer()),
             shortage.find_alternative(wait, self._lifecycle.versions, now),
             open_revisions.find_alternative(participation, wait),
@@ -231,7 +237,12 @@ class StatusReporter:
 def _is_displaced(wait: Wait | None, other: Wait) -> bool:
     """Return True if an accompanying wait is shown in the place of a task's main one."""
     if wait is None:
-        return other.cause in (WaitCause.REPLACED, WaitCause.ERROR, WaitCause.UNKNOWN_LABELS)
+        return other.cause in (
+            WaitCause.REPLACED,
+            WaitCause.ERROR,
+            WaitCause.UNKNOWN_LABELS,
+            WaitCause.EARLIER_MODEL,
+        )
     # A waiver cannot be undone, and would keep a replaced device in the model for 30 days.
     asks_approval = wait.action is not None and wait.action.kind == RemedyKind.APPROVE
     return other.cause == WaitCause.REPLACED and (asks_approval or wait.cause in BLOCKED_CAUSES)
@@ -243,11 +254,7 @@ def list_scale_messages(participation: Participation, view: View) -> list[Messag
     # The device with the wrong cell names it. The others would only send their owners searching.
     ignores_spread = has_worsened(participation)
     if isinstance(part, StoredStatistics) and part.uses_cards:
-        devices = []
-        for peer, content in part.contributions.items():
-            devices.append(
-                (view.name(peer), decode(part.manifest, content.values or b"", part.encoding))
-            )
+        devices = [(view.name(peer), arrays) for peer, arrays in part.stored.items()]
         warning = describe_distant_devices(
             participation.task, devices, ignores_spread=ignores_spread
         )
@@ -279,7 +286,7 @@ def _compare_with_total(
 
 
 def describe_stored_coverage(
-    participation: Participation, me: PeerId, view: View, now: float
+    participation: Participation, former: list[TaskId], me: PeerId, view: View, now: float
 ) -> TaskStatus:
     """Return the status field `coverage` if the model's contributors are known, or else {}."""
     contributors = _list_contributors(participation, me)
@@ -290,7 +297,9 @@ def describe_stored_coverage(
         is_online = peer == me or view.is_linked(peer)
         devices.append({"name": view.name(peer), "as_of": signed, "is_online": is_online})
     devices.sort(key=lambda device: device["name"])
-    partners = view.list_participants(participation.task_id)
+    # A device that sleeps through a revision still announces a `former` one.
+    revisions = (participation.task_id, *former)
+    partners = {peer for task in revisions for peer in view.list_participants(task)}
     missing = view.list_names(peer for peer in partners if peer not in contributors)
 
     clauses = []
@@ -331,7 +340,8 @@ def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId,
     # Stored statistics only set the scaling of a trained model. A device is in it once it has
     # exchanged weights.
     contributors = weights.served_contributors
-    if not participation.is_in_training_run or len(contributors) > MAX_LISTED_CONTRIBUTORS:
+    is_known = participation.is_in_training_run or bool(weights.handover.scaling)
+    if not is_known or len(contributors) > MAX_LISTED_CONTRIBUTORS:
         return {}
     return {peer: stored.get(peer) for peer in (me, *contributors)}
 

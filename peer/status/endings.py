@@ -64,6 +64,7 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.ABSENT_TOTAL
             | WaitCause.WAIVING
             | WaitCause.REMOVAL
+            | WaitCause.EARLIER_MODEL
             | WaitCause.PARTY_OFFLINE
             | WaitCause.BROKER
             | WaitCause.SITE_OFFLINE

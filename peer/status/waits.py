@@ -86,6 +86,7 @@ class WaitCause(StrEnum):
     FILE_CHANGED = "file-changed"
     KEPT_ROWS = "kept-rows"
     KEPT_MODEL = "kept-model"
+    EARLIER_MODEL = "earlier-model"
 
     # The task is running.
     TRAINING = "training"

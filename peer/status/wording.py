@@ -145,6 +145,10 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
         "rows that were deleted or edited here are still in the model: fitting it afresh would lose the rows of "
         "{devices} (away)[, so it waits for up to {remaining} more]; keep this device on"
     ),
+    WaitCause.EARLIER_MODEL: (
+        "the shared model is still the one from before the task was revised, without newer classes or rows: the new one "
+        "lacks the rows of {devices}[, so it waits for up to {remaining} more]"
+    ),
     WaitCause.ROLLING_LOG: (
         "rows that were deleted or edited here are still in the model: a log that drops its oldest rows has it fitted afresh "
         "once a day[, next in {remaining}]"

@@ -63,6 +63,7 @@ from ..learning.secagg.row_fingerprints import (
 from ..learning.secagg.training import run_training_job
 from ..learning.training import gossip_sgd
 from ..learning.training.local_baseline import fit_local_baseline
+from ..learning.training.rehearsal import Rehearsal
 from ..learning.trees.privacy_limits import TreeLimits, check_tree_limits
 from ..learning.unknown_labels import describe_unknown_labels
 from ..learning.variants.unsent_statistics import Total
@@ -224,6 +225,8 @@ class TaskDataset:
 
     def update_weights(self, job: UpdateWeights, arrays: Arrays) -> Arrays:
         """Run local SGD on the training rows, and return the arrays `weights/…`."""
+        teacher = select_prefixed("teacher/", arrays)
+        rehearsal = Rehearsal(teacher, select_prefixed("absent/", arrays), job.rehearsal_weight)
         after = gossip_sgd.train(
             self.task,
             self.train,
@@ -234,6 +237,7 @@ class TaskDataset:
             job.round,
             job.steps,
             job.rate_factor,
+            rehearsal if teacher else None,
         )
         return {f"weights/{name}": value for name, value in after.items()}
 

@@ -99,6 +99,8 @@ class RowPredictor:
             else:
                 self._shared = {0: fit(self.task, statistics, weights, self._train)}
             self._model_inputs = inputs
+            for server in self._servers.values():
+                server.model_arrays = inputs
         return self._shared
 
     def set_total(self, total: Total) -> None:

@@ -14,6 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from protocol.model_registry import KINDS
+from protocol.tensors import Arrays
 
 from ..drafting.model_choice import find_neural_network
 from ..learning.embeddings import find_embedding
@@ -30,6 +31,7 @@ from ..learning.threshold_table import tabulate_thresholds
 from ..learning.variants.adapted_models import AdaptedModel
 from ..learning.variants.local_trees import adapt_model, sample_rows
 from ..learning.variants.model_selection import ModelVariants
+from ..learning.variants.own_classes import learn_own_classes
 from ..learning.variants.personalization import has_all_classes
 from ..learning.variants.tree_gain import is_gain_current, measure_tree_gain
 from ..learning.variants.unsent_statistics import Total
@@ -79,6 +81,8 @@ class ModelServer:
         self._default = "shared"
         self.total: Total | None = None
         """The total of a summed classifier. Set it before asking for a variant of its model."""
+        self.model_arrays: tuple[Arrays, Arrays] = {}, {}
+        """The statistics and the weights of the shared model, which are set likewise."""
 
     def select(self, shared: Model, serving: Mapping[str, Any]) -> Model:
         """Return the model to predict with: the federated model `shared`, a personalized version or
@@ -225,6 +229,9 @@ class ModelServer:
 
     def _fit_updated(self, shared: Model) -> Model | None:
         """Return the federated model with the rows that its total lacks, or None if it has all."""
+        scaling, weights = self.model_arrays
+        if weights:
+            return learn_own_classes(shared.task, scaling, weights, self.split.train)
         if self.total is None:
             return None
         statistics = self.total.update(shared.task, self.split.train)

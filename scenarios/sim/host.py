@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol, cast
 from peer.core import events as ev
 from peer.core.custom_models.checkpoints import collect_arrays
 from peer.core.events import Action, Address, Notify, Seconds, TaskId
+from peer.core.gossip.state.sgd_replica import add_prefix
 from peer.core.jobs import (
     ComputeStatistics,
     JobDone,
@@ -117,6 +118,8 @@ class SimulatedHost:
         self._inbox: deque[ev.Event] = deque()
         self.is_busy = False
         self._writing: tuple[Any, ...] | None = None
+        self.unsaved_weights: dict[TaskId, Arrays] = {}
+        """Each task's weights after a local update that only the next exchange will store."""
         self._armed: float | None = None
         self._context: HostContext | None = None
 
@@ -169,6 +172,7 @@ class SimulatedHost:
             self._commit(self._writing)
         self.node, self._writing, self.is_busy, self.is_silent = None, None, False, is_silent
         self._inbox.clear()
+        self.unsaved_weights.clear()
         self.context.network.power_off(self.number, is_silent=is_silent)
 
     # Clock
@@ -225,6 +229,10 @@ class SimulatedHost:
             )
             self.power_off(is_silent=False)
             return
+        if isinstance(event, ev.Trained) and isinstance(event.job, UpdateWeights):
+            weights = self.node.ledger.context.table.supported[event.task].gossip_weights
+            assert weights is not None
+            self.unsaved_weights[event.task] = add_prefix("weights/", weights.replica.weights)
         self._execute_actions(coalesce_sends(actions), 0, self.boots)
 
     def _execute_actions(self, actions: list[Action], first: int, boots: int) -> None:

@@ -256,6 +256,8 @@ class InvariantChecker:
             self._check_source(host, states["statistics"], states.get("own"))
         if is_left:
             self._states.pop((host, "statistics"), None)
+        if "weights" in states:
+            self._hosts[host].unsaved_weights.pop(self._task_id, None)
         for part, state in states.items():
             self._states[host, part] = state
 
@@ -334,7 +336,8 @@ class InvariantChecker:
             for n in after.arrays
             if (n.startswith("weights/") if part == "weights" else n not in self._names_of_bounds)
         ]
-        return {n: weight * (after.arrays[n] - before.arrays[n]) for n in names}
+        held = {**before.arrays, **self._hosts[host].unsaved_weights.get(self._task_id, {})}
+        return {n: weight * (after.arrays[n] - held[n]) for n in names}
 
     def _check_opposite(
         self, host: int, exchange: ExchangeProgress, initiator_update: Arrays

@@ -6,14 +6,12 @@ alike. The pull is therefore weaker while the control variate is small beside th
 
 from __future__ import annotations
 
-from typing import Final, cast
+from typing import Final
 
 import numpy as np
 
-from protocol.tensors import Arrays
-
 from ...learning.custom_models.weight_updates import Layout, Weights
-from ..gossip.state.absence_anchor import AbsenceAnchor
+from ..gossip.state.absence_anchor import PULL
 
 SKEW_FACTOR: Final = 2.0
 """The pull has its full strength once this multiple of the control variate's squared norm reaches
@@ -22,22 +20,25 @@ that of the update.
 
 
 class WeightAnchor:
-    """An `AbsenceAnchor` for one vector in single precision, which its arithmetic preserves."""
+    """The weights at the last change in the share of absent devices."""
 
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
-        self._anchor = AbsenceAnchor()
+        self.weights: Weights | None = None
+        self._absent_share = 0.0
 
     def update(self, weights: Weights, present: int, contributors: int) -> None:
         """Set, move or release the anchor. `weights` must not change afterwards."""
-        self._anchor.update(cast(Arrays, {"weights": weights}), present, contributors)
+        absent_share = max(1.0 - present / contributors, 0.0)
+        if absent_share != self._absent_share:
+            self.weights = weights if absent_share > 0.0 else None
+        self._absent_share = absent_share
 
     def compute_pull(self, weights: Weights, update: Weights, control: Weights) -> Weights | None:
         """Return the step from `weights` towards the anchor, or None if no device is absent."""
-        if self._anchor.weights is None:
+        if self.weights is None:
             return None
-        pulled = self._anchor.pull(cast(Arrays, {"weights": weights}))
-        step = cast(Weights, pulled["weights"]) - weights
+        step = np.float32(PULL * self._absent_share) * (self.weights - weights)
         correction = SKEW_FACTOR * sum_squares(self._layout, control)
         progress = sum_squares(self._layout, update)
         if correction < progress:

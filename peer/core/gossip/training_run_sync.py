@@ -2,8 +2,8 @@
 
 A peer proposes a scaling as soon as it has a rough average of the statistics, and revises it when
 that proves inadequate. Two peers that cannot exchange weights send each other their scalings, and
-both keep the higher one. There is no other traffic, apart from the list of contributors that
-accompanies the weights.
+both keep the higher one. A resting peer proposes no exchange, so it sends its scaling once to each
+neighbour instead. The list of contributors accompanies the weights.
 
 A peer that learns of a contributor's departure starts the next run. This is a condition on its
 state, not a reaction to an event, so it also holds for a peer that was asleep at the time. While a
@@ -39,7 +39,9 @@ from ..overlay.connection_table import Link
 from ..persisted_records import KeepResult, Saved
 from ..protocol_extension import Extension, NodeContext
 from ..tasks.participation import Participation
+from .earlier_model import EarlierModelWait
 from .state.run_handover import HANDOVER_EXCHANGES
+from .state.training_pace import FULL_RATE_EXCHANGES, NEWS_S
 from .state.weights import WeightsPart
 
 REVIEW_EVERY_S: Final = 1.0
@@ -70,6 +72,9 @@ class RunTracker:
 
     participation: Participation
     weights: WeightsPart
+    earlier_model: EarlierModelWait
+    shown: dict[LinkId, Epoch | None] = field(default_factory=dict)
+    """The last scaling that each neighbour has seen this peer use."""
     told: dict[LinkId, set[Contributor]] = field(default_factory=dict)
     """The contributors that each neighbour already knows."""
     reviewed_at: float = 0.0
@@ -91,9 +96,18 @@ class TrainingRunSync(Extension):
         self._wake_at: float | None = None
         context.table.subscribe(self._add_task)
 
+    def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
+        is_only_link = len(self.links) == 1
+        for tracker in self._trackers.values():
+            pace = tracker.weights.pace
+            if is_only_link and tracker.weights.age >= FULL_RATE_EXCHANGES and pace.has_paused(now):
+                pace.not_before = now + NEWS_S
+        return []
+
     def on_link_down(self, link: Link, now: Seconds) -> list[Action]:
         for tracker in self._trackers.values():
             tracker.told.pop(link.id, None)
+            tracker.shown.pop(link.id, None)
         return []
 
     def advance(self, now: Seconds) -> list[Action]:
@@ -104,7 +118,10 @@ class TrainingRunSync(Extension):
                 continue
             if abs(now - tracker.reviewed_at) >= REVIEW_EVERY_S:
                 tracker.reviewed_at = now
+                if records := tracker.earlier_model.review(tracker.weights, now):
+                    actions.append(Persist(tuple(records)))
                 actions += self._review(tracker, now)
+                actions += self._show_scaling(tracker, now)
             actions += self._propose_first_scaling(tracker, now)
         # The next event makes the task train in its new scaling.
         self._wake_at = now if actions else None
@@ -116,7 +133,8 @@ class TrainingRunSync(Extension):
     def _add_task(self, participation: Participation) -> None:
         weights = participation.gossip_weights
         if weights is not None and weights.has_runs:
-            self._trackers[participation.task_id] = RunTracker(participation, weights)
+            wait = EarlierModelWait(self.context, participation)
+            self._trackers[participation.task_id] = RunTracker(participation, weights, wait)
 
     def _get_tracker(self, task: bytes, now: Seconds) -> RunTracker | None:
         tracker = self._trackers.get(TaskId(task))
@@ -135,6 +153,7 @@ class TrainingRunSync(Extension):
             return self._add_older_partner(tracker, link)
         if part != tracker.weights.name:
             return []
+        tracker.shown[link.id] = tracker.weights.epoch
         actions = self._add_self(tracker)
         told = tracker.told.setdefault(link.id, set())
         news = tuple(entry for entry in self._list_contributors(tracker, link) if entry not in told)
@@ -163,6 +182,19 @@ class TrainingRunSync(Extension):
             return []
         contributors = self._list_contributors(tracker, link)
         return [self.send(link, TrainingState(task, run.number, contributors, scaling))]
+
+    def _show_scaling(self, tracker: RunTracker, now: Seconds) -> list[Action]:
+        """Send a resting peer's run and scaling to the participants that have not seen them."""
+        task = tracker.participation.task_id
+        if not tracker.weights.pace.is_resting or not tracker.participation.may_share:
+            return []
+        actions: list[Action] = []
+        for link in self.links.values():
+            is_new = tracker.shown.get(link.id) != tracker.weights.epoch
+            if is_new and link.peer in self.context.view.list_participants(task):
+                tracker.shown[link.id] = tracker.weights.epoch
+                actions += self.on_other_scaling(task, link, now)
+        return actions
 
     # Receiving
 
@@ -308,12 +340,23 @@ class TrainingRunSync(Extension):
             tracker.participation.task_id
         )
 
-    def _is_unreachable(self, peer: PeerId) -> bool:
-        """Return True if a device has been connected, but the last attempt to reconnect failed."""
+    def _is_absent(self, tracker: RunTracker, peer: PeerId) -> bool:
+        """Return True if a device is switched off or out of reach.
+
+        The running average of the statistics covers the whole network, but takes a minute to drop
+        such a device. Its neighbours know sooner.
+        """
+        statistics = tracker.participation.statistics
+        is_conclusive = statistics.rounds.is_settled or peer in tracker.weights.absent
+        if is_conclusive and statistics.devices.lacks(peer):
+            return True
         neighbour = self.context.view.neighbours.get(peer)
-        if neighbour is None or neighbour.last_heard is None or neighbour.links:
-            return False
-        return neighbour.dialling.failures > 0
+        if neighbour is None or neighbour.silent_since is None:
+            return False  # On a sparse graph, most devices never meet.
+        if neighbour.links:
+            return neighbour.stalls > 0
+        is_unheard = neighbour.last_heard is None and neighbour.dialling.is_under_way
+        return is_unheard or neighbour.dialling.failures > 0
 
     # Runs and revisions
 
@@ -324,7 +367,8 @@ class TrainingRunSync(Extension):
             return self._save_contributors(tracker)
         if run.follows_epochs or run.revision == 0:
             return []
-        tracker.weights.n_unreachable = sum(map(self._is_unreachable, run.contributors))
+        devices = {*run.contributors, *tracker.participation.statistics.stored}
+        tracker.weights.absent = frozenset(p for p in devices if self._is_absent(tracker, p))
         tracker.weights.has_departures = any(
             self._has_departed(tracker, entry) for entry in run.contributors.values()
         )
@@ -386,6 +430,8 @@ class TrainingRunSync(Extension):
         estimate = tracker.participation.statistics.estimate_pooled()
         if current is None or estimate is None or not shared_scaling.is_usable(estimate.arrays):
             return []
+        if not any(n.links for n in self.context.view.partners(tracker.participation.task_id)):
+            return []  # A new class would count as known, although no exchange can teach it.
         tolerance = shared_scaling.REVISION_TOLERANCE
         if now >= tracker.adopted_at + REFRESH_AFTER_S:
             tolerance = REFRESH_TOLERANCE

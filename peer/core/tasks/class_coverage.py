@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Literal, TypedDict
 
 import msgspec
 
+from protocol.membership.identity import PeerId
+from protocol.tensors import Arrays
+
 from ...learning.stats.sufficient_statistics import estimate_peer_count
 from ...learning.variants.unsent_statistics import COUNT_TOLERANCE, Total, is_summed_classifier
 from ..events import TaskId
+from ..gossip.state.weights import WeightsPart
 from ..release_rule.exposure_text import count_smallest_group
 from ..release_rule.owner_approvals import PendingApproval
 from .latest_total import find_latest_total
@@ -120,8 +125,25 @@ def _find_joint_total(table: TaskTable, task_id: TaskId) -> Total | None:
         return None
     total = find_latest_total(table, task_id)
     result = participation.statistics.result
-    if total is None and result is not None and task.package is None:
+    if participation.gossip_weights is not None:
+        total = _find_trained_total(participation.gossip_weights, participation.statistics.stored)
+    elif total is None and result is not None and task.package is None:
         total = Total(result.arrays, None)
     if total is None or (estimate_peer_count(total.statistics) or 1.0) < 1.5:
         return None
     return total
+
+
+def _find_trained_total(weights: WeightsPart, stored: Mapping[PeerId, Arrays]) -> Total | None:
+    """Return the scaling of the served weights, without the classes that nobody has taught them.
+
+    It also counts the `stored` statistics of devices that have slept since the run began.
+    """
+    model = weights.get_model_arrays()
+    if model is None:
+        return None
+    counts = model["statistics"]["counts"]
+    contributors = weights.served_contributors
+    if contributors and not weights.run.follows_epochs and stored.keys() >= set(contributors):
+        counts = counts * (sum(stored[peer]["counts"] for peer in contributors) > 0.0)
+    return Total({**model["statistics"], "counts": counts}, None)

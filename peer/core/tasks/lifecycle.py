@@ -33,6 +33,7 @@ from protocol.wire import OutOfBounds, WireError
 
 from ..events import Action, ExtensionCommand, Persist, Seconds, TaskId, merge_persists
 from ..exchange_coordinator import ExchangeCoordinator
+from ..gossip.earlier_model import carry_model
 from ..notifications import CommandRejected, TaskChanged, TaskRevised
 from ..overlay.connection_table import Link
 from ..overlay.peer_versions import MemberVersions
@@ -246,6 +247,9 @@ class TaskLifecycle(Extension):
         removal = self._tasks[task_id].removal_wait if verb == "start" else None
         if removal is not None and removal.is_waiting(now):
             return [Persist(tuple(removal.end(now)))]
+        weights = self._tasks[task_id].gossip_weights if verb == "start" else None
+        if weights is not None and weights.awaited:
+            return [Persist(tuple(weights.stop_waiting()))]
         author_name = self.context.view.name(PeerId(task.author))
         if verb == "take-over":
             if not self.context.membership.is_known_revoked(PeerId(task.author)):
@@ -582,6 +586,7 @@ class TaskLifecycle(Extension):
         records: list[Any] = [
             *self._lineage.supersede(old.task_id, new.task_id),
             KeepTask(old.task_id, old.card, "offered"),
+            *carry_model(old, new, now),
         ]
         actions = self._exchanges.gossip.abandon(old, old.task.parts, now)
         old.retire()

@@ -384,6 +384,8 @@ class Participation:
         if is_new and self.statistics.is_taking_part:
             self.statistics.rounds.start(now)
             self.fetches.schedule_catch_up(0)
+            if self.gossip_weights is not None:
+                self.gossip_weights.request_check(now)
 
     @stops_on_fault
     def on_job_done(self, event: Trained, now: float) -> list[Action]:
@@ -444,10 +446,14 @@ class Participation:
             self._withdraw()
             return [notice]
         rows = opened.train_rows
+        records: list[Any] = []
         if self.gossip_weights is not None:
             # Gossip weights each device's model by its rows, which count with their sample weights.
             rows = max(round(float(arrays["rows"])), 1)
-        records = self._note_removed_rows(arrays, now)
+            # Corrected labels may leave all statistics as they were.
+            if edits := self._removed_rows.measure_edits(arrays):
+                records += self.gossip_weights.resume_training(edits, now)
+        records += self._note_removed_rows(arrays, now)
         own = drop_row_fingerprints(arrays)
         for part in self.parts.values():
             records += part.on_data_loaded(own, rows, now)
@@ -460,7 +466,7 @@ class Participation:
         if self.removal_wait is None:
             return records
         weights = self.gossip_weights
-        if has_lost_rows and weights is not None and weights.scale is None:
+        if has_lost_rows and weights is not None and weights.is_local:
             # No other device has these weights, so no run needs to be agreed on.
             weights.begin_run(weights.run.number)
             records.append(weights.make_run_record())
@@ -545,6 +551,9 @@ class Participation:
 
     def _score(self, now: float) -> list[Action]:
         """Request a scoring job if the current model has changed since it was last scored."""
+        weights = self.gossip_weights
+        if weights is not None and weights.is_resting and "evaluation" not in self.parts:
+            self.statistics.has_new_model = False  # The hourly epoch must not start the trainer.
         for part in self.parts.values():
             if part.has_new_model:
                 part.has_new_model, self.scoring.is_due = False, True
@@ -560,7 +569,8 @@ class Participation:
         is_evaluated = epoch is not None and self.statistics.is_taking_part
         result = self._model.result
         is_settled = result is not None and bool(result.facts["is_settled"])
-        job = ScoreModel(is_evaluated, is_explained=is_settled and self.scoring.may_explain(now))
+        is_explained = is_settled and (self.is_in_training_run or self.scoring.may_explain(now))
+        job = ScoreModel(is_evaluated, is_explained=is_explained)
         published: list[Action] = [Persist(model.records)] if model.records else []
         return [*published, Train(self.task_id, job, arrays)]
 
@@ -583,7 +593,10 @@ class Participation:
             waits.append(self.statistics.began + EPOCH_S)
         if self._is_score_wanted and self.opened is not None and not self.problem:
             waits.append(self.scoring.not_before)
-        waits += [w for w in (self.epochs.restart_at, self.fetches.due) if w]
+        rest_at = None
+        if self.gossip_weights is not None and self.opened is not None and not self.problem:
+            rest_at = self.gossip_weights.rest_at
+        waits += [w for w in (self.epochs.restart_at, self.fetches.due, rest_at) if w]
         return min(waits, default=None)
 
     # Fetching results

@@ -71,6 +71,16 @@ def find_removal_wait(participation: Participation, view: View, now: float) -> W
     return Wait(WaitCause.REMOVAL, away, removal.progress.deadline, action=action)
 
 
+def find_earlier_model_wait(participation: Participation, view: View) -> Wait | None:
+    """Return the reason why the model of an earlier revision is still served, if any."""
+    weights = participation.gossip_weights
+    if weights is None or not weights.awaited or not participation.may_share:
+        return None
+    names = view.list_names(weights.awaited)
+    action = Remedy(RemedyKind.START_WITHOUT)
+    return Wait(WaitCause.EARLIER_MODEL, names, weights.handover.deadline, action=action)
+
+
 def explain_denial(denial: DenialReason) -> Wait:
     """Return the wait of a task for which the owner's terms forbid sharing."""
     kind = RemedyKind.CHECK_GRANTS
@@ -142,6 +152,9 @@ def _describe_result(participation: Participation) -> TaskStatus:
         status["is_peers_estimated"] = True
     if count.is_rows_estimated:
         status["is_rows_estimated"] = True
-    status["is_settled"] = bool(result.facts["is_settled"])
+    progress = None if weights is None else weights.progress
+    status["is_settled"] = bool(result.facts["is_settled"]) and progress is None
+    if progress is not None:
+        status["training_progress"] = min(round(progress, 2), 0.99)
     status["notice"] = kind_of(participation.task).notice(participation.task, result.arrays)
     return status

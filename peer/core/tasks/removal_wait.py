@@ -87,6 +87,11 @@ class RemovalWait:
             )
         return self._save_progress()
 
+    def take_over(self, earlier: RemovalWait) -> list[HoldState]:
+        """Continue the wait of a revision whose model is still served. Return what to persist."""
+        self.progress = replace(earlier.progress, fit_number=self._model.fit_number)
+        return self._save_progress()
+
     def _choose_earliest_time(self, now: float) -> float:
         """Return `now`, unless the table rolls: it has another first and another last row than at
         the last fresh fit.

@@ -54,9 +54,16 @@ class RemovedRowDetector:
         unlabelled = self._known.get(UNLABELLED_ROWS)
         if unlabelled is not None and has_same_counts(unlabelled, loaded[UNLABELLED_ROWS]):
             return False
+        return self.measure_edits(loaded) > 0.0
+
+    def measure_edits(self, loaded: Arrays) -> float:
+        """Return the share of the earlier training rows that `loaded` lacks or labels otherwise."""
+        if not self._known or TRAINING_ROWS not in loaded:
+            return 0.0
         training = self._known[TRAINING_ROWS]
         # A row that a new split holds out has not been deleted.
-        return count_missing_rows(training, loaded[TRAINING_ROWS], loaded[HELD_OUT_ROWS]) > 0
+        n_missing = count_missing_rows(training, loaded[TRAINING_ROWS], loaded[HELD_OUT_ROWS])
+        return n_missing / max(len(training), 1)
 
     def remember(self, loaded: Arrays) -> list[HoldState]:
         """Keep the fingerprints of the table that was `loaded`, and return the records to

@@ -126,6 +126,7 @@ class TaskStatus(TypedDict, total=False):
     is_peers_estimated: bool
     is_rows_estimated: bool
     is_settled: bool
+    training_progress: float
     epoch: int
     exchanges: int
     in_doubt: int

@@ -119,12 +119,16 @@ class Learner:
         """
         return self._forward(weights, x)[-1]
 
-    def gradient(self, task: Task, weights: Arrays, x: Floats, target: Floats) -> dict[str, Floats]:
-        """Compute the gradient of the penalized mean loss with respect to each weight array."""
+    def gradient(
+        self, task: Task, weights: Arrays, x: Floats, target: Floats, share: Floats | None = None
+    ) -> dict[str, Floats]:
+        """Compute the gradient of the penalized loss with respect to each weight array. `share`
+        (n,) weights the rows and defaults to 1/n each.
+        """
         activations = self._forward(weights, x)
-        return self._backward(
-            task, weights, activations, self.loss.slope(activations[-1], target) / len(x)
-        )
+        derivative = self.loss.slope(activations[-1], target)
+        derivative = derivative / len(x) if share is None else derivative * share[:, None]
+        return self._backward(task, weights, activations, derivative)
 
     def value_and_gradient(
         self, task: Task, weights: Arrays, x: Floats, target: Floats, share: Floats | None = None

@@ -40,6 +40,7 @@ from ..learners.layers import standardize
 from ..models import LEARNERS, learner_of
 from ..stats.pooled_moments import ROW_NORM, compute_scaling
 from ..stats.sufficient_statistics import Floats
+from .rehearsal import Rehearsal
 
 STEPS: Final = LEARNERS["logistic"].steps
 """SGD steps per local update for logistic regression.
@@ -110,11 +111,13 @@ def train(
     round: int,
     steps: int | None = None,
     rate_factor: float = 1.0,
+    rehearsal: Rehearsal | None = None,
 ) -> dict[str, Floats]:
     """Run one round of mini-batch gradient steps on this device's rows, corrected by its control
     variate, and return the new weights.
 
     `steps` defaults to the learner's number of steps. `rate_factor` multiplies the learning rates.
+    A `rehearsal` adds as many drawn rows to each batch. It needs the log loss or the squared error.
     """
     batch_size = BATCH
     if task.is_auto_tuned:
@@ -129,14 +132,23 @@ def train(
         # table.
         rows = rows.take(indices.ravel())
         indices = np.arange(len(rows)).reshape(indices.shape)
-    x = standardize(compute_scaling(task, statistics), rows.X)
+    scaling = compute_scaling(task, statistics)
+    x = standardize(scaling, rows.X)
     target = learner.loss.target(task, statistics, rows.y)
     weights = {name: np.array(value) for name, value in weights.items()}
     decay = compute_decay(round)
     excess = float(np.vdot(x, x)) / (len(x) * MAX_SQUARED_ROW_NORM)
     solver = learner.solver(task, decay * max(excess, 1.0) / rate_factor)
-    for batch, batch_targets in zip(x[indices], target[indices], strict=True):
-        gradient = learner.gradient(task, weights, batch, batch_targets)
+    batches = x[indices]
+    targets = target[indices]
+    shares = None
+    if rehearsal is not None:
+        drawn, labels = rehearsal.draw(task, scaling, x, indices.size, seed)
+        batches = np.hstack([batches, drawn.reshape(batches.shape)])
+        targets = np.hstack([targets, labels.reshape(targets.shape)])
+        shares = np.repeat([1.0, rehearsal.weight], batch_size) / batch_size
+    for batch, batch_targets in zip(batches, targets, strict=True):
+        gradient = learner.gradient(task, weights, batch, batch_targets, shares)
         gradient = clip_gradient(gradient)
         for name in gradient:
             gradient[name] -= control[name]

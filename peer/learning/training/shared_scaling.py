@@ -99,6 +99,21 @@ def is_outdated(
     return bool(np.abs(changes).max() > tolerance)
 
 
+def measure_change(task: Task, before: Arrays, after: Arrays) -> float:
+    """Return the largest relative change in a count, mean or deviation between two statistics.
+
+    Each class counts by itself, so that a few rows of a rare one are a large change.
+    """
+    shift, spread = _compare_columns(task, after, before)
+    target_shift, target_spread = _compare_targets(after, before)
+    name = "counts" if "counts" in after else "rows"
+    earlier = np.ravel(before[name]) * (estimate_peer_count(before) or 1.0)
+    later = np.ravel(after[name]) * (estimate_peer_count(after) or 1.0)
+    growth = (later - earlier) / np.maximum(later, 1.0)
+    changes = [*shift, target_shift, *(spread - 1.0), target_spread - 1.0, *growth]
+    return float(np.abs(changes).max())
+
+
 def limit_amplification(task: Task, weights: Arrays, old: Arrays, new: Arrays) -> dict[str, Floats]:
     """Shrink the coefficients of columns that prove to be much wider than the `old` scaling says,
     before their conversion to `new`.

@@ -154,8 +154,9 @@ def _awaits_absent_devices(status: TaskStatus) -> bool:
     blocked = status.get("blocked")
     if blocked is not None:
         return blocked["cause"] == "absent"
-    wait = status.get("wait")
-    return wait is not None and wait["cause"] in (WaitCause.REMOVAL, WaitCause.ROLLING_LOG)
+    waits = [status.get("wait"), *(each["wait"] for each in status.get("other_waits", ()))]
+    causes = (WaitCause.REMOVAL, WaitCause.ROLLING_LOG, WaitCause.EARLIER_MODEL)
+    return any(wait is not None and wait["cause"] in causes for wait in waits)
 
 
 class LifecycleEndpoints:

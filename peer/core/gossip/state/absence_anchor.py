@@ -1,24 +1,34 @@
-"""A proximal term that keeps a trained neural network in place while some of its contributors are
-switched off (SPEC 7.9.6).
+"""The models that keep what absent contributors have taught a neural network (SPEC 7.9.6).
 
 The control variates stand in for an absent device with its last gradient. That approximates its
-loss by a linear function, which has no minimum, and over hundreds of exchanges a network follows it
-to a useless model. A pull towards the weights from the start of the absence supplies the missing
-curvature. Linear models stay near their optimum without it.
+loss by a linear function, which has no minimum, and a network follows it to a useless model. An
+anchor, the model from the start of the absence, supplies the missing curvature in two ways. Each
+local update ends with a weak pull towards it. If the task stores statistics, it also labels rows
+that are drawn from those of the absent device. Linear models stay near their optimum without it.
 
-The pull does not make up for rows that the others add meanwhile. That would take the absent
-device's curvature in each direction, and a uniform pull of that strength would keep the new rows
-from being learned.
-
-The anchor is not persisted. After a restart, the current model takes its place.
+Devices that fall asleep at different times have different anchors, because an older one lacks what
+the later sleeper has taught since. An anchor holds the rows of all contributors, so it ends with
+its run.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
+from random import Random
 from typing import Final
 
-from protocol.tensors import Arrays
+from protocol.exchange import Epoch
+from protocol.membership.identity import PeerId
+from protocol.tensors import Array, Arrays
+
+from ....learning.training import gossip_sgd
+from ....learning.training.rehearsal import Rehearsal
+from ...model_state.base import TaskContext
+from ...persisted_records import HoldState
+from .sgd_replica import add_prefix, select_prefix
+
+ANCHOR_STORAGE_NAME: Final = "absence anchors"
 
 PULL: Final = 0.08
 """Fraction of the distance to the anchor that a local update removes, before multiplication by the
@@ -28,29 +38,100 @@ A sixth of this does not hold a network whose only source of one class is absent
 hinders it more in following drift.
 """
 
+MAX_ANCHORS: Final = 4
+"""The number of stored models. Further sleepers share the newest, which then moves."""
 
-@dataclass(slots=True)
-class AbsenceAnchor:
-    """The weights at the last change in the share of absent devices, or None while all are
-    present.
-    """
+MAX_REHEARSAL_WEIGHT: Final = 2.0
+"""Limit on the weight of drawn rows beside real ones. It multiplies the learning rate."""
 
-    weights: Arrays | None = None
-    absent_share: float = 0.0
 
-    def update(self, weights: Arrays, present: int, contributors: int) -> None:
-        """Set, move or release the anchor if the share of absent contributors has changed."""
-        absent_share = max(1.0 - present / contributors, 0.0)
-        if absent_share == self.absent_share:
+@dataclass(frozen=True, slots=True)
+class Anchor:
+    """The weights and their feature scaling at the time when `devices` were found absent."""
+
+    devices: frozenset[PeerId]
+    weights: Arrays
+    scaling: Arrays
+
+
+class AbsenceAnchors:
+    """The anchors of one run, oldest first."""
+
+    def __init__(self, context: TaskContext) -> None:
+        self._context = context
+        self._anchors: list[Anchor] = []
+        self._is_changed = False
+
+    @property
+    def devices(self) -> frozenset[PeerId]:
+        return frozenset(peer for anchor in self._anchors for peer in anchor.devices)
+
+    def keep_only(self, devices: Collection[PeerId]) -> None:
+        """Release the anchors of all other devices."""
+        self._is_changed |= not self.devices.issubset(devices)
+        kept = [replace(each, devices=each.devices.intersection(devices)) for each in self._anchors]
+        self._anchors = [anchor for anchor in kept if anchor.devices]
+
+    def add(self, absent: frozenset[PeerId], weights: Arrays, scaling: Arrays) -> None:
+        """Make `weights` the anchor of the `absent` devices that have none yet."""
+        devices = absent - self.devices
+        if not devices:
             return
-        self.absent_share = absent_share
-        self.weights = weights if absent_share > 0.0 else None
+        if len(self._anchors) == MAX_ANCHORS:
+            devices |= self._anchors.pop().devices
+        self._anchors.append(Anchor(devices, weights, scaling))
+        self._is_changed = True
 
-    def pull(self, weights: Arrays) -> Arrays:
-        """Return `weights` after one step towards the anchor."""
-        if self.weights is None:
-            return weights
-        fraction = PULL * self.absent_share
-        return {
-            name: value + fraction * (self.weights[name] - value) for name, value in weights.items()
-        }
+    def pull(self, weights: Arrays, scaling: Arrays, n_contributors: int) -> Arrays:
+        """Return `weights` after one step towards each anchor."""
+        for anchor in self._convert(scaling):
+            fraction = PULL * len(anchor.devices) / n_contributors
+            weights = {n: w + fraction * (anchor.weights[n] - w) for n, w in weights.items()}
+        return weights
+
+    def plan_rehearsal(
+        self, stored: Mapping[PeerId, Arrays], scaling: Arrays, random: Random
+    ) -> Rehearsal | None:
+        """Return the rehearsal for one local update, given the `stored` statistics of the run's
+        contributors. One absent device stands for all, and is chosen in proportion to its rows.
+        """
+        rows = {peer: float(statistics["rows"]) for peer, statistics in stored.items()}
+        absent = sorted(peer for peer in self.devices if rows.get(peer, 0.0) > 0.0)
+        if not absent:
+            return None
+        absent_rows = [rows.pop(peer) for peer in absent]
+        [chosen] = random.choices(absent, absent_rows)
+        teacher = next(each.weights for each in self._convert(scaling) if chosen in each.devices)
+        weight = sum(absent_rows) / max(sum(rows.values()), 1.0)
+        return Rehearsal(teacher, stored[chosen], min(weight, MAX_REHEARSAL_WEIGHT))
+
+    def _convert(self, scaling: Arrays) -> list[Anchor]:
+        """Return the anchors in the present scaling. The stored ones stay valid in theirs."""
+        for index, anchor in enumerate(self._anchors):
+            if anchor.scaling is not scaling:
+                task = self._context.task
+                weights = gossip_sgd.rescale_weights(task, anchor.weights, anchor.scaling, scaling)
+                self._anchors[index] = Anchor(anchor.devices, weights, scaling)
+        return self._anchors
+
+    def take_records(self, run: int) -> list[HoldState]:
+        """Return the record to persist, if the anchors have changed since the last call."""
+        if not self._is_changed:
+            return []
+        self._is_changed = False
+        arrays: dict[str, Array] = {}
+        for index, anchor in enumerate(self._anchors):
+            arrays |= add_prefix(f"{index}/weights/", anchor.weights)
+            arrays |= add_prefix(f"{index}/scaling/", anchor.scaling)
+        facts = {"devices": [sorted(peer.hex() for peer in each.devices) for each in self._anchors]}
+        epoch = Epoch(run, self._context.me)
+        return [HoldState(self._context.task_id, ANCHOR_STORAGE_NAME, epoch, arrays, facts)]
+
+    def restore(self, saved: HoldState, run: int) -> None:
+        for index, names in enumerate(saved.facts["devices"]):
+            devices = frozenset(PeerId(bytes.fromhex(name)) for name in names)
+            weights = select_prefix(saved.arrays, f"{index}/weights/")
+            scaling = select_prefix(saved.arrays, f"{index}/scaling/")
+            self._anchors.append(Anchor(devices, weights, scaling))
+        if saved.epoch.number != run:
+            self.keep_only(())  # An earlier release has begun another run in this home folder.

@@ -47,6 +47,12 @@ class DeviceSketch:
         smallest = sorted(distinct)[:MAX_HASHES]
         return DeviceSketch(b"".join(smallest), self.is_partial or other.is_partial)
 
+    def lacks(self, peer: PeerId) -> bool:
+        """Return True if a device is certainly not in the set."""
+        wanted = peer[:HASH_BYTES]
+        is_covered = self.is_exact or (not self.is_partial and wanted < self.hashes[-HASH_BYTES:])
+        return is_covered and wanted not in self.hashes
+
     @property
     def is_exact(self) -> bool:
         """True if `count` is neither an estimate nor a lower bound."""

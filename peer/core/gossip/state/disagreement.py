@@ -2,7 +2,7 @@
 training run at full rate.
 
 On a long ring, or after a partition, the devices can still disagree when a run would ordinarily
-slow down. At one exchange a minute, the rest of the training would then take days.
+end. They would then rest with different models.
 
 The size of an exchange's update says little, because it is mostly gradient noise. Noise cancels
 over many exchanges, whereas disagreement keeps pulling the weights in the same direction.
@@ -28,6 +28,12 @@ common direction. Independent updates give 1, and converged control variates les
 MIN_RELATIVE_PULL: Final = 0.1
 """Sum of the updates, relative to the weights, below which disagreement is negligible."""
 
+JUMP_FACTOR: Final = 4.0
+MIN_RELATIVE_JUMP: Final = 0.02
+"""A single update shows disagreement if it is this many times the usual size, and at least this
+share of the weights.
+"""
+
 MAX_EXTRA_EXCHANGES: Final = 3000
 """Exchanges by which disagreement can prolong the full rate, about six minutes. This bounds the
 traffic of a run that never agrees.
@@ -36,7 +42,7 @@ traffic of a run that never agrees.
 
 @dataclass(slots=True)
 class Disagreement:
-    """The decaying sums of the updates that exchanges make to the weights. They are not
+    """The decaying sums of the updates that exchanges make to the weights. Only `squares` is
     persisted.
     """
 
@@ -45,6 +51,12 @@ class Disagreement:
     is_evident: bool = False
     extra_exchanges: int = 0
     """The exchanges that disagreement has added since the data last changed."""
+
+    def is_jump(self, delta: Arrays, weights: Arrays) -> bool:
+        """Return True if an update is far beyond the noise of those that were recorded."""
+        usual = (self.squares * (1.0 - DECAY**2)) ** 0.5
+        size = compute_norm({name: delta[name] for name in weights})
+        return size > max(JUMP_FACTOR * usual, MIN_RELATIVE_JUMP * compute_norm(weights))
 
     def update(self, delta: Arrays, weights: Arrays, *, is_overtime: bool) -> None:
         """Record an exchange. `is_overtime` is true if the run would otherwise have slowed down."""

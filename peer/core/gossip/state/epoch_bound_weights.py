@@ -5,6 +5,7 @@ It applies to `robust` tasks, and for as long as any contributor lacks training 
 Such a device can join or leave at any time, so each method decides anew which rule holds. Under the
 earlier one, a device averages with its own row count and takes a fixed number of steps. Nothing
 stands in for absent devices, because `control_variate_correction.py` removes them in each epoch.
+Their influence fades only by further training, so exchanges slow down but never end.
 """
 
 from __future__ import annotations
@@ -22,10 +23,10 @@ from ...events import Train
 from ...jobs import UpdateWeights
 from ...model_state.base import Snapshot
 from ...persisted_records import HoldState, KeepResult
-from .absence_anchor import AbsenceAnchor
 from .sgd_replica import add_prefix, select_prefix
+from .training_pace import RETRAIN_EXCHANGES
 from .training_run import TrainingRun
-from .weights import WeightsPart
+from .weights import WeightsPart, has_data_changed
 
 
 class CompatibleWeights(WeightsPart):
@@ -58,6 +59,8 @@ class CompatibleWeights(WeightsPart):
         statistics = self._context.parts["statistics"]
         statistics.rounds.slow_down(0.0)
         self.pace.is_stale = False
+        self.pace.is_resting = False
+        self._is_awaiting_news = False
         if statistics.result is None or not statistics.result.facts["is_settled"]:
             return []
         return self.prepare(statistics.result, now)
@@ -65,7 +68,13 @@ class CompatibleWeights(WeightsPart):
     def prepare(self, statistics: KeepResult, now: float) -> list[Any]:
         if not self._has_scaling_of(statistics):
             self.taken = gossip_sgd.zero_control_variate(self._task)
+            if self.run.follows_epochs and self._has_other_data(statistics):
+                self.pace.eager = RETRAIN_EXCHANGES
         return super().prepare(statistics, now)
+
+    def _has_other_data(self, statistics: KeepResult) -> bool:
+        current = self.preparation
+        return current is not None and has_data_changed(current.arrays, statistics.arrays)
 
     @property
     def _is_young(self) -> bool:
@@ -107,11 +116,19 @@ class CompatibleWeights(WeightsPart):
             return UpdateWeights(seed, number)
         return super()._plan_update(seed, number)
 
-    def _update_anchor(self) -> None:
+    def _update_anchors(self) -> None:
         if self.run.follows_epochs:
-            self._anchor = AbsenceAnchor()
-        else:
-            super()._update_anchor()
+            self.absent = frozenset()
+        super()._update_anchors()
+
+    def _save_local_update(self) -> list[Any]:
+        if self.run.follows_epochs:
+            return [self._make_state_record()]
+        return super()._save_local_update()
+
+    @property
+    def _is_exchange_due(self) -> bool:
+        return self.run.follows_epochs or super()._is_exchange_due
 
     def snapshot(self) -> Snapshot | Refusal:
         snapshot = super().snapshot()
@@ -146,6 +163,18 @@ class CompatibleWeights(WeightsPart):
 
     def _get_evaluation_epoch(self) -> Epoch | None:
         return self.epoch if self.run.follows_epochs else super()._get_evaluation_epoch()
+
+    @property
+    def rest_at(self) -> float | None:
+        return None if self.run.follows_epochs else super().rest_at
+
+    @property
+    def _has_finished(self) -> bool:
+        return self.has_plateaued if self.run.follows_epochs else super()._has_finished
+
+    @property
+    def progress(self) -> float | None:
+        return None if self.run.follows_epochs and self.has_plateaued else super().progress
 
     # Storage
 

@@ -17,7 +17,7 @@ so a sketch counts the devices too, and results take their `starter` from it.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from random import Random
 from typing import Any, ClassVar, Final, NamedTuple
@@ -115,6 +115,11 @@ class StatisticsPart(AveragedPart):
     @property
     def sketch_epoch(self) -> Epoch | None:
         return self.epoch
+
+    @property
+    def stored(self) -> Mapping[PeerId, Arrays]:
+        """The stored statistics of each device, if the result comes from those."""
+        return {}
 
     @property
     def number(self) -> int:

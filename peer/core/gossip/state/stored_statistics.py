@@ -61,8 +61,12 @@ class StoredStatistics(StatisticsPart):
         super().__init__(context, period_s, random)
         self.uses_cards = self.result is not None and "devices" in self.result.facts
         """True if the result comes from the cards rather than from pairwise averaging."""
-        self.contributions: dict[PeerId, DeviceStatistics] = {}
+        self.contributions: dict[PeerId, Arrays] = {}
         """Each device's statistics in the latest result that came from the cards."""
+
+    @property
+    def stored(self) -> Mapping[PeerId, Arrays]:
+        return self.contributions if self.uses_cards else {}
 
     @property
     def number(self) -> int:
@@ -95,7 +99,11 @@ class StoredStatistics(StatisticsPart):
         if not self.uses_cards:
             self._stop_serving_departed(cards)
             return None
-        self.contributions = shared
+        inputs = {
+            peer: decode(self.manifest, content.values or b"", self.encoding)
+            for peer, content in shared.items()
+        }
+        self.contributions = dict(inputs)
         # Peers with the same cards derive the same epoch, so they standardize features identically
         # and can exchange weights.
         fingerprint = sha256()
@@ -112,10 +120,6 @@ class StoredStatistics(StatisticsPart):
             and "devices" in self.result.facts
         ):
             return None
-        inputs = {
-            peer: decode(self.manifest, content.values or b"", self.encoding)
-            for peer, content in shared.items()
-        }
         devices = {
             peer.hex(): [float(inputs[peer]["rows"]), content.signed]
             for peer, content in shared.items()

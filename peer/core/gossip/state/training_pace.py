@@ -1,39 +1,64 @@
-"""The pace of a peer's weight exchanges: when a run slows down, and when its weights are stale."""
+"""The pace of a peer's weight exchanges: how many are due, and when training has ended.
+
+A peer proposes exchanges only while some are due: at the start of a run, after a change of the
+data, and while it disagrees with its partners. It always answers those of others, so that they can
+finish their training. Once nobody asks any more, the model has converged and rests.
+"""
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import Final
 
 from .disagreement import Disagreement
 
 FULL_RATE_EXCHANGES: Final = 320
-"""Exchanges after which a run slows down, unless its devices still disagree. On well-connected
-graphs, no measured learning curve improved beyond noise after this many.
+"""Exchanges after which a run ends, unless its devices still disagree. On well-connected graphs, no
+measured learning curve improved beyond noise after this many.
 
 The learning rate decays no further either, so that an old task can still follow drift.
 """
 
 RETRAIN_EXCHANGES: Final = 80
-"""Extra full-rate exchanges after the pooled data changes, which would take hours to learn at the
-idle rate.
-"""
+RETRAIN_CHANGE: Final = 0.1
+"""The exchanges that this relative change of the data adds. Others add them in proportion."""
+
+MAX_RETRAIN_EXCHANGES: Final = 160
+"""Limit on the exchanges that are due for changes, which a trained model learns sooner."""
+
+CHECK_EXCHANGES: Final = 4
+"""The exchanges with which peers that were out of contact find out whether they disagree."""
+
+QUIET_S: Final = 2.0
+"""Seconds without an exchange after which no partner is still training at the usual rate."""
 
 STALE_AFTER_S: Final = 180.0
 STALE_SHARE: Final = 0.1
-"""Weights are stale after three idle periods without an exchange. They then count with this share
-of their averaging weight, for one exchange.
+"""Weights are stale if the others may have trained on during a pause of this length. They then
+count with this share of their averaging weight, for one exchange.
+"""
+
+NEWS_S: Final = 1.5
+"""Seconds for which the first exchange after such a pause waits for the partner's statistics, which
+tell what has happened meanwhile.
 """
 
 
 @dataclass(slots=True)
 class TrainingPace:
-    """The recent exchanges of a run. In all methods, `age` is the number of its exchanges."""
+    """The recent and the due exchanges of a run. `age` is always the number of its exchanges."""
 
     eager: int = 0
-    """The exchanges that are still due at full rate, because the data has changed."""
+    """The exchanges that are still due, because the data has changed."""
     disagreement: Disagreement = field(default_factory=Disagreement)
     is_stale: bool = False
+    is_resting: bool = False
+    needs_check: bool = False
+    """True if this peer or a partner has been out of contact since the last exchange."""
+    not_before: float = 0.0
+    _n_done: int = 0
+    """The exchanges since the last rest."""
     _was_stale: bool = False
     _exchanged_at: float = 0.0
 
@@ -43,15 +68,41 @@ class TrainingPace:
     def has_plateaued(self, age: int) -> bool:
         return self.is_due_to_slow_down(age) and not self.disagreement.needs_full_rate
 
-    def resume_full_rate(self) -> None:
-        self.eager = RETRAIN_EXCHANGES
+    def measure_progress(self, age: int) -> float:
+        """Return the completed share of the exchanges between two rests. It stays below 1."""
+        n_done = age if age < FULL_RATE_EXCHANGES else self._n_done
+        n_due = max(FULL_RATE_EXCHANGES - age, self.eager, 1)
+        return n_done / (n_done + n_due)
+
+    def add_change(self, change: float) -> None:
+        """Add the exchanges for a relative change of the data. Even the smallest gets one."""
+        n_exchanges = math.ceil(RETRAIN_EXCHANGES * change / RETRAIN_CHANGE)
+        self.eager = min(self.eager + n_exchanges, MAX_RETRAIN_EXCHANGES)
         self.disagreement.extra_exchanges = 0
+        self.is_resting = False
+
+    def find_rest_time(self, age: int) -> float | None:
+        """Return the time at which the rest begins, or None if none is about to."""
+        if self.is_resting or not self.has_plateaued(age):
+            return None
+        return self._exchanged_at + QUIET_S
+
+    def rest(self) -> None:
+        self.is_resting = True
+        self._n_done = 0
 
     def has_paused(self, now: float) -> bool:
         # Long pauses in a row are this device's usual pace, for example under a rate limit.
         return now - self._exchanged_at > STALE_AFTER_S and not self._was_stale
 
     def record_exchange(self, now: float) -> None:
+        if self.needs_check:
+            self.eager = max(self.eager, CHECK_EXCHANGES)
+        self.needs_check = False
+        # A single exchange does not end a rest. Releases up to 0.11 propose one every minute.
+        if self.eager or self.disagreement.needs_full_rate or now < self._exchanged_at + QUIET_S:
+            self.is_resting = False
         self.eager = max(self.eager - 1, 0)
+        self._n_done += 1
         self._exchanged_at = now
         self._was_stale = self.is_stale

@@ -17,6 +17,7 @@ from dataclasses import replace
 from random import Random
 from typing import Any, Final
 
+import msgspec
 import numpy as np
 
 from protocol.exchange import TERMS_PREFIX, Epoch, Refusal
@@ -26,18 +27,25 @@ from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from ....learning.local_statistics import MAX_ROWS
 from ....learning.models import learner_of
-from ....learning.stats.sufficient_statistics import estimate_peer_count, pooled_rows
-from ....learning.training import gossip_sgd
+from ....learning.stats.sufficient_statistics import pooled_rows
+from ....learning.training import gossip_sgd, shared_scaling
+from ....learning.training.revised_weights import ScaledWeights
 from ...events import Train
 from ...jobs import UpdateWeights
 from ...model_state.base import ModelInUse, Part, Snapshot, TaskContext
 from ...persisted_records import HoldState, KeepResult
-from .absence_anchor import AbsenceAnchor
+from .absence_anchor import ANCHOR_STORAGE_NAME, AbsenceAnchors
 from .device_sketch import DeviceSketch
 from .run_handover import HANDOVER_EXCHANGES, RunHandover
 from .sgd_replica import SgdReplica, add_prefix, select_prefix
 from .statistics import StatisticsPart
-from .training_pace import FULL_RATE_EXCHANGES, RETRAIN_EXCHANGES, STALE_SHARE, TrainingPace
+from .training_pace import (
+    FULL_RATE_EXCHANGES,
+    RETRAIN_CHANGE,
+    RETRAIN_EXCHANGES,
+    STALE_SHARE,
+    TrainingPace,
+)
 from .training_run import TrainingRun
 
 MIN_ANCHORED_EXCHANGES: Final = 80
@@ -72,6 +80,11 @@ divergence.
 INTERIM_UPDATES: Final = 4
 """Local updates of a peer that is about to join a training run, which discards them."""
 
+TUNED_PERIOD_S: Final = 0.1
+"""Default seconds between the exchanges that a peer proposes for a tuned neural network. At the
+usual period, its training consists mostly of waiting. Slow exchanges still lengthen it.
+"""
+
 BUSY_MS: Final = 100
 """Retry delay in milliseconds given to a proposer during a local update, which takes about 10
 ms.
@@ -94,25 +107,35 @@ class WeightsPart(Part):
 
     def __init__(self, context: TaskContext, period_s: float | None, random: Random) -> None:
         self._random = Random(random.getrandbits(64))
+        if period_s is None and context.task.is_auto_tuned:
+            period_s = TUNED_PERIOD_S
         super().__init__(context, period_s, random)
         self._learner = learner_of(self._task)
         self.rows = 0
         self.is_training = False
+        self._is_awaiting_news = False
         self.round = 0
         """The number of weight exchanges in all runs."""
         self.run = self._create_first_run()
         self.replica = SgdReplica(self._task)
         self._last_weight = 0
         """The averaging weight with which this peer took part in its last exchange."""
-        self._handover = RunHandover()
-        self.n_unreachable = 0
-        """The number of contributors to the run that this peer has failed to reconnect to."""
+        self.handover = RunHandover()
+        self._anchors = AbsenceAnchors(context)
+        self._changed_devices: set[PeerId] = set()
+        """The devices whose stored statistics have changed since this peer's last exchange."""
         self._known_statistics = context.results.get("statistics")
         self._reset_training()
         if self.name in context.states:
             self._restore(context.states[self.name])
         if RUN_STORAGE_NAME in context.states:
             self.run = TrainingRun.from_facts(context.states[RUN_STORAGE_NAME].facts)
+        if ANCHOR_STORAGE_NAME in context.states:
+            self._anchors.restore(context.states[ANCHOR_STORAGE_NAME], self.run.number)
+            self._anchors.keep_only(self.run.contributors)
+        self.absent = self._anchors.devices
+        """The devices that are switched off or out of reach, by `training_run_sync.py`."""
+        self.pace.is_resting = self.has_plateaued
 
     def _create_first_run(self) -> TrainingRun:
         return TrainingRun()
@@ -126,7 +149,7 @@ class WeightsPart(Part):
         self.is_trained = False
         self.has_departures = False
         """True if a contributor to the run is known to have left."""
-        self._anchor = AbsenceAnchor()
+        self._anchors.keep_only(())
         self.devices = DeviceSketch.from_peer(self._me)
         self._discarded_updates = 0
         """The number of consecutive local updates whose result was unusable."""
@@ -139,12 +162,13 @@ class WeightsPart(Part):
         self.replica.restore(saved.arrays)
         self.round = int(saved.facts["round"])
         self.pace.eager = int(saved.facts.get("eager", 0))
+        self.pace.disagreement.squares = saved.facts.get("update_squares", 0.0)
         self.is_trained = bool(saved.facts["is_trained"])
         self.replica.control_rows = int(saved.facts.get("rows", 0))
         self.devices = DeviceSketch.from_facts(saved.facts, self._me)
         served = select_prefix(saved.arrays, "preparation/")
         training = select_prefix(saved.arrays, "training/")
-        self._handover = RunHandover.from_facts(saved.facts, served if training else {})
+        self.handover = RunHandover.from_facts(saved.facts, served if training else {})
         facts = {"is_settled": True, "exchanges": 0, "peers": saved.facts["peers"]}
         self.preparation = KeepResult(
             self._task_id, "statistics", saved.epoch, training or served, facts
@@ -172,6 +196,11 @@ class WeightsPart(Part):
         return None
 
     @property
+    def is_local(self) -> bool:
+        """True if neither the weights nor the model in use come from other devices."""
+        return self.scale is None and not self.handover.is_carried
+
+    @property
     def age(self) -> int:
         """The number of weight exchanges in the current run."""
         return self.round - self.run.first_round
@@ -188,21 +217,22 @@ class WeightsPart(Part):
         """True if the model in use still holds a departed device or deleted rows, and is about to
         be replaced.
         """
-        return self.has_departures or (bool(self._handover.scaling) and self._handover.age > 0)
+        is_replacing = self.handover.is_pending(0) and not self.handover.is_carried
+        return self.has_departures or is_replacing
 
     @property
     def served_contributors(self) -> Collection[PeerId]:
         """The known contributors to the model in use, which is the previous run's during a
         handover.
         """
-        if self._handover.scaling:
-            return self._handover.contributors
+        if self.handover.scaling:
+            return self.handover.contributors
         return self.run.contributors.keys()
 
     @property
     def served_run(self) -> int:
         """The number of the run whose model is in use, or a bound on it during a handover."""
-        return self.run.number - 1 if self._handover.scaling else self.run.number
+        return self.run.number - 1 if self.handover.scaling else self.run.number
 
     @property
     def fit_number(self) -> int:
@@ -210,7 +240,20 @@ class WeightsPart(Part):
 
     @property
     def n_contributors(self) -> int:
-        return len(self.run.contributors)
+        return len(self.run.contributors) + len(self.awaited)
+
+    @property
+    def awaited(self) -> set[PeerId]:
+        """The devices for whose return the model of an earlier revision stays in use."""
+        if self.handover.deadline is None:
+            return set()
+        return set(self.handover.contributors) - {self._me, *self.run.contributors}
+
+    @property
+    def _statistics(self) -> StatisticsPart:
+        part = self._context.parts["statistics"]
+        assert isinstance(part, StatisticsPart)
+        return part
 
     def request_refit(self) -> None:
         """Ask for the next run, which `peer.core.gossip.training_run_sync` then begins."""
@@ -220,8 +263,7 @@ class WeightsPart(Part):
 
     def on_data_loaded(self, own: Arrays, rows: int, now: float) -> list[Any]:
         rows = min(rows, int(MAX_ROWS))  # Sample weights can exceed the limit of the wire format.
-        if self.rows > 0:
-            self._resume_full_rate(now)  # Corrected labels may leave all statistics as they were.
+        self.request_check(now)  # Rows are also loaded after a restart and after sharing hours.
         earlier_rows = self.replica.control_rows or rows
         self.rows = rows
         self.replica.control_rows = rows
@@ -241,23 +283,45 @@ class WeightsPart(Part):
         """React to new statistics. Their scaling is adopted here only if no training run supplies
         one.
         """
-        statistics = self._context.parts["statistics"]
-        statistics.rounds.slow_down(self._choose_slowdown())
-        self.pace.is_stale = self.pace.has_paused(now)
-        settled = statistics.result
+        self._statistics.rounds.slow_down(self._choose_slowdown())
+        records = self._follow_statistics(now)
+        # A device that has missed the new rows of a sleeper can learn them only from its partner.
+        is_behind = self.age < FULL_RATE_EXCHANGES or bool(self._changed_devices & self.absent)
+        self.pace.is_stale = is_behind and self.pace.has_paused(now)
+        self._is_awaiting_news = now < self.pace.not_before
+        if self.rest_at is not None and now >= self.rest_at:
+            records += self._begin_rest()
+        return records + self._anchors.take_records(self.run.number)
+
+    def _begin_rest(self) -> list[Any]:
+        """Publish the outcome of the training, and return the records to persist."""
+        self.has_new_model = True
+        result = self.publish(is_final=True)
+        self.pace.rest()
+        return [] if result is None else [result, self._make_state_record()]
+
+    def _follow_statistics(self, now: float) -> list[Any]:
+        settled = self._statistics.result
         if settled is None or not settled.facts["is_settled"]:
             return []
         if self.scale is None and not is_shared(settled):
             return self.prepare(settled, now)
         known = self._known_statistics
+        if known is settled or not shared_scaling.is_usable(settled.arrays):
+            return []
         self._known_statistics = settled
-        if (
-            known is not None
-            and known is not settled
-            and _has_data_changed(known.arrays, settled.arrays)
-        ):
-            self._resume_full_rate(now)
-        return []
+        # An average that has merely lost a sleeping device holds nothing new.
+        if known is None or round(settled.facts["peers"]) < round(known.facts["peers"]):
+            return []
+        for name, version in settled.facts.get("devices", {}).items():
+            if known.facts.get("devices", {}).get(name) != version:
+                self._changed_devices.add(PeerId(bytes.fromhex(name)))
+        if not has_data_changed(known.arrays, settled.arrays):
+            return []
+        change = RETRAIN_CHANGE
+        if shared_scaling.is_usable(known.arrays):
+            change = shared_scaling.measure_change(self._task, known.arrays, settled.arrays)
+        return self.resume_training(change, now)
 
     def _choose_slowdown(self) -> float:
         """Return the minimum period of the statistics, as a multiple of that of the weights. A run
@@ -267,18 +331,51 @@ class WeightsPart(Part):
             return 0.0
         return EARLY_SLOWDOWN if self.round < EARLY_EXCHANGES else 1.0
 
-    def _resume_full_rate(self, now: float) -> None:
-        self.pace.resume_full_rate()
-        if self.rounds.is_settled:
+    def resume_training(self, change: float, now: float) -> list[Any]:
+        """Train in proportion to a relative change of the data. Return the records to persist."""
+        if self.has_plateaued:
             self.rounds.start(now)
+        self.pace.add_change(change)
+        return [] if self.preparation is None else [self._make_state_record()]
+
+    def request_check(self, now: float) -> None:
+        """Compare a finished model with those of the partners, which may have trained on."""
+        if self.has_plateaued:
+            self.pace.needs_check = True
+            self.rounds.start(now)
+
+    def carry_over(self, model: ScaledWeights, earlier: WeightsPart, deadline: float) -> list[Any]:
+        """Serve the `model` of an `earlier` revision until its contributors have joined, or until
+        the `deadline`. Return the records to persist.
+        """
+        assert earlier.result is not None
+        self.handover.begin(model.scaling, earlier.served_contributors, HANDOVER_EXCHANGES)
+        self.handover.is_carried = True
+        self.handover.deadline = deadline
+        # A scaling of one device is never shared, and the first statistics replace it.
+        epoch = Epoch(0, NO_STARTER)
+        facts = {"is_settled": True, "exchanges": 0, "peers": 1.0}
+        self.preparation = KeepResult(self._task_id, "statistics", epoch, model.scaling, facts)
+        facts = {**earlier.result.facts, "is_settled": False, "exchanges": 0}
+        self.result = KeepResult(self._task_id, self.name, epoch, model.weights, facts)
+        return [self.result, self._make_state_record()]
+
+    def stop_waiting(self) -> list[Any]:
+        """Let the run's own model replace that of an earlier revision once it is trained. Return
+        the records to persist.
+        """
+        self.handover.deadline = None
+        self.has_new_model = True
+        return [self._make_state_record()]
 
     def begin_run(self, number: int) -> None:
         """Return to the initial weights, and keep the current model in use meanwhile. The caller
         must then call `prepare`.
         """
-        if self.result is not None and self.preparation is not None and not self._handover.scaling:
-            self._handover.begin(self.preparation.arrays, self.run.contributors, self.age)
+        if self.result is not None and self.preparation is not None and not self.handover.scaling:
+            self.handover.begin(self.preparation.arrays, self.run.contributors, self.age)
         if number != self.run.number:
+            self.handover.note_withdrawal()
             self.run = TrainingRun(number, first_round=self.round)
         self._reset_training()
 
@@ -286,10 +383,10 @@ class WeightsPart(Part):
         """Train afresh on the local rows, because all other devices have left. Return the records
         to persist.
         """
-        statistics = self._context.parts["statistics"].result
+        statistics = self._statistics.result
         assert statistics is not None
         self.begin_run(self.run.number + 1)
-        self._handover.age = 0
+        self.handover.age = 0
         return [*self.prepare(statistics, now), self.make_run_record()]
 
     def prepare(self, statistics: KeepResult, now: float) -> list[Any]:
@@ -303,29 +400,23 @@ class WeightsPart(Part):
             before = self.preparation.arrays
             after = statistics.arrays
             self.replica.rescale(before, after, is_young=self._is_young)
-            if self._anchor.weights is not None:
-                self._anchor.weights = gossip_sgd.rescale_weights(
-                    self._task, self._anchor.weights, before, after
-                )
-            if _has_data_changed(before, after):
-                self.pace.eager = RETRAIN_EXCHANGES
             if (
                 self.result is not None
                 and self.result.epoch == self.preparation.epoch
-                and not self._handover.scaling
+                and not self.handover.scaling
             ):
                 # Rescale the published model too, so that its weights always match the stored
                 # scaling, even after a crash.
                 self.result = self._rescale_result(self.result, before, statistics)
                 records.append(self.result)
-        if self.result is not None and self._handover.scaling:
+        if self.result is not None and self.handover.scaling:
             # Readers of the store pair a result with the state of the same epoch.
             self.result = replace(self.result, epoch=statistics.epoch)
             records.append(self.result)
         self.preparation = statistics
         self._start = None
         self.rounds.start(now)
-        return [self._make_state_record(), *records]
+        return [self._make_state_record(), *records, *self._anchors.take_records(self.run.number)]
 
     def _has_scaling_of(self, statistics: KeepResult) -> bool:
         current = self.preparation
@@ -353,10 +444,8 @@ class WeightsPart(Part):
             return []
         counts = latest["counts"] * (float(scale["rows"]) / float(latest["rows"]))
         self.preparation = replace(self.preparation, arrays={**scale, "counts": counts})
-        self.pace.eager = RETRAIN_EXCHANGES
         self.has_new_model = True
-        self.rounds.start(now)
-        return [self._make_state_record()]
+        return self.resume_training(RETRAIN_CHANGE, now)
 
     # Training and exchanges
 
@@ -378,46 +467,34 @@ class WeightsPart(Part):
         self._start = dict(self.replica.weights)
         seed = self._random.getrandbits(63)
         number = min(self.age, FULL_RATE_EXCHANGES) or self.alone_rounds
-        return Train(self._task_id, self._plan_update(seed, number), arrays)
+        job = self._plan_update(seed, number)
+        stored = {
+            p: own for p, own in self._statistics.stored.items() if p in self.run.contributors
+        }
+        rehearsal = self._anchors.plan_rehearsal(stored, self.preparation.arrays, self._random)
+        if rehearsal is not None:
+            arrays |= add_prefix("teacher/", rehearsal.teacher)
+            arrays |= add_prefix("absent/", rehearsal.statistics)
+            job = msgspec.structs.replace(job, rehearsal_weight=rehearsal.weight)
+        return Train(self._task_id, job, arrays)
 
     def _plan_update(self, seed: int, number: int) -> UpdateWeights:
         if self.scale is None:
             return UpdateWeights(seed, number)
         steps = self._learner.run_steps
-        if steps is not None:
-            steps = self._choose_steps(steps)
+        # More steps would carry the network further along an absent device's last gradient.
+        if steps is not None and self.absent.isdisjoint(self.run.contributors):
+            steps = gossip_sgd.compensate_decay(steps, self.age)
         return UpdateWeights(seed, number, steps, self.rows / self._averaging_weight)
 
-    def _choose_steps(self, initial_steps: int) -> int:
-        """Return the number of SGD steps in the next local update of a training run."""
-        if self.n_unreachable > 0 or self._anchor.weights is not None:
-            # More steps would carry the network further along an absent device's last gradient.
-            return initial_steps
-        return gossip_sgd.compensate_decay(initial_steps, self.age)
-
-    def _update_anchor(self) -> None:
-        """Compare the run's contributors with the devices that are present.
-
-        The running average of the statistics counts those in the whole network, but takes a minute
-        to drop a device that is switched off. Its neighbours know sooner.
-        """
-        if self.scale is None or self.age < MIN_ANCHORED_EXCHANGES or not self._learner.has_hidden:
-            self._anchor = AbsenceAnchor()
-            return
-        statistics = self._context.parts["statistics"]
-        assert isinstance(statistics, StatisticsPart)
-        if statistics.mixed is None or not statistics.rounds.is_settled:
-            return
-        present = estimate_peer_count(statistics.mixed)
-        if present is None:
-            return
-        n_contributors = len(self.run.contributors)
-        n_devices = round(self.scale.facts["peers"])
-        if n_contributors == 0 or n_devices > MAX_LISTED_CONTRIBUTORS:
-            # The list of contributors is incomplete.
-            n_contributors = max(n_contributors, n_devices)
-        n_present = min(round(present), n_contributors - self.n_unreachable)
-        self._anchor.update(self.replica.average, n_present, n_contributors)
+    def _update_anchors(self) -> None:
+        """Give each absent contributor an anchor, and renew those that lack its newest rows."""
+        assert self.preparation is not None
+        absent = self.absent.intersection(self.run.contributors)
+        self._anchors.keep_only(absent - self._changed_devices)
+        self._changed_devices.clear()
+        if self._learner.has_hidden and self.age >= MIN_ANCHORED_EXCHANGES:
+            self._anchors.add(absent, self.replica.average, self.preparation.arrays)
 
     def on_job_done(self, arrays: Arrays | None, now: float) -> list[Any]:
         """Add the change produced by a local update to the current weights.
@@ -434,20 +511,26 @@ class WeightsPart(Part):
                 raise TrainingDiverged("training on this device's rows diverges")
             return []
         self._discarded_updates = 0
-        self._update_anchor()
-        self.replica.add_local_update(self._start, self._anchor.pull(trained))
+        assert self.preparation is not None
+        pulled = self._anchors.pull(trained, self.preparation.arrays, len(self.run.contributors))
+        self.replica.add_local_update(self._start, pulled)
         self.is_trained = True
         # Without partners, no exchange would flag the new model.
         self.has_new_model |= self.scale is None
         if self.scale is None and self.age == 0:
             self.replica.update_average()
             self.alone_rounds += 1
-        return [self._make_state_record()]
+        return self._save_local_update()
+
+    def _save_local_update(self) -> list[Any]:
+        # The next exchange stores it. A crash before that loses only these steps, because an
+        # exchange in doubt is stored as a difference, and they leave the control variate alone.
+        return [self._make_state_record()] if self.scale is None else []
 
     def snapshot(self) -> Snapshot | Refusal:
         if self.scale is None or self.epoch is None or self.rows == 0:
             return Refusal("nothing-yet", BUSY_MS)
-        if not self.is_trained or self.is_training:
+        if not self.is_trained or self.is_training or self._is_awaiting_news:
             return Refusal("busy", BUSY_MS)
         weight = self._averaging_weight
         if self.pace.is_stale:
@@ -491,6 +574,9 @@ class WeightsPart(Part):
         self.replica.apply_exchange(delta, terms, self.preparation.arrays, self.rows)
 
     def _measure_disagreement(self, delta: Arrays) -> None:
+        is_ending = self.age >= FULL_RATE_EXCHANGES and self.pace.eager < RETRAIN_EXCHANGES
+        if is_ending and self.pace.disagreement.is_jump(delta, self.replica.weights):
+            self.pace.add_change(RETRAIN_CHANGE)
         is_overtime = self.pace.is_due_to_slow_down(self.age)
         self.pace.disagreement.update(delta, self.replica.weights, is_overtime=is_overtime)
 
@@ -510,24 +596,30 @@ class WeightsPart(Part):
         self.round += 1
         self.pace.record_exchange(now)
         self.is_trained = False
-        self.has_new_model = True
+        self.has_new_model |= not self.pace.is_resting
         self.rounds.committed(took_s, self.has_plateaued, now)
+        self._update_anchors()
+        records: list[Any] = [*self._anchors.take_records(self.run.number)]
         if is_catching_up and self.publish() is not None:
-            return [self._make_state_record(), self.result]
-        return [self._make_state_record()]
+            records.append(self.result)
+        return [self._make_state_record(), *records]
 
     # The model in use
 
-    def publish(self) -> KeepResult | None:
+    def publish(self, *, is_final: bool = False) -> KeepResult | None:
         """Adopt and return the moving average of the SGD weights as the model for prediction, or
         return None if it is not ready.
         """
         if self.preparation is None or self.age + self.alone_rounds == 0:
             return None
-        if self._handover.scaling and self.age < self._handover.age:
+        if self.handover.is_pending(self.age) or self.is_resting:
             return None
-        self._handover.end()
-        facts = {"is_settled": self.has_plateaued, "exchanges": self.round, **self._count_devices()}
+        self.handover.end()
+        facts = {
+            "is_settled": is_final or self._has_finished,
+            "exchanges": self.round,
+            **self._count_devices(),
+        }
         self.result = KeepResult(
             self._task_id, self.name, self.preparation.epoch, dict(self.replica.average), facts
         )
@@ -553,8 +645,8 @@ class WeightsPart(Part):
         They are ignored if their feature scaling differs, or if this peer already takes part in
         weight averaging.
         """
-        statistics = self._context.parts["statistics"].result
-        is_averaging = self.round > 0 or self.run.revision > 0
+        statistics = self._statistics.result
+        is_averaging = self.round > 0 or self.run.revision > 0 or self.handover.is_carried
         if statistics is None or statistics.epoch != epoch or (is_averaging and not is_listening):
             return []
         if self.run.revision > 0:
@@ -564,7 +656,7 @@ class WeightsPart(Part):
         self.replica.weights = dict(arrays)
         self.replica.average = dict(arrays)
         self.preparation = statistics
-        self._handover.end()
+        self.handover.end()
         facts = {"is_settled": True, "exchanges": 0, "peers": statistics.facts["peers"]}
         self.result = KeepResult(self._task_id, self.name, epoch, dict(arrays), facts)
         self.has_new_model = True
@@ -575,7 +667,7 @@ class WeightsPart(Part):
         does not train.
         """
         records: list[Any] = []
-        had_previous_model = bool(self._handover.scaling)
+        had_previous_model = bool(self.handover.scaling)
         if self.rows and self.publish() is not None:
             records.append(self.result)
             if had_previous_model:
@@ -591,14 +683,14 @@ class WeightsPart(Part):
         """
         if self.epoch is None:
             return None
-        statistics = self._context.parts["statistics"].get_current_model()
+        statistics = self._statistics.get_current_model()
         return statistics.epoch if statistics is not None else None
 
     def get_model_arrays(self) -> Mapping[str, Arrays] | None:
         if self.result is None or self.preparation is None:
             return None
         return {
-            "statistics": self._handover.scaling or self.preparation.arrays,
+            "statistics": self.handover.scaling or self.preparation.arrays,
             self.name: self.result.arrays,
         }
 
@@ -607,18 +699,24 @@ class WeightsPart(Part):
         self.result = None
         self.round = 0
         self.run = self._create_first_run()
-        self._handover.end()
+        self._anchors = AbsenceAnchors(self._context)
+        self.handover.end()
 
     @property
     def wants_exchange(self) -> bool:
         """True if the local SGD steps have finished and the weights are ready to be averaged with a
         neighbour's.
         """
-        return self.epoch is not None and self.is_trained and not self.is_training
+        is_ready = self.epoch is not None and self.is_trained and not self.is_training
+        return is_ready and self._is_exchange_due
+
+    @property
+    def _is_exchange_due(self) -> bool:
+        return self.pace.needs_check or not self.has_plateaued
 
     @property
     def published(self) -> KeepResult | None:
-        if self._handover.scaling:
+        if self.handover.scaling:
             return None
         if self.result is not None and self.round > 0 and is_shared(self.result):
             return self.result
@@ -627,6 +725,29 @@ class WeightsPart(Part):
     @property
     def has_plateaued(self) -> bool:
         return self.pace.has_plateaued(self.age)
+
+    @property
+    def rest_at(self) -> float | None:
+        """The time at which training ends unless a partner goes on, or None."""
+        return self.pace.find_rest_time(self.age)
+
+    @property
+    def _has_finished(self) -> bool:
+        return self.pace.is_resting
+
+    @property
+    def is_resting(self) -> bool:
+        """True if training has ended, and the model in use is its outcome."""
+        is_published = self.result is not None and self.result.facts["is_settled"]
+        return self.pace.is_resting and is_published and not self.handover.scaling
+
+    @property
+    def progress(self) -> float | None:
+        """The completed share of the present joint training, or None if there is none."""
+        is_joint = not self.is_local or self._statistics.is_shared
+        if self.rows == 0 or not is_joint or self.is_resting:
+            return None
+        return self.pace.measure_progress(self.age)
 
     # Storage
 
@@ -644,17 +765,18 @@ class WeightsPart(Part):
         arrays = self.replica.to_arrays()
         # "preparation/" is always the scaling of the model in use, because commands read it from
         # the store.
-        arrays |= add_prefix("preparation/", self._handover.scaling or self.preparation.arrays)
-        if self._handover.scaling:
+        arrays |= add_prefix("preparation/", self.handover.scaling or self.preparation.arrays)
+        if self.handover.scaling:
             arrays |= add_prefix("training/", self.preparation.arrays)
         facts = {
             "round": self.round,
             "eager": self.pace.eager,
+            "update_squares": self.pace.disagreement.squares,
             "is_trained": self.is_trained,
             "peers": self.preparation.facts["peers"],
             "rows": self.replica.control_rows,
             "last_weight": self._last_weight,
-            **self._handover.to_facts(),
+            **self.handover.to_facts(),
             **self.devices.to_facts(),
         }
         return HoldState(self._task_id, self.name, self.preparation.epoch, arrays, facts)
@@ -665,7 +787,7 @@ def is_shared(statistics: KeepResult) -> bool:
     return bool(statistics.facts["peers"] > 1.5)
 
 
-def _has_data_changed(before: Arrays, after: Arrays) -> bool:
+def has_data_changed(before: Arrays, after: Arrays) -> bool:
     """Return True if two network averages of the data statistics differ beyond averaging error,
     ignoring the peer count.
     """

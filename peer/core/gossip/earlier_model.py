@@ -1,0 +1,101 @@
+"""The use of an earlier revision's model until its contributors have joined the new one.
+
+The wait ends at the limit for deleted rows, because the model holds any that were deleted since the
+revision. A departure or a new run ends it sooner. Each device decides alone, and nothing is sent.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from protocol.membership.identity import PeerId
+from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
+from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
+
+from ...learning.training.revised_weights import ScaledWeights, convert_model
+from ..protocol_extension import NodeContext
+from ..tasks.participation import Participation
+from .state.run_handover import HANDOVER_EXCHANGES
+from .state.training_pace import RETRAIN_CHANGE
+from .state.weights import WeightsPart
+
+MIN_CARRIED_EXCHANGES: Final = 20
+"""Exchanges before which a model has learned too little to be worth keeping."""
+
+SWITCH_S: Final = 60.0
+"""Seconds for which a contributor may take part in no revision before it counts as departed. It
+announces the new one only once it has read its rows again.
+"""
+
+
+def carry_model(old: Participation, new: Participation, now: float) -> list[Any]:
+    """Let a revision serve its predecessor's model if it can. Return the records to persist."""
+    earlier = old.gossip_weights
+    later = new.gossip_weights
+    if earlier is None or later is None or not later.has_runs or later.preparation is not None:
+        return []
+    arrays = earlier.get_model_arrays()
+    if arrays is None or old.decision == "left" or not _is_worth_keeping(earlier):
+        return []
+    model = convert_model(
+        old.task, new.task, ScaledWeights(arrays["statistics"], arrays["weights"])
+    )
+    if model is None:
+        return []
+    assert old.removal_wait is not None
+    assert new.removal_wait is not None
+    records = new.removal_wait.take_over(old.removal_wait)
+    deadline = earlier.handover.deadline or now + DEFAULT_WAIT_FOR_ABSENT_S
+    return records + later.carry_over(model, earlier, deadline)
+
+
+def _is_worth_keeping(weights: WeightsPart) -> bool:
+    if weights.is_retraining or weights.run.is_damaged:
+        return False
+    # In a larger network somebody is always absent, and a few devices matter little.
+    if not 1 < len(weights.served_contributors) <= MAX_LISTED_CONTRIBUTORS:
+        return False
+    return weights.handover.is_carried or weights.age >= MIN_CARRIED_EXCHANGES
+
+
+class EarlierModelWait:
+    """Ends one task's wait for the contributors to a model that was carried over."""
+
+    def __init__(self, context: NodeContext, participation: Participation) -> None:
+        self._context = context
+        self._participation = participation
+        self._missing_since: float | None = None
+
+    def review(self, weights: WeightsPart, now: float) -> list[Any]:
+        """End the wait if that is due, and return the records to persist."""
+        handover = weights.handover
+        if not handover.is_carried:
+            return []
+        if not any(map(self._is_missing, handover.contributors)):
+            self._missing_since = None
+        elif self._missing_since is None:
+            self._missing_since = now
+        elif now >= self._missing_since + SWITCH_S:
+            handover.note_withdrawal()
+            if self._participation.is_alone:
+                handover.age = 0  # No exchange will come, so the local model takes over.
+            return weights.stop_waiting()
+        if handover.deadline is None:
+            return []
+        if not weights.awaited:
+            # The last of them has only begun to teach the new model.
+            handover.age = weights.age + HANDOVER_EXCHANGES
+            weights.resume_training(RETRAIN_CHANGE, now)
+            return weights.stop_waiting()
+        return weights.stop_waiting() if now >= handover.deadline else []
+
+    def _is_missing(self, peer: PeerId) -> bool:
+        """Return True if a device is revoked, or is known to take part in no revision."""
+        if self._context.membership.is_barred(peer):
+            return True
+        neighbour = self._context.view.neighbours.get(peer)
+        if neighbour is None or neighbour.record is None:
+            return False
+        task = self._participation.task_id
+        revisions = (task, *self._context.table.lineage.list_former(task))
+        return not any(map(neighbour.takes_part_in, revisions))
