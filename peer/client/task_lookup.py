@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
     from ..core.events import TaskId
     from ..core.persisted_records import Saved
+    from ..core.tasks.serving_revision import RevisionState
     from ..daemon.data_sources import DataSources
     from ..web.responses import Task as TaskSummary
     from ..web.responses import TaskStatus
@@ -94,6 +95,7 @@ def load_saved_task(
     and only an earlier one has a federated model.
     """
     from ..core.tasks.revisions import TaskLineage
+    from ..core.tasks.serving_revision import find_serving_revision
     from ..home.config import Home, load_config
     from ..home.store import read_saved
 
@@ -127,15 +129,9 @@ def load_saved_task(
         } or matches
     if len(matches) == 1:
         [task] = matches
-        if for_model and not _is_left_alone(saved, task, known[task]):
-            task = next(
-                (
-                    t
-                    for t in (task, *lineage.list_former(task))
-                    if t in known and _has_joint_model(saved, t, known[t])
-                ),
-                task,
-            )
+        if for_model and (former := lineage.list_former(task)):
+            revisions = {each: known[each] for each in (task, *former) if each in known}
+            task = find_serving_revision(_list_saved_revisions(saved, revisions)).task_id
         return task, known[task], saved
     names = ", ".join(
         sorted(
@@ -169,21 +165,13 @@ def has_saved_task(home: Path, name: str) -> bool:
     return any(open_task(stored.card).name == name for stored in read_saved(home).tasks.values())
 
 
-def _has_joint_model(saved: Saved, task_id: TaskId, task: Task) -> bool:
-    results = [
-        saved.results.get((task_id, part))
-        for part in ("statistics", "weights")
-        if part in task.parts
-    ]
-    return None not in results and results[0] is not None and round(results[0].facts["peers"]) > 1
+def _list_saved_revisions(saved: Saved, revisions: Mapping[TaskId, Task]) -> list[RevisionState]:
+    from ..core.release_rule.ledger import read_hidden_scopes
+    from ..core.tasks.serving_revision import RevisionState
 
-
-def _is_left_alone(saved: Saved, task_id: TaskId, task: Task) -> bool:
-    """Return True if the others have left an open task. Earlier revisions keep their rows."""
-    result = saved.results.get((task_id, "statistics"))
-    if result is None or task.has_private_sums:
-        return False
-    return result.epoch.number > 0 and round(result.facts["peers"]) <= 1
+    hides_sums = not read_hidden_scopes(saved).isdisjoint(revisions)
+    states = [RevisionState.from_saved(saved, *revision) for revision in revisions.items()]
+    return [each._replace(is_held=hides_sums and not each.task.has_private_sums) for each in states]
 
 
 def describe_local_model(name: str) -> str:
@@ -196,8 +184,9 @@ def describe_model_caveat(saved: Saved, task_id: TaskId, task: Task) -> str | No
     task revision, or None otherwise.
     """
     from ..core.tasks.revisions import TaskLineage
+    from ..core.tasks.serving_revision import RevisionState
 
-    if not _has_joint_model(saved, task_id, task):
+    if not RevisionState.from_saved(saved, task_id, task).has_joint_model:
         return describe_local_model(task.name)
     if TaskLineage(saved).is_superseded(task_id):
         earlier = "revision or cluster" if task.cluster else "revision"

@@ -100,7 +100,10 @@ class OwnerCommands:
         records: list[Any] = [KeepTask(task, known.card, "left")]
         if erase:
             records.append(EraseTask(task))
-            records += map(EraseTask, self._table.lineage.list_former(task))
+            former_ids = self._table.lineage.list_former(task)
+            records += map(EraseTask, former_ids)
+            for former in filter(None, map(self._table.supported.get, former_ids)):
+                former.erase()
             if participation is not None:
                 records.append(participation.statistics.make_erasure_record())
             self._exchanges.gossip.forget(task)

@@ -30,11 +30,13 @@ from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.statistics import SecureStatistics
 from .tasks.cell_warnings import describe_suspect_cells, has_worsened, list_file_messages
+from .tasks.consent_text import FROZEN_REMOVAL
 from .tasks.data_waits import find_file_wait, find_label_wait
 from .tasks.departure_advice import DepartureAdvisor
 from .tasks.lifecycle import TaskLifecycle
 from .tasks.participation import Participation
 from .tasks.participation_status import describe_status, find_removal_wait, find_state
+from .tasks.serving_revision import find_serving_revision, list_live_revisions
 from .tasks.shortage_advice import ShortageAdvisor
 from .tasks.status_fields import CoveredDevice, TaskStatus
 
@@ -82,6 +84,9 @@ class StatusReporter:
             scales = list_scale_messages(p, self._view)
             task_status |= add_messages(task_status, [*scales, *list_file_messages(p)])
             task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
+            served = find_serving_revision(list_live_revisions(self._lifecycle.context, p.task_id))
+            if served.task_id != p.task_id:
+                task_status["served_id"] = served.task_id.hex()
             tasks.append(task_status)
         empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}
         tasks += [
@@ -224,6 +229,8 @@ class StatusReporter:
             former = self._table.lineage.list_former(known.task_id)
             description["former_ids"] = [task.hex() for task in former]
             description["is_closed"] = known.task_id in self._table.closed
+            if self._exchanges.secagg.ledger.open_revisions.keeps_own_rows(known.task_id):
+                description |= {"removal": FROZEN_REMOVAL, "has_frozen_rows": True}
             descriptions.append(description)
         return descriptions
 

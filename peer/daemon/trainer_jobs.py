@@ -35,13 +35,14 @@ from ..core.software_distribution import ReleaseJob
 from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
 from ..core.tasks.class_coverage import describe_classes
 from ..core.tasks.latest_total import find_latest_total
-from ..core.tasks.serving_revision import find_serving_revision
+from ..core.tasks.serving_revision import find_serving_revision, list_live_revisions
 from ..home.config import Home, TaskTable
 from ..home.datasets import DatasetRegistry
 from ..home.served_files import RowsVersion, describe_fallback
 from ..home.uploads import is_upload
 from ..learning.embeddings import find_embedding
 from ..learning.score_fields import choose_positive_class
+from ..learning.variants.unsent_statistics import only_adds_classes
 from ..local_api.api_client import ControlError
 from ..status.status_fields import WaitExplanation
 from ..status.waits import Wait, WaitCause
@@ -226,7 +227,7 @@ class TrainerJobs:
         needs_rows = isinstance(query, CompareVariants | ReviewModel)
         newest = task
         if not needs_rows:
-            task = find_serving_revision(self._node.ledger.context.table, task)
+            task = self._find_served_task(task)
         index = None if needs_rows else await self.served.refresh(task)
         arrays = self._get_served_arrays(task)
         if arrays is None:
@@ -246,6 +247,16 @@ class TrainerJobs:
             note = "This is the model of an earlier revision, because the current one has no joint model yet."
             result = msgspec.structs.replace(result, notes=[note, *result.notes])
         return cast("R_co | JobFailed", result)
+
+    def _find_served_task(self, task: TaskId) -> TaskId:
+        revisions = list_live_revisions(self._node.ledger.context, task)
+        if not revisions:
+            return task
+        served = find_serving_revision(revisions)
+        # `find_latest_total` presents the earlier total with the classes that were added since.
+        is_accepted = self._node.ledger.context.table.supported[task].decision == "accepted"
+        is_extended = is_accepted and only_adds_classes(served.task, revisions[0].task)
+        return task if is_extended else served.task_id
 
     def _get_serving_inputs(self, task_id: TaskId) -> ServingInputs | None:
         """Return the inputs of a task's stored model. A forecast needs its log, and has none."""
@@ -286,6 +297,7 @@ class TrainerJobs:
         return cast("R_co | JobFailed", response.result)
 
     def _get_forecast_inputs(self, task: TaskId) -> ForecastInputs:
+        task = self._find_served_task(task)
         table = self._sources.table(task, self.find_name(task))
         source = table.source or ""
         is_copy = is_upload(self._home.path, source)

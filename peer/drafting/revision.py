@@ -26,8 +26,8 @@ class Revision(RequestModel, frozen=True):
     nothing is published.
 
     `drop` names input columns to remove. `classes` and `categories` are added to the existing ones.
-    `privacy` continues a secure task by gossip. `auto_tune` switches the automatic tuning of a
-    neural network on or off.
+    `privacy` continues a secure task by gossip ("open"), or withdraws that proposal ("sums").
+    `auto_tune` switches the automatic tuning of a neural network on or off.
     """
 
     about: str | None = None
@@ -42,7 +42,7 @@ class Revision(RequestModel, frozen=True):
     ends: int | None = None
     is_validated: bool | None = None
     is_preview: bool = False
-    privacy: Literal["open"] | None = None
+    privacy: Literal["open", "sums"] | None = None
     auto_tune: bool | None = None
 
     def apply(
@@ -57,12 +57,13 @@ class Revision(RequestModel, frozen=True):
         invalid or unchanged.
 
         `participants` holds the ids of the devices that the revised task should wait for before
-        training starts. `stores_statistics` is false if one of them is too old for that.
+        training starts. `stores_statistics` is false if one of them is too old for that. To return
+        to secure aggregation, pass the last secure revision as `task`.
         """
         self._check(task, now)
         self._check_rules(task)
         extended = extend_task(task, self.classes, self.categories)
-        if self.privacy is not None and task.has_private_sums:
+        if self.privacy == "open" and task.has_private_sums:
             extended = make_open(extended, stores_statistics=stores_statistics)
         changes: dict[str, Any] = {
             "columns": tuple(
@@ -96,7 +97,8 @@ class Revision(RequestModel, frozen=True):
         if self.is_validated is not None:
             changes["is_validated"] = self.is_validated or None
         revised = replace_task(extended, **changes)
-        if revised == task and (self.min_peers is None or task.expected is None):
+        is_unchanged = revised == task and self.privacy != "sums"
+        if is_unchanged and (self.min_peers is None or task.expected is None):
             raise OutOfBounds("nothing would change")
         expected = participants if revised.uses_ledger and self.min_peers is None else None
         return replace(
@@ -123,7 +125,7 @@ class Revision(RequestModel, frozen=True):
             raise OutOfBounds(problems[0][0].lower() + problems[0][1:].removesuffix("."))
 
     def _check(self, task: Task, now: int) -> None:
-        if self.privacy is not None and (obstacle := find_gossip_obstacle(task)):
+        if self.privacy == "open" and (obstacle := find_gossip_obstacle(task)):
             raise OutOfBounds(obstacle)
         if unknown := set(self.drop) - {column.origin for column in task.columns}:
             raise OutOfBounds(f"it has no column {min(unknown)[:128]!r}")

@@ -376,7 +376,7 @@ class _TaskPublisher:
         # The score is computed from local rows without noise.
         score = None if self.card.get("epsilon") else result["now"]
         payload = {
-            "is_ready": result["rows_total"] is not None,
+            "is_ready": result["rows_total"] is not None or "served_id" in result,
             "score": score,
             "metric": result["metric"],
         }

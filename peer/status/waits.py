@@ -220,6 +220,7 @@ class RemedyKind(StrEnum):
     RECOVER = "recover"
     TAKE_OVER = "take-over"
     REVISE_TO_OPEN = "revise-to-open"
+    REVISE_TO_SECURE = "revise-to-secure"
     LOWER_MINIMUM = "lower-minimum"
     PROPOSE_CLASSES = "propose-classes"
     REVISE_CLASSES = "revise-classes"

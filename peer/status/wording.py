@@ -138,6 +138,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.OPEN_REVISION: (
         "gossip would let members work out the statistics of {devices} from an earlier total, so this device shares nothing "
         "until that is agreed there[; after 30 days of absence, the other owners can agree to go on without {offline} (offline)]"
+        "[. Gossip was refused or cannot run on {others}; the author can return to secure aggregation]"
     ),
     WaitCause.FEW_PEERS: "{done} of {total} peers are here: this device contributes nothing until there are enough",
     WaitCause.FROZEN: "{done} of {total} peers are here: until there are more, the model stays as it is, including departed devices' data",
@@ -304,6 +305,10 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
     ),
     RemedyKind.REVISE_TO_OPEN: Instruction(
         "chinwag task revise {reference} --privacy open", "choose “Go on by gossip” on Home"
+    ),
+    RemedyKind.REVISE_TO_SECURE: Instruction(
+        "chinwag task revise {reference} --privacy sums",
+        "choose “Return to secure aggregation” on Home",
     ),
     RemedyKind.LOWER_MINIMUM: Instruction(
         "chinwag task revise {reference} --min-peers {values}", "choose “Revise” under Sharing"

@@ -159,8 +159,8 @@ def take_over(names: tuple[str, ...]) -> None:
 @updates_option
 @click.option(
     "--privacy",
-    type=click.Choice(["open"]),
-    help="Go on by gossip, which needs only two devices. They see each other's statistics.",
+    type=click.Choice(["open", "sums"]),
+    help="open: go on by gossip, which needs only two devices. They see each other's statistics. sums: return to the secure task while gossip still waits for an owner.",
 )
 @click.option("--ends", type=EndDateParam(), help="The last day of the task.")
 @yes_option

@@ -27,6 +27,10 @@ PROMPT_POLICIES: Final = ("immediate", "per-site")
 
 REMOVED: Final = "The others' latest model does not contain this device's rows."
 STILL_INCLUDED: Final = "The rows that this device contributed are still in the others' model."
+EARLIER_MODEL: Final = (
+    "Rows that this device contributed to an earlier revision stay in that revision's model. "
+    "The others use it until this revision has a joint model."
+)
 CLOSED: Final = "The task is closed, so its model no longer changes."
 
 
@@ -49,12 +53,14 @@ def describe_removal(control: Control, card: Task, *, at_once: bool) -> Removal:
     if card.obstacle:
         return Removal([])  # This release cannot run the task, so the device has shared nothing.
     if card.privacy != "sums":
-        return _describe_open_removal(control, card)
+        removal = _describe_open_removal(control, card)
+        if card.former_ids and not card.has_frozen_rows and not removal.is_removed:
+            removal.lines.append(EARLIER_MODEL)
+        return removal
     is_prompt = at_once or card.updates in PROMPT_POLICIES
     status = _wait_for_removal(control, card, is_expected=is_prompt)
     if card.former_ids and card.updates and not (status and status.contributors):
-        reason = "This revision has no joint model yet. Rows that this device contributed to an earlier one stay in that model."
-        return Removal([reason], None, reason)
+        return Removal([EARLIER_MODEL], None, EARLIER_MODEL)
     if _is_removed(card, status):
         return Removal([REMOVED], True, REMOVED, "chinwag status")
     if _is_unheard(status) and not card.is_closed:
@@ -94,6 +100,8 @@ def _may_be_removed_soon(card: Task, status: TaskStatus | None) -> bool:
 def _describe_paused_task(control: Control, card: Task, status: TaskStatus | None) -> Removal:
     if card.updates and _is_removed(card, status):
         return Removal([REMOVED], True, REMOVED)
+    if card.has_frozen_rows:
+        return Removal([STILL_INCLUDED, card.removal], False, card.removal)
     peers = routes.PEERS.call(control).peers
     partners = [peer for peer in peers if card.name in peer.tasks]
     reason = card.removal or ""
@@ -116,6 +124,8 @@ def _describe_paused_task(control: Control, card: Task, status: TaskStatus | Non
 def _describe_open_removal(control: Control, card: Task) -> Removal:
     if card.is_closed:
         return Removal([STILL_INCLUDED, CLOSED], False, CLOSED)
+    if card.has_frozen_rows:
+        return Removal([STILL_INCLUDED, card.removal], False, card.removal, "chinwag status")
     if _is_alone(control, card):
         reason = "No other device is known to take part in this task."
         return Removal([reason], None, reason)

@@ -63,7 +63,7 @@ def describe_served_model(task: TaskStatus, scores: ModelReport) -> list[str]:
     serving = task.serving or view_response(PLAIN_SERVING)
     model = f"serves the {scores.served} model"
     targets = task.submodels.targets if task.submodels else []
-    has_earlier_model = task.classes or (task.wait and task.wait.cause == "open-revision")
+    has_earlier_model = task.classes or task.served_id
     if targets and targets[0].is_shared is False:
         model = "serves the local model"
     elif scores.served == "shared" and task.peers == 1 and has_earlier_model:

@@ -16,7 +16,7 @@ from protocol.release_rule.policies import BATCHED, IMMEDIATE, PER_SITE, Policy
 from protocol.release_rule.statements import MAX_LISTED, MAX_SCOPES, Account, Input, Stage, Version
 from protocol.wire import decode
 
-from ..persisted_records import StoreValue
+from ..persisted_records import Saved, StoreValue
 
 NAMESPACE: Final = "ledger"
 
@@ -488,3 +488,17 @@ class DatasetTable:
         self._writes = []
         self._stored = stored
         return writes
+
+
+def read_hidden_scopes(saved: Saved) -> set[bytes]:
+    """Return the stored scopes that hold back this device's sums in an open revision."""
+    stored = saved.values.get(NAMESPACE, {})
+    values = [value for key, value in stored.items() if key.startswith("dataset-")]
+    records = [msgspec.msgpack.decode(value, type=DatasetRecord) for value in values]
+    protected = [each for each in records if each.highest and each.stage != Stage.WAIVED]
+    return {
+        scope
+        for record in protected
+        for scope, state in record.scopes.items()
+        if not state.is_continued_openly
+    }

@@ -67,6 +67,29 @@ class OpenRevisionGuard:
                 has_changed = True
         return has_changed
 
+    def find_frozen_revision(self, task_id: TaskId) -> Participation | None:
+        """Return the secure revision whose model stays in use because gossip has not begun on this
+        device, or None. The author can return to it.
+        """
+        table = self._context.table
+        secure = table.find_secure_predecessor(task_id)
+        revisions = filter(
+            None, map(self._tasks.get, [task_id, *table.lineage.list_former(task_id)])
+        )
+        if secure is None or any(
+            self._has_shared(each) for each in revisions if not each.task.has_private_sums
+        ):
+            return None
+        participation = self._tasks[task_id]
+        awaited = self._find_awaited(participation, is_willing=participation.would_contribute)
+        return secure if awaited else None
+
+    def keeps_own_rows(self, task_id: TaskId) -> bool:
+        """Return True if this device's rows are in a secure model that leaving cannot change."""
+        if task_id not in self._tasks or self.find_frozen_revision(task_id) is None:
+            return False
+        return any(map(self._ledger.is_included, self._list_predecessors(task_id)))
+
     def find_approval(self, task_id: bytes) -> PendingApproval | None:
         """Return what this device's owner can approve so that a held task begins: a waiver in place
         of taking part, and going on without lost devices.
@@ -93,6 +116,10 @@ class OpenRevisionGuard:
         owners = set(map(get_owner, awaited))
         offline = owners - graph.online
         wait = Wait(WaitCause.OPEN_REVISION, names(owners), offline=names(offline))
+        refusing = names(owners & participation.excused)
+        if refusing and self.find_frozen_revision(participation.task_id):
+            action = Remedy(RemedyKind.REVISE_TO_SECURE)
+            return wait._replace(action=action, others=refusing)
         if owners != offline:
             return wait._replace(action=Remedy(RemedyKind.ACCEPT, names(owners - offline)))
         approvers = {
@@ -177,7 +204,7 @@ class OpenRevisionGuard:
         return list(filter(self._ledger.graph.may_abandon, lost))
 
     def _has_shared(self, participation: Participation) -> bool:
-        """Return True if release 0.10, which held nothing back, has sent this device's sums."""
+        """Return True if this device has sent its sums. Release 0.10 held nothing back."""
         part = participation.statistics
         has_card = isinstance(part, StoredStatistics) and self._context.me in part.contributions
         return has_card or participation.exchanges > 0

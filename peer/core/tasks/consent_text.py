@@ -18,6 +18,12 @@ from ...learning.local_statistics import layout
 from ...learning.models import kind_of
 from ..gossip.state.stored_statistics import uses_stored_statistics
 
+FROZEN_REMOVAL: Final = (
+    "Gossip has not begun, so the others use the last secure model, and this device's rows stay in it without a time limit. "
+    "That model is replaced once every contributor has accepted or approved gossip, which exposes this device's totals, "
+    "or once the author has returned to secure aggregation and enough other devices have new rows."
+)
+
 WAIVER_SCOPE: Final = "If this takes a waiver, it also exposes every later change to these rows, in all tasks, and cannot be undone."
 """The consequence of approving in advance in a task that uses the ledger."""
 

@@ -287,20 +287,17 @@ class TaskLifecycle(Extension):
         return self._add_notices([self._sign(known, now, **changes)], None, now)
 
     def _excuse(self, participation: Participation, is_excused: bool, now: Seconds) -> list[Action]:
-        """Tell the other members to start a task without waiting for this device, or retract that
-        if `is_excused` is false.
+        """Tell the other members not to wait for this device, or retract that if `is_excused` is
+        false.
         """
         task, me = participation.task, self.context.me
         notice = self._board.get(participation.original_id).get(me)
-        if (
-            is_excused == bool(notice and notice.is_excused)
-            or me not in (task.expected or ())
-            or participation.is_closed
-        ):
+        if is_excused == bool(notice and notice.is_excused) or participation.is_closed:
             return []
-        if self.context.gate.paused_since is not None or (
-            is_excused and now >= task.start_deadline
-        ):
+        is_expected = me in (task.expected or ()) and now < task.start_deadline
+        # An open revision of a secure task waits for its contributors without a deadline.
+        is_awaited = is_expected or self._table.find_secure_predecessor(participation.task_id)
+        if self.context.gate.paused_since is not None or (is_excused and not is_awaited):
             return []
         return self._announce(participation, now, is_excused=is_excused or None)
 
@@ -387,19 +384,23 @@ class TaskLifecycle(Extension):
         was_paused, self._was_paused = self._was_paused, self.context.gate.paused_since is not None
         if was_paused and not self._was_paused:
             actions += self._send_notices(self.links.values(), list(self._board.cards.values()))
-        for participation in [
-            p for p in self._tasks.values() if p.task.expected and not p.is_closed
-        ]:
-            is_unable = participation.decision == "left" or participation.problem is not None
-            if participation.decision == "offered":
-                is_unable = self.is_declined(
-                    participation.original_id.hex(), participation.task.author.hex()
-                )
-            if is_unable or participation.opened is not None:
-                actions += self._excuse(participation, is_unable or not participation.has_rows, now)
+        for participation in [p for p in self._tasks.values() if not p.is_closed]:
+            actions += self._announce_availability(participation, now)
         for participation in list(self._tasks.values()):
             actions += self._announce_file_state(participation, now)
         return actions
+
+    def _announce_availability(self, participation: Participation, now: Seconds) -> list[Action]:
+        """Tell the members that wait for this device whether it is going to contribute."""
+        task = participation.task
+        if not task.expected and not self._table.find_secure_predecessor(participation.task_id):
+            return []
+        is_unable = participation.decision == "left" or participation.problem is not None
+        if participation.decision == "offered":
+            is_unable = self.is_declined(participation.original_id.hex(), task.author.hex())
+        if not is_unable and participation.opened is None:
+            return []
+        return self._excuse(participation, is_unable or not participation.has_rows, now)
 
     def _announce_file_state(self, participation: Participation, now: Seconds) -> list[Action]:
         """Tell the other members when this device's data file becomes unusable or recovers, because

@@ -174,12 +174,16 @@ class Participation:
         self.unlearning.start_tracking()
         self.fetches.due = now
         if erase:
-            self._removed_rows.erase()
-            for part in self.parts.values():
-                part.erase()
-            if self.removal_wait is not None:
-                self.removal_wait.erase()
-            self.scoring.forget()
+            self.erase()
+
+    def erase(self) -> None:
+        """Forget the task's model, scores and all other state."""
+        self._removed_rows.erase()
+        for part in self.parts.values():
+            part.erase()
+        if self.removal_wait is not None:
+            self.removal_wait.erase()
+        self.scoring.forget()
 
     def retire(self) -> None:
         """Stop contributing to a task whose definition has been replaced by a newer revision. Its

@@ -1,35 +1,76 @@
-"""The revision whose model answers while a task changes to another model."""
+"""The revision of a task whose model answers.
+
+`find_serving_revision` is the only rule. The daemon applies it to the core's state, for the REST
+API, the page and MQTT. Commands and the Python API apply it to the stored state.
+"""
 
 from __future__ import annotations
 
-from ...learning.stats.sufficient_statistics import estimate_peer_count
-from ..events import TaskId
-from .participation import Participation
-from .table import TaskTable
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from protocol.cards.tasks import Task
+
+    from ..events import TaskId
+    from ..persisted_records import KeepResult, Saved
+    from ..protocol_extension import NodeContext
 
 
-def find_serving_revision(table: TaskTable, task_id: TaskId) -> TaskId:
-    """Return an earlier revision with another model for the same columns, if it has a joint model
-    and the task has none yet. Otherwise return `task_id`.
+class RevisionState(NamedTuple):
+    """A revision with its published results on this device.
+
+    `is_held` is True for an open revision that waits for the contributors of a secure one.
     """
-    current = table.supported.get(task_id)
-    if current is None or current.decision == "left" or _has_joint_model(current):
-        return task_id
-    task = current.task
-    if not task.has_private_sums and current.statistics.number and not current.statistics.is_shared:
-        return task_id  # The others have left, and an earlier revision still holds their rows.
-    for former_id in table.lineage.list_former(task_id):
-        former = table.supported.get(former_id)
-        if former is None or (former.task.columns, former.task.target) != (
-            task.columns,
-            task.target,
-        ):
-            break
-        if _has_joint_model(former):
-            return former_id if former.task.model != task.model else task_id
-    return task_id
+
+    task_id: TaskId
+    task: Task
+    statistics: KeepResult | None
+    weights: KeepResult | None
+    is_held: bool = False
+
+    @classmethod
+    def from_saved(cls, saved: Saved, task_id: TaskId, task: Task) -> RevisionState:
+        statistics = saved.results.get((task_id, "statistics"))
+        return cls(task_id, task, statistics, saved.results.get((task_id, "weights")))
+
+    @property
+    def has_joint_model(self) -> bool:
+        if self.statistics is None or (self.weights is None and "weights" in self.task.parts):
+            return False
+        return bool(round(self.statistics.facts["peers"]) > 1)
+
+    @property
+    def is_left_alone(self) -> bool:
+        """True if the other devices have left an open revision."""
+        if self.statistics is None or self.task.has_private_sums or self.is_held:
+            return False
+        return self.statistics.epoch.number > 0 and round(self.statistics.facts["peers"]) <= 1
 
 
-def _has_joint_model(participation: Participation) -> bool:
-    starter = (participation.get_model_arrays() or {}).get("statistics/starter")
-    return starter is not None and round(estimate_peer_count({"starter": starter}) or 0.0) > 1
+def find_serving_revision(revisions: Sequence[RevisionState]) -> RevisionState:
+    """Return the newest revision that has a joint model, or else the newest of all.
+
+    `revisions` are those of one task, newest first.
+    """
+    for revision in revisions:
+        if revision.has_joint_model:
+            return revision
+        if revision.is_left_alone:
+            break  # Earlier revisions still hold the rows that the others have withdrawn.
+    return revisions[0]
+
+
+def list_live_revisions(context: NodeContext, task_id: TaskId) -> list[RevisionState]:
+    """Return a built-in task of a running core and its earlier revisions, newest first."""
+    ids = [task_id, *context.table.lineage.list_former(task_id)]
+    return [
+        RevisionState(
+            each.task_id,
+            each.task,
+            each.statistics.result,
+            each.parts["weights"].result if "weights" in each.parts else None,
+            context.gate.is_held(each.task_id),
+        )
+        for each in filter(None, map(context.table.supported.get, ids))
+    ]

@@ -42,7 +42,9 @@ class ShortageAdvisor:
         return self._view.list_names([self._maintainer])
 
     def choose_action(self, wait: Wait | None) -> Wait | None:
-        """Give a wait that a further device would end the action for a device that exists."""
+        """Give a wait that another device would end the action for a device that exists."""
+        if wait is not None and wait.action == Remedy(RemedyKind.REVISE_TO_SECURE):
+            return wait._replace(action=Remedy(RemedyKind.REVISE_TO_SECURE, self.name_maintainer()))
         if wait is None or wait.cause not in (WaitCause.QUORUM, WaitCause.REVOKED_AFTER_WAIVER):
             return wait
         if wait.action not in (None, Remedy(RemedyKind.ACCEPT, None)):

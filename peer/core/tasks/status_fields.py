@@ -107,6 +107,7 @@ class TaskStatus(TypedDict, total=False):
     name: str
     model: str
     cluster: str
+    served_id: str
     state: str
     wait: WaitFields | None
     why: str | None

@@ -144,6 +144,13 @@ class TaskTable:
         for on_task in self._subscribers:
             on_task(self.supported[record.task])
 
+    def find_secure_predecessor(self, task: TaskId) -> Participation | None:
+        """Return the newest secure revision before an open task, or None if it has none."""
+        if self.supported[task].task.has_private_sums:
+            return None
+        former = filter(None, map(self.supported.get, self.lineage.list_former(task)))
+        return next((each for each in former if each.task.has_private_sums), None)
+
     def list_runnable(self) -> list[Participation | CustomRun]:
         return [*self.supported.values(), *self.custom.values()]
 

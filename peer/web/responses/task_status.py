@@ -407,6 +407,8 @@ class TaskStatus(ResponseModel, frozen=True):
     is_rows_estimated: bool | UnsetType = UNSET
     classes: ClassCoverage | UnsetType = UNSET
     cluster: str | UnsetType = UNSET
+    served_id: str | UnsetType = UNSET
+    """The earlier revision whose model answers, because this one has no joint model yet."""
     messages: list[TaskMessage] | UnsetType = UNSET
     dismissed: list[TaskMessage] | UnsetType = UNSET
     suspect_cells: list[SuspectCell] | UnsetType = UNSET

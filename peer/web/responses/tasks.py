@@ -179,6 +179,8 @@ class Task(ResponseModel, frozen=True, kw_only=True):
     disclosure: list[str]
     form: ShortForm | UnsetType | None = UNSET
     removal: str
+    has_frozen_rows: bool | UnsetType = UNSET
+    """True if this device's rows stay in the last secure model while this revision waits."""
     waiver: str | None
     model_title: str
     updates: Literal["immediate", "per-site", "batched"] | None

@@ -130,7 +130,7 @@ async def announce_declined(daemon: Daemon) -> None:
     waiting for this device.
     """
     for task in daemon.tasks():
-        if task["decision"] == "offered" and task["expected"]:
+        if task["decision"] == "offered" and (task["expected"] or task["former_ids"]):
             await send_notice(
                 daemon, "excuse", bytes.fromhex(task["id"]), is_excused=bool(task["declined"])
             )

@@ -14,6 +14,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from protocol.cards.task_notices import NOTICES
+from protocol.cards.task_record import MAX_EXPECTED
 from protocol.cards.task_requirements import STORED_STATISTICS
 from protocol.cards.task_revisions import is_covered_by_consent
 from protocol.cards.tasks import TASK, Task
@@ -23,6 +24,7 @@ from protocol.wire import WireError
 
 from ...core.events import AddTask, ExtensionCommand, TaskId
 from ...core.tasks.lifecycle import TaskLifecycle
+from ...core.tasks.participation import Participation
 from ...core.tasks.status_fields import TaskStatus
 from ...core.tasks.summary import check_size, describe
 from ...drafting.network_view import Member
@@ -46,7 +48,7 @@ from ...daemon.process_lifecycle import Daemon
 OPEN_REVISION_WARNING: Final = (
     "Gossip lets members work out from an earlier total the statistics of a device that stays out. It therefore begins only when the owner "
     "of every device in those totals has accepted or approved it. The others can give up a device after 30 days of absence. "
-    "The task cannot return to secure aggregation."
+    "Until then, the last secure model stays as it is. Once gossip has begun, the task cannot return to secure aggregation."
 )
 
 
@@ -234,6 +236,13 @@ class LifecycleEndpoints:
         now = self._daemon.clock.now()
         lifecycle = self._daemon.node.extensions.get(TaskLifecycle)
         participants = lifecycle.list_participants(task_id, now)
+        basis = task
+        if params.privacy == "sums":
+            secure = self._find_frozen_revision(task_id, task.name)
+            basis = replace(secure.task, created=task.created)
+            # A contributor that has refused gossip must get the chance to take part again.
+            _, contributors = self._daemon.node.ledger.state.get_latest(secure.task_id)
+            participants = tuple(sorted({*participants, *contributors})[:MAX_EXPECTED])
         members = msgspec.convert(lifecycle.versions.describe(), list[Member])
         stores_statistics = len(members) < MAX_CONTRIBUTORS and all(
             member.supports(STORED_STATISTICS) for member in members
@@ -245,7 +254,7 @@ class LifecycleEndpoints:
             params = msgspec.structs.replace(params, auto_tune=False)
         try:
             revised = params.apply(
-                task, participants, int(now), stores_statistics=stores_statistics
+                basis, participants, int(now), stores_statistics=stores_statistics
             )
             if revised.author != identity.peer:
                 revised = replace(revised, author=identity.peer, network=identity.network)
@@ -272,6 +281,17 @@ class LifecycleEndpoints:
             warnings.append(OPEN_REVISION_WARNING)
         keeps_consent = is_covered_by_consent(task, revised)
         return Revised(revision.hex(), describe(revision, revised), keeps_consent, warnings)
+
+    def _find_frozen_revision(self, task_id: TaskId, name: str) -> Participation:
+        secure = self._daemon.node.ledger.open_revisions.find_frozen_revision(task_id)
+        if secure is None:
+            raise ControlError(
+                f"{name} has no waiting proposal to go on by gossip, so there is none to withdraw. "
+                "An open task must be closed and created again to become secure.",
+                shlex.join(["chinwag", "task", "show", name]),
+                Exit.REFUSED,
+            )
+        return secure
 
     async def compare(self, request: Request, params: ProposalQuery) -> Mapping[str, Any]:
         """List the local classes and frequent categories that a task definition lacks. Nothing

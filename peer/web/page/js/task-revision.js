@@ -37,6 +37,9 @@ export function revisionView(card) {
 /** Show the revision with which a secure task goes on by gossip. */
 export const gossipView = (card) => createReviewView(card, `Continue ${formatTitle(card.name)} by gossip`, { privacy: "open" });
 
+/** Show the revision that withdraws a proposal to go on by gossip. */
+export const secureView = (card) => createReviewView(card, `Return ${formatTitle(card.name)} to secure aggregation`, { privacy: "sums" });
+
 /** Show the revision that the status of a linear task advises, or the general form if there is no such advice. */
 export function networkView(card) {
 	const advice = state.status.tasks.find(({ id }) => id === card.id)?.network_advice;

@@ -29,6 +29,7 @@ const CONTROLS = {
 	"propose-classes": (task) => [h("p", {}, "Every member sees the names of added classes."), renderButton("Add the classes", "The classes were added.", () => proposeClasses(task))],
 	"map-labels": (task, { operands }) => renderButton("Correct the spelling", "The rows are used now.", () => addMapping(task, operands)),
 	"revise-to-open": (task) => renderLink("Go on by gossip", `#/sharing/gossip/${task.id}`),
+	"revise-to-secure": (task) => renderLink("Return to secure aggregation", `#/sharing/secure/${task.id}`),
 	"raise-budget": () => renderLink("See your privacy budgets", "#/studies"),
 	revoke: (task, { operands }) => renderLink(`Remove ${operands[0]} under Devices`, "#/devices"),
 };

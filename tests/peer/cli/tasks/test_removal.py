@@ -54,3 +54,12 @@ def test_only_a_daemon_that_tracks_it_says_that_another_has_heard(monkeypatch, v
     )
     assert report.is_removed is False
     assert any("need not stay on" in line for line in report.lines) == is_heard
+
+
+def test_rows_in_a_frozen_secure_model_are_reported_as_included():
+    control = SimpleNamespace(get={"/status": {"tasks": []}}.get)
+    card = view_response(CARD | {"has_frozen_rows": True, "former_ids": ["cd"]})
+    left = removal.describe_removal(control, card, at_once=False)
+    [paused] = removal.describe_pause(control, [card])
+    assert left.lines == paused.lines == [removal.STILL_INCLUDED, CARD["removal"]]
+    assert left.is_removed is paused.is_removed is False

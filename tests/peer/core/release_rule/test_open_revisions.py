@@ -2,8 +2,11 @@
 
 import pytest
 
+from peer.client.task_lookup import _list_saved_revisions
 from peer.core import events as ev
 from peer.core.release_rule.open_revisions import OpenRevisionGuard
+from peer.core.tasks.lifecycle import TaskLifecycle
+from peer.core.tasks.serving_revision import find_serving_revision, list_live_revisions
 from peer.drafting.revision import Revision
 from protocol.signed_envelopes import card_id, sign_card
 from scenarios.upkeep.secagg_test_network import INITIAL_ROWS, Consortium
@@ -149,3 +152,63 @@ def test_revision_that_already_gossiped_goes_on_after_an_upgrade(monkeypatch, mo
     world.run(SETTLE_S)
     assert a.get_status(task)["rows_total"] == 3 * INITIAL_ROWS
     assert list_waits(a, task) == {}
+
+
+def find_served(device, revision):
+    """Return the id of the served revision, on which the daemon and the commands must agree."""
+    live = list_live_revisions(device.node.ledger.context, revision)
+    stored = _list_saved_revisions(device.disk, {each.task_id: each.task for each in live})
+    [served] = {find_serving_revision(states).task_id for states in (live, stored)}
+    return served
+
+
+def has_frozen_rows(device):
+    [card] = device.node.tasks()
+    return card.get("has_frozen_rows", False)
+
+
+@pytest.mark.parametrize("model", ["ridge", "poisson"])
+def test_secure_model_is_served_for_as_long_as_gossip_waits(model):
+    world, task, a, b, c = start(3)
+    revision = go_open(world, task, [a, b], model=model)
+    assert {find_served(device, revision) for device in (a, b, c)} == {task}
+    b.feed(ev.LeaveTask(revision, erase=False))
+    c.feed(ev.LeaveTask(revision, erase=True))
+    world.edit(a, add=INITIAL_ROWS)
+    world.run(SETTLE_S)
+    assert [find_served(device, revision) for device in (a, b, c)] == [task, task, revision]
+    assert a.get_status(task)["served_id"] == task.hex()
+    assert all(map(has_frozen_rows, (a, b, c)))
+
+    b.feed(ev.AcceptTask(revision))
+    c.feed(ev.Approve(revision))
+    world.run(SETTLE_S)
+    assert find_served(a, revision) == revision
+    b.feed(ev.LeaveTask(revision, erase=False))
+    world.run(SETTLE_S)
+    assert find_served(a, revision) == revision
+    assert not any(map(has_frozen_rows, (a, b)))
+    assert a.node.ledger.open_revisions.find_frozen_revision(revision) is None
+
+
+@pytest.mark.parametrize("has_left", [False, True])
+def test_author_hears_of_a_refusal_and_returns_to_the_secure_task(has_left):
+    world, task, a, b, c = start(3)
+    revision = go_open(world, task, [a, b])
+    if has_left:
+        c.feed(ev.LeaveTask(revision, erase=False))
+    else:
+        c.node.extensions.get(TaskLifecycle).is_declined = lambda task, _: task == revision.hex()
+    world.run(SETTLE_S)
+    assert a.get_status(task)["next"] == "chinwag task revise task-0 --privacy sums"
+    assert b.get_status(task)["next"] == "on a: chinwag task revise task-0 --privacy sums"
+
+    secure = revise(world, task, [a, b, c], privacy="sums")
+    assert find_served(b, secure) == task
+    for device in (b, c):
+        device.feed(ev.AcceptTask(secure))
+    world.run(SETTLE_S)
+    assert find_served(b, secure) == secure
+    assert a.get_status(task)["rows_total"] == 3 * INITIAL_ROWS
+    again = go_open(world, secure, [a, b])
+    assert list_senders(world, revision) == list_senders(world, again) == set()

@@ -1,42 +1,30 @@
 from types import SimpleNamespace
 
-import numpy as np
 import pytest
 
-from peer.core.tasks.serving_revision import find_serving_revision
+from peer.core.tasks.serving_revision import RevisionState, find_serving_revision
 
 
-def participate(task, n_devices, decision="accepted", epoch=0):
-    arrays = {"statistics/starter": np.array(1 / n_devices)} if n_devices else None
-    statistics = SimpleNamespace(number=epoch, is_shared=n_devices > 1)
-    return SimpleNamespace(
-        task=task, decision=decision, statistics=statistics, get_model_arrays=lambda: arrays
-    )
+def make_state(task, n_devices, epoch=0):
+    result = SimpleNamespace(facts={"peers": n_devices}, epoch=SimpleNamespace(number=epoch))
+    return RevisionState(b"", task, result if n_devices else None, result)
 
 
-def find(former, current):
-    lineage = SimpleNamespace(list_former=lambda _: [b"old"])
-    table = SimpleNamespace(supported={b"old": former, b"new": current}, lineage=lineage)
-    return find_serving_revision(table, b"new")
+@pytest.mark.parametrize("changes", [{}, {"model": "mlp-classifier"}, {"columns": ["temp"]}])
+@pytest.mark.parametrize(("n_devices", "expected"), [(0, 1), (1, 1), (2, 0)])
+def test_old_model_answers_until_the_new_one_is_joint(make_task, changes, n_devices, expected):
+    revisions = [make_state(make_task(**changes), n_devices), make_state(make_task(), 3)]
+    assert find_serving_revision(revisions) is revisions[expected]
 
 
-@pytest.mark.parametrize(
-    ("changes", "n_devices", "decision", "expected"),
-    [
-        ({"model": "mlp-classifier"}, 0, "offered", b"old"),
-        ({"model": "mlp-classifier"}, 1, "accepted", b"old"),
-        ({"model": "mlp-classifier"}, 2, "accepted", b"new"),
-        ({"model": "mlp-classifier"}, 1, "left", b"new"),
-        ({"model": "mlp-classifier", "columns": ["temp"]}, 1, "accepted", b"new"),
-    ],
-)
-def test_old_model_answers_until_the_new_one_is_joint(
-    make_task, changes, n_devices, decision, expected
-):
-    current = participate(make_task(**changes), n_devices, decision)
-    assert find(participate(make_task(), 3), current) == expected
+def test_joint_statistics_without_weights_are_no_model(make_task):
+    new = make_state(make_task(model="mlp-classifier"), 3)._replace(weights=None)
+    old = make_state(make_task(), 3)
+    assert find_serving_revision([new, old]) is old
 
 
-def test_departure_does_not_bring_the_old_model_back(make_task):
-    current = participate(make_task(model="mlp-classifier"), 1, epoch=2)
-    assert find(participate(make_task(), 3), current) == b"new"
+@pytest.mark.parametrize("n_later", [0, 1])
+def test_departure_does_not_bring_the_old_model_back(make_task, n_later):
+    task = make_task()
+    revisions = [make_state(task, 1)] * n_later + [make_state(task, 1, 2), make_state(task, 3)]
+    assert find_serving_revision(revisions) is revisions[0]

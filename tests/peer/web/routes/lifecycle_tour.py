@@ -73,6 +73,11 @@ async def tour_lifecycle_routes(folder):
 
         with pytest.raises(ControlError, match="Only author"):
             await post(second, "/tasks/risk/revise", {"model": "qda"})
+        with pytest.raises(ControlError, match="none to withdraw"):
+            await post(author, "/tasks/risk/revise", {"privacy": "sums"})
+        await post(author, "/tasks/risk/revise", {"privacy": "open"})
+        restored = (await post(author, "/tasks/risk/revise", {"privacy": "sums"}))["task"]
+        assert (restored["updates"], len(restored["expected"])) == ("batched", 3)
         assert not (await post(author, "/tasks/risk/revise", {"model": "qda"}))["keeps_consent"]
         await until(second, lambda status: [t["state"] for t in status["tasks"]] == ["offered"])
         with pytest.raises(ControlError, match="has revised"):
