@@ -362,7 +362,8 @@ class PeerRuntime:
         read = partial(read_checkpoint, self._home.path, request.task)
         latest = await loop.run_in_executor(writer, read, "latest")
         best = await loop.run_in_executor(writer, read, "best")
-        return request.answer(JobDone(), cast(Arrays, collect_arrays(latest, best)))
+        anchor = await loop.run_in_executor(writer, read, "anchor")
+        return request.answer(JobDone(), cast(Arrays, collect_arrays(latest, best, anchor)))
 
     def _on_notification(self, notice: Notify) -> None:
         """Forward a notification from the peer's state machine to the log and the event streams."""

@@ -309,7 +309,9 @@ class SimulatedHost:
             return request.answer(JobDone())
         if not isinstance(request.job, ReadCheckpoint):
             return self.trainer.run(request, self.context.queue.now)
-        files = [self.disk.checkpoints.get((request.task, slot)) for slot in ("latest", "best")]
+        files = [
+            self.disk.checkpoints.get((request.task, slot)) for slot in ("latest", "best", "anchor")
+        ]
         arrays = {name: array.copy() for name, array in collect_arrays(*files).items()}
         return request.answer(JobDone(), cast(Arrays, arrays))
 
@@ -359,6 +361,12 @@ class SimulatedHost:
         if self.boots == boots and self._armed == at:
             self._armed = None
             self.feed(ev.Tick())
+
+    def keep_training(self, task: TaskId) -> None:
+        """Make a gossip-trained model that has converged take a few more exchanges."""
+        participation = self.node.ledger.context.table.supported.get(task) if self.node else None
+        if participation is not None and participation.gossip_weights is not None:
+            participation.gossip_weights.request_check(self.now())
 
     def accept(self, card: bytes, task: TaskId) -> None:
         """Make the simulated device join a task, given its signed definition `card`. Do nothing if

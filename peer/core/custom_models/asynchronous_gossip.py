@@ -39,6 +39,7 @@ from .gossip_replica import STALE_ROUNDS, Replica
 from .metric_averages import merge_metrics, summarize
 from .peer_messaging import Channel
 from .training_run import CustomRun, DeviceShare
+from .weight_anchor import WeightAnchor
 
 MAX_LAG: Final = 2
 """The rounds by which a device may trail its neighbours before it skips to their round. Equally
@@ -544,6 +545,9 @@ class AsynchronousGossip(RoundProtocol):
 
     def _list_private_rows(self) -> list[Weights]:
         return self._models.list_private_rows()
+
+    def _get_anchor(self) -> WeightAnchor | None:
+        return None if self._models.training is None else self._models.training.replica.anchor
 
     def _list_private_values(self) -> list[StoreValue]:
         return [self._models.save_record()]

@@ -49,6 +49,7 @@ from .checkpoints import Checkpoint, SaveSchedule, StoreCheckpoint, is_best_of, 
 from .model_transfers import Transfers
 from .peer_messaging import Channel
 from .training_run import CustomRun, DeviceShare
+from .weight_anchor import WeightAnchor
 
 MIN_TURN_S: Final = 0.03
 """Minimum seconds between turns. A round takes up to nine messages per link, of which four are
@@ -180,6 +181,9 @@ class RoundProtocol(ABC):
     def _list_private_rows(self) -> list[Weights]:
         """Return the arrays that are stored with the latest checkpoint and never sent."""
         return []
+
+    def _get_anchor(self) -> WeightAnchor | None:
+        return None
 
     def _list_private_values(self) -> list[StoreValue]:
         """Return the other records that are stored with the latest checkpoint."""
@@ -631,11 +635,13 @@ class RoundProtocol(ABC):
         self._load_at = now + RETRY_LOAD_S
         self.due = now
 
-    def on_loaded(self, state: Weights | None, best: Weights | None, now: Seconds) -> list[Action]:
+    def on_loaded(
+        self, state: Weights | None, best: Weights | None, anchored: Weights | None, now: Seconds
+    ) -> list[Action]:
         """Resume from the rows of the checkpoint file, and answer the deferred requests.
 
         `state` is None if the file is lost. The model is then fetched from a neighbour. `best` is
-        the stored best model, unless it is missing or outdated.
+        the stored best model and `anchored` the absence anchor, unless they are missing or old.
         """
         self.run.notice = None
         self._load_at = now
@@ -647,6 +653,8 @@ class RoundProtocol(ABC):
             progress = checkpoint.progress
             self.run.checkpoint = None if state is None else Checkpoint(progress, state)
             self._resume()
+            if anchored is not None and (anchor := self._get_anchor()):
+                anchor.restore(anchored)
             # Asynchronous gossip names its best model, and stores it among the private rows.
             if best is not None and progress.best is not None and progress.best_digest is None:
                 self._best = make_best_checkpoint(progress.best, progress.digest, best)
@@ -708,6 +716,11 @@ class RoundProtocol(ABC):
         state = checkpoint.state[:1] if self._is_finished else checkpoint.state
         stored = Checkpoint(checkpoint.progress, state)
         files = [StoreCheckpoint(self.run.task_id, "latest", stored, private_rows)]
+        anchor = self._get_anchor()
+        if anchor is not None and anchor.weights is not None:
+            # Earlier releases would take a further private row for the best model.
+            anchored = Checkpoint(checkpoint.progress, anchor.weights[None])
+            files.append(StoreCheckpoint(self.run.task_id, "anchor", anchored))
         best = self._take_unsaved_best()
         if best is not None:
             # A crash between the two files must not leave a history whose best model is missing.

@@ -66,7 +66,7 @@ class Checkpoint:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class StoreCheckpoint:
-    """A storage request that replaces a task's "latest" or "best" model checkpoint.
+    """A storage request that replaces a task's "latest", "best" or "anchor" model checkpoint.
 
     The store must not keep a reference to the weights, because training modifies them in place.
     `private_rows` belong to this device alone, such as its control variate. They are stored as
@@ -105,11 +105,15 @@ def is_best_of(model: Checkpoint | None, progress: Progress) -> bool:
     return named is None or named.round < progress.best.round or named == progress.best
 
 
-def collect_arrays(latest: Checkpoint | None, best: Checkpoint | None) -> dict[str, Weights]:
-    """Return the result of the job `ReadCheckpoint`, given a task's two files."""
+def collect_arrays(
+    latest: Checkpoint | None, best: Checkpoint | None, anchor: Checkpoint | None
+) -> dict[str, Weights]:
+    """Return the result of the job `ReadCheckpoint`, given a task's files."""
     arrays = {} if latest is None else {"state": latest.state}
     if latest is not None and best is not None and is_best_of(best, latest.progress):
         arrays["best"] = best.state[0]
+    if latest is not None and anchor is not None and anchor.progress.round == latest.progress.round:
+        arrays["anchor"] = anchor.state[0]
     return arrays
 
 

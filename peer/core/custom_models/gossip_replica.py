@@ -141,7 +141,7 @@ class Replica:
         self._resets = 0
         self._reset_after_round = math.inf
         """The round after which the control variates must start again, because of a crash."""
-        self._anchor = WeightAnchor(layout)
+        self.anchor = WeightAnchor(layout)
         self._delay = DelayCompensation(layout)
 
     def restore(self, header: ExchangeHeader) -> None:
@@ -205,13 +205,14 @@ class Replica:
             self.weights[block] = start[block] + change[block]
             if role == "variance":
                 np.maximum(self.weights[block], 0.0, out=self.weights[block])
-        n_present = len(self.table.list_present(round, now))
-        self._anchor.update(start, n_present, len(self.table.list_members()))
-        pull = self._anchor.compute_pull(self.weights, change, self.control)
+        members = {member.peer for member in self.table.list_members()}
+        absent = members - {member.peer for member in self.table.list_present(round, now)}
+        self.anchor.update(start, absent, len(members))
+        pull = self.anchor.compute_pull(self.weights, change, self.control)
         if pull is not None:
             self.weights += pull
         # A reset would also discard the stand-in for an absent device, which matters more.
-        if round > self._reset_after_round and n_present == len(self.table.list_members()):
+        if round > self._reset_after_round and not absent:
             self._reset_controls()
 
     def apply_exchange(
@@ -229,6 +230,7 @@ class Replica:
         """
         if other.resets > self._resets:
             self._resets = other.resets
+            self.anchor = WeightAnchor(self._layout)
             self._scale_control(0.0)
         fraction = _compute_fraction(own, other)
         gain = 0.0
@@ -266,6 +268,7 @@ class Replica:
     def _reset_controls(self) -> None:
         self._reset_after_round = math.inf
         self._resets = min(self._resets + 1, MAX_COUNTER)
+        self.anchor = WeightAnchor(self._layout)  # It may hold the rows of a device that has left.
         self._scale_control(0.0)
 
     def _scale_control(self, factor: float) -> None:

@@ -43,18 +43,16 @@ class StandIn:
         self._layout = layout
         self._is_weighted = is_weighted
         self._examples = 0
-        self._anchor = WeightAnchor(self._layout)
+        self.anchor = WeightAnchor(self._layout)
 
     def reset(self) -> None:
         self.control = None
-        self._anchor = WeightAnchor(self._layout)
+        self.anchor = WeightAnchor(self._layout)
 
     def correct(self, update: Update, weights: Weights, roster: Roster) -> Update:
         """Return this device's input to the sum of `roster`, given the shared `weights`."""
-        n_present = len(roster.members)
-        n_contributors = n_present + len(roster.absent or ())
         if not roster.absent or roster.departed:
-            self._anchor = WeightAnchor(self._layout)
+            self.anchor = WeightAnchor(self._layout)
             return update
         if self.control is None:
             return update
@@ -62,10 +60,9 @@ class StandIn:
             # The product n h must not change when the data grows.
             self.control *= np.float32(self._examples / update.examples)
         self._examples = update.examples
-        # The next round changes the shared weights in place.
-        self._anchor.update(weights.copy(), n_present, n_contributors)
+        self.anchor.update(weights, roster.absent, len(roster.members) + len(roster.absent))
         change = update.delta.read_all(self._layout)
-        pull = self._anchor.compute_pull(weights, change, self.control)
+        pull = self.anchor.compute_pull(weights, change, self.control)
         assert pull is not None
         change += pull
         change += self.control

@@ -23,6 +23,7 @@ from .peer_messaging import Channel
 from .roster_protocol import RosterProtocol
 from .stand_in import StandIn
 from .training_run import CustomRun, DeviceShare
+from .weight_anchor import WeightAnchor
 
 SHORT_TURN_S: Final = 0.1
 """Seconds of training below which only the end of a turn is announced. Every announcement wakes
@@ -54,6 +55,9 @@ class SynchronousProtocol(RosterProtocol):
         if self._stand_in.control is None or self._is_finished:
             return []
         return [self._stand_in.control]
+
+    def _get_anchor(self) -> WeightAnchor | None:
+        return None if self._is_finished else self._stand_in.anchor
 
     def _set_checkpoint(self, checkpoint: Checkpoint) -> None:
         before = self.run.checkpoint

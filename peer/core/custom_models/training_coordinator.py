@@ -117,7 +117,8 @@ class CustomModels(Extension):
             case ReadCheckpoint() if result.error is None:
                 state = cast("Weights | None", result.arrays.get("state"))
                 best = cast("Weights | None", result.arrays.get("best"))
-                return self.get_protocol(run).on_loaded(state, best, now)
+                anchor = cast("Weights | None", result.arrays.get("anchor"))
+                return self.get_protocol(run).on_loaded(state, best, anchor, now)
             case ReadCheckpoint():
                 self.get_protocol(run).on_load_failed(now)
         return []

@@ -111,6 +111,23 @@ def test_sleeper_stays_in_the_model_and_a_leaver_does_not(protocol, fault, expec
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("restarted", [(0, 1, 2), (2,)])
+def test_restarts_and_other_absences_do_not_move_the_anchor(protocol, restarted):
+    """Only the sleeper's loss has a minimum, and the others push harder after it has gone."""
+    push = [0.2]
+    scripts = [Script(lambda w: (w + push[0], {}), seconds=0.05)] * 3 + make_scripts([0], 0.05)
+    faults = [Fault(3.0, "stop", (3,))]
+    faults += [Fault(at, "stop", restarted, at + 0.8) for at in (6.0, 9.0, 12.0)]
+    run = build(scripts, protocol=protocol, rounds=9999, faults=faults, seconds=16, deadline=0.3)
+    run.queue.at(3.0, push.insert, (0, 0.24))
+    run.queue.at(15.9, run.hosts[0].feed, (ev.ExtensionCommand(CUSTOM, "stop", {}),))
+    finish(run)
+    # All four rest at 3, and the pull of 0.02 balances the further push at a distance of 2.
+    assert get_weight(run) < 6.0
+
+
+@pytest.mark.slow
 def test_absence_does_not_hold_back_devices_with_similar_data():
     scripts = [Script(lambda w: (w + 1, {}), seconds=0.05)] * 4
     run = simulate(scripts, rounds=25, faults=[Fault(0.3, "stop", (3,))], seconds=4)
