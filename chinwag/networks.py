@@ -465,7 +465,10 @@ class _FitSimulation(Simulation):
         self._on_progress(
             f"{len(self.hosts)} simulated peers: {latest[0].exchanges} exchanges{score}"
         )
-        self.is_finished = all(map(self._meets_criteria, range(len(self.hosts))))
+        unfinished = [host for host in self.hosts if not self._meets_criteria(host.number)]
+        self.is_finished = not unfinished
+        for host in unfinished:
+            host.keep_training(self.task_id)  # The caller may want more than convergence needs.
 
     def _meets_criteria(self, peer: int) -> bool:
         """Return True if a peer has completed the requested exchanges or its statistics have

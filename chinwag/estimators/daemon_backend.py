@@ -396,6 +396,12 @@ class _FitMonitor:
                 if now.blocked:
                     return f"An update of this model is blocked: {_describe_wait(now)}."
                 return None
+            if is_reloaded and self._is_resting():
+                if self._criteria.exchanges is None:
+                    return None
+                return (
+                    f"The model has converged before {self._criteria.exchanges} further exchanges."
+                )
             if time.monotonic() >= deadline:
                 if (now.peers or 1) < 2:
                     others = "no other peer had responded"
@@ -447,6 +453,14 @@ class _FitMonitor:
         return new is not None and (
             old is None or old[0].epoch != new[0].epoch or (self._task.uses_ledger and is_reloaded)
         )
+
+    def _is_resting(self) -> bool:
+        """Return True if gossip training has ended with the submitted rows."""
+        now = self._now
+        is_reading = any(each.wait.cause == "file-changed" for each in now.other_waits or ())
+        is_trained = "weights" in self._task.parts and not self._task.has_private_sums
+        is_current = now.state == "running" and not (is_reading or now.unread)
+        return is_trained and is_current and now.is_settled and (now.peers or 1) > 1
 
     def _is_done(self, before: Saved | None) -> bool:
         if "weights" in self._task.parts:

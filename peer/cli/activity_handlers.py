@@ -38,7 +38,7 @@ from .consent.grant_display import format_study_grant
 from .consent.own_columns import fetch_mappings
 from .studies.display import format_budget
 from .tasks.display import describe_at_once, format_custom_card, format_task_card, require_consent
-from .tasks.removal import Removal, describe_removal
+from .tasks.removal import Removal, describe_removal, warn_of_sleepers
 from .tasks.served_scores import fetch_served_scores
 from .tasks.status import build_task_block
 from .vertical.options import reject_horizontal_options, reject_vertical_options
@@ -139,6 +139,10 @@ class TaskHandler(ActivityHandler):
         accept_built_in(self._out, self._control, self._card, chosen)
 
     def leave(self, reference: str, *, erase: bool, at_once: bool, is_sure: bool) -> None:
+        tasks = [
+            task for task in routes.STATUS.call(self._control).tasks if task.id == self._card.id
+        ]
+        warn_of_sleepers(self._out, tasks, "Leave anyway?", is_sure=is_sure)
         request = {"erase": erase}
         if at_once:
             self._confirm_waiver(is_sure)

@@ -322,7 +322,7 @@ def describe_stored_coverage(
         clauses.append(f"the model lacks the rows of {join_names(missing)}")
     if participation.gossip_weights is not None and participation.gossip_weights.is_retraining:
         clauses = ["the model may hold deleted or withdrawn rows until it has been trained afresh"]
-    return {
+    status: TaskStatus = {
         "coverage": {
             "devices": devices,
             "missing": missing,
@@ -330,6 +330,24 @@ def describe_stored_coverage(
             "summary": "; ".join(clauses) or None,
         }
     }
+    if sleepers := _list_sleepers(participation, view, now):
+        status["withdrawal_warning"] = (
+            f"Pausing or leaving makes the others train {participation.task.name} afresh. Their model then "
+            f"loses what it has learned from {join_names(sleepers)} (away), for as long as the absence lasts."
+        )
+    return status
+
+
+def _list_sleepers(participation: Participation, view: View, now: float) -> list[str]:
+    """Return the devices whose rows a gossip-trained model would lose if this one withdrew."""
+    weights = participation.gossip_weights
+    if weights is None or not participation.would_contribute or participation.has_ended(now):
+        return []
+    served = weights.served_contributors
+    # With no third device, nobody trains before the sleeper is back.
+    if len(served) < 3:
+        return []
+    return list(view.list_names(weights.absent.intersection(served) | weights.awaited))
 
 
 def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId, int | None]:

@@ -1,8 +1,8 @@
 """The renewal and deletion of the stored models from which this device predicts.
 
-A change of the owner's settings, a taught example, a file that shrinks and the model of a new
-training run are taken over at once. Other changes of the rows or of the shared model are paced by a
-token bucket, because a log and a gossiping task never stop changing.
+A change of the owner's settings, a taught example, a file that shrinks, the model of a new training
+run and the outcome of a training are taken over at once. Other changes of the rows or of the shared
+model are paced by a token bucket, because a log never stops changing.
 """
 
 from __future__ import annotations
@@ -48,7 +48,8 @@ class ServingInputs(NamedTuple):
 
     `is_learning` is False while the task may not share or has ended. The core then leaves changes
     of its file unread. `run` numbers the gossip training behind the arrays. A new run begins when
-    rows are withdrawn.
+    rows are withdrawn. `final_round` counts the exchanges of a gossip training that has ended, and
+    `is_training` is True while one is under way.
     """
 
     card: bytes
@@ -58,6 +59,8 @@ class ServingInputs(NamedTuple):
     is_media: bool
     is_learning: bool
     run: int = 0
+    final_round: int | None = None
+    is_training: bool = False
 
 
 class _Read(NamedTuple):
@@ -76,6 +79,7 @@ class _TaskState:
         self.next_renewal = -math.inf
         self.has_failed = False
         self.run = 0
+        self.final_round: int | None = None
         self._arrays: Arrays = {}
         self._digest = hash_shared_model({})
 
@@ -131,9 +135,10 @@ class ServedModels:
             if not _is_still_valid(file.read_index(), self._get_inputs(task)):
                 file.delete()
 
-    async def refresh(self, task: TaskId) -> ServedIndex | None:
+    async def refresh(self, task: TaskId, *, is_asked: bool = True) -> ServedIndex | None:
         """Renew a task's stored model if that is due. Return its index, or None if there is no
-        stored model for the owner's settings.
+        stored model for the owner's settings. Unless it `is_asked` for, the passing states of a
+        training are skipped.
         """
         state = self._get_state(task)
         async with state.lock:
@@ -141,9 +146,10 @@ class ServedModels:
             if inputs is None:
                 return None
             job = await asyncio.to_thread(_plan_renewal, state, inputs)
-            if self._is_due(state, job, inputs):
+            if self._is_due(state, job, inputs, is_asked=is_asked):
                 await self._renew(state, Train(task, job, inputs.arrays))
                 state.run = inputs.run
+                state.final_round = inputs.final_round
             index = state.file.read_index()
         if index is None or not index.basis.has_settings_of(job.basis):
             return None
@@ -154,7 +160,9 @@ class ServedModels:
             self._states[task] = _TaskState(ServedFile(self._home, task))
         return self._states[task]
 
-    def _is_due(self, state: _TaskState, job: RenewModel, inputs: ServingInputs) -> bool:
+    def _is_due(
+        self, state: _TaskState, job: RenewModel, inputs: ServingInputs, *, is_asked: bool
+    ) -> bool:
         index = state.file.read_index()
         is_rested = self._clock() >= state.next_renewal
         if state.has_failed and not is_rested:
@@ -168,9 +176,10 @@ class ServedModels:
         if inputs.is_learning and not follows_read and growth_bytes > 0 and not index.problem:
             # The task is about to read its file. A log must not be read twice.
             return False
-        return index.basis != job.basis and (
-            is_rested or inputs.is_media or growth_bytes < 0 or inputs.run != state.run
-        )
+        is_outcome = inputs.final_round not in (None, state.final_round)
+        is_urgent = inputs.is_media or growth_bytes < 0 or inputs.run != state.run or is_outcome
+        is_passing = inputs.is_training and not is_asked and index.basis.rows == job.basis.rows
+        return index.basis != job.basis and (is_urgent or (is_rested and not is_passing))
 
     async def _renew(self, state: _TaskState, request: Train) -> None:
         result = (await self._run_job(request)).result

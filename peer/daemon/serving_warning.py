@@ -27,6 +27,8 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
     if assessment and assessment["default"] != "shared" and status["serving"]["use"] == "shared":
         status = _add_message(status, "notice", REPLACED_NOTICE)
         return status | {"serving": status["serving"] | {"use": assessment["default"]}}
+    if assessment and "training_progress" in status:
+        return status | {"assessment": assessment | {"better": None}}  # The model is not final.
     if not assessment or assessment["versus_local"] != "worse":
         return status
     # A device that lacks classes has an easier task alone, and no test rows to show its gain.
@@ -83,7 +85,7 @@ def add_stored_model_notices(
     index = models.get_file(TaskId(bytes.fromhex(status["id"]))).read_index()
     if index is None or index.basis.serving.use != status["serving"]["use"]:
         return status
-    gain = index.gain if index.problem is None else None
+    gain = index.gain if index.problem is None and "training_progress" not in status else None
     if gain is not None and gain.favours_network and (advice := advise_network(status["id"])):
         status = status | {"network_advice": advice}
     if gain is not None and gain.is_clear and index.basis.serving.use != "auto":

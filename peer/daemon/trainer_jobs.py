@@ -138,7 +138,7 @@ class TrainerJobs:
         """Renew a stored model, and tell an open page if `auto` has become clearly better."""
         self._store_threshold_class(task)
         before = self.served.get_file(task).read_index()
-        index = await self.served.refresh(task)
+        index = await self.served.refresh(task, is_asked=False)
         gain = None if index is None else index.gain
         if gain is not None and gain.is_clear and (before is None or before.gain != gain):
             self._publish("model.compared", {"task": self.find_name(task)})
@@ -270,8 +270,15 @@ class TrainerJobs:
         participation = self._node.ledger.context.table.supported[task_id]
         is_learning = participation.may_share and not participation.has_ended(self._clock.now())
         card = self._node.card(task_id)
-        run = 0 if participation.gossip_weights is None else participation.gossip_weights.served_run
-        return ServingInputs(card, table, settings, arrays, is_media, is_learning, run)
+        inputs = ServingInputs(card, table, settings, arrays, is_media, is_learning)
+        weights = participation.gossip_weights
+        if weights is None or weights.result is None:
+            return inputs
+        final_round = weights.result.facts["exchanges"] if weights.is_resting else None
+        is_training = weights.progress is not None
+        return inputs._replace(
+            run=weights.served_run, final_round=final_round, is_training=is_training
+        )
 
     def _build_settings(self, task: TaskId, table: TaskTable) -> ReadSettings:
         first_revision = [task, *self._node.lineage.list_former(task)][-1]

@@ -149,17 +149,19 @@ class CommandOutput:
         return Console(no_color=not self.has_colour, highlight=False, emoji=False, markup=False)
 
     @contextmanager
-    def busy(self, message: str) -> Iterator[None]:
-        """Show `message` with a spinner while the `with` block runs. Without a terminal, print the
-        message once instead.
+    def busy(self, message: str) -> Iterator[Callable[[str], None]]:
+        """Show `message` with a spinner while the `with` block runs, and yield a callback that
+        replaces it. Without a terminal, print the first message once instead.
         """
         message = redact_arguments(message, self.settings.words)
         if self.is_terminal and not self.settings.is_quiet:
-            with self.console().status(escape_unprintable(adapt_commands(message))):
-                yield
+            from rich.text import Text
+
+            with self.console().status(Text(escape_unprintable(adapt_commands(message)))) as status:
+                yield lambda text: status.update(Text(escape_unprintable(text)))
         else:
             self.note(message)
-            yield
+            yield lambda text: None
 
     @contextmanager
     def progress(self, message: str) -> Iterator[Callable[[float], None]]:

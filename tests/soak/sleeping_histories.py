@@ -25,7 +25,7 @@ from peer.core.jobs import RowsOpened
 from peer.core.model_jobs import Serving
 from peer.core.node import NodeConfig
 from peer.core.tasks.class_coverage import describe_classes
-from peer.core.tasks.serving_revision import find_serving_revision
+from peer.core.tasks.serving_revision import find_serving_revision, list_live_revisions
 from peer.drafting.builder import build_task
 from peer.drafting.model_choice import draft_network
 from peer.drafting.network_view import Member, NetworkView
@@ -267,8 +267,9 @@ class History(Consortium):
 
     def serve(self, site, task, use="shared"):
         """Return the model that the daemon would store for predictions, or None."""
-        table = site.device.node.ledger.context.table
-        participation = table.supported[find_serving_revision(table, site.device.resolve(task))]
+        context = site.device.node.ledger.context
+        served = find_serving_revision(list_live_revisions(context, site.device.resolve(task)))
+        participation = context.table.supported[served.task_id]
         arrays = participation.get_model_arrays()
         if arrays is None:
             return None

@@ -13,15 +13,16 @@ from ...client import routes
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import format_time, get_output
 from ..activity_lists import describe_sharing
-from ..root_command import Command
-from ..tasks.removal import Removal, describe_pause
+from ..root_command import Command, yes_option
+from ..tasks.removal import Removal, describe_pause, warn_of_sleepers
 
 if TYPE_CHECKING:
-    from ...web.responses import Paused, Task
+    from ...web.responses import Paused, Task, TaskStatus
 
 
 @click.command(cls=Command, short_help="Pause all sharing.")
-def pause() -> None:
+@yes_option
+def pause(is_sure: bool) -> None:
     """Stop sharing anything derived from this device's rows until `chinwag resume`. The pause
     persists across restarts.
 
@@ -30,6 +31,7 @@ def pause() -> None:
     withdrawing the rows, set sharing hours with `chinwag grant TASK --hours` instead.
     """
     out = get_output()
+    warn_of_sleepers(out, _fetch_tasks(out.home), "Pause anyway?", is_sure=is_sure)
     since = _update_pause(
         out.home, routes.PAUSE, lambda since: time.time() if since is None else since
     )
@@ -50,6 +52,13 @@ def pause() -> None:
             "To rest without withdrawing the rows, resume and set sharing hours: chinwag grant TASK --hours 22:00-06:00"
         )
     out.next("chinwag resume", "to continue sharing")
+
+
+def _fetch_tasks(home: Path) -> list[TaskStatus]:
+    try:
+        return routes.STATUS.call(Control.of(home)).tasks
+    except ControlError:
+        return []  # A pause must also work without the daemon.
 
 
 def _fetch_removals(home: Path) -> list[tuple[Task, Removal]] | None:

@@ -35,6 +35,7 @@ from .lifecycle import close, delete_copy, revise, start, take_over
 from .new import new
 from .options import at_once_option, share_rare_columns_option
 from .resolve import fetch_activities, resolve_activity
+from .wait import wait
 
 if TYPE_CHECKING:
     from ...web.responses import Task
@@ -77,6 +78,7 @@ for _command in (
     dismiss,
     leave,
     start,
+    wait,
     revise,
     classes,
     close,

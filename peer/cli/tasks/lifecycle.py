@@ -35,7 +35,8 @@ def start(name: str, is_sure: bool) -> None:
     waits for.
 
     Only its author can start it for the first time. Any member can end a later wait for absent
-    devices, and an owner who has deleted rows can end the wait for their removal.
+    devices, and an owner who has deleted rows can end the wait for their removal. After a revision
+    of a gossip-trained model, this device then stops serving the earlier one.
     """
     out = get_output()
     control = Control.of(out.home)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from protocol.light_dataclasses import dataclass
 from protocol.versions import parse_version
 
 from ...client import routes
+from ...terminal.output import CommandOutput
+from ..tasks.display import require_consent
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
@@ -46,6 +48,23 @@ class Removal:
     is_removed: bool | None = None
     why: str | None = None
     next: str | None = None
+
+
+def warn_of_sleepers(
+    out: CommandOutput, tasks: Iterable[TaskStatus], question: str, *, is_sure: bool
+) -> None:
+    """Say what a withdrawal from `tasks` would cost sleeping devices, and ask on a terminal.
+
+    A script is only warned, because a withdrawal must never wait for an answer that cannot come.
+    """
+    warnings = [task.withdrawal_warning for task in tasks if task.withdrawal_warning]
+    for warning in warnings:
+        out.note(f"Warning: {warning}")
+    if warnings and out.is_terminal:
+        out.note(
+            "To rest without withdrawing, set sharing hours: chinwag grant TASK --hours 22:00-06:00"
+        )
+        require_consent(out, is_sure, question)
 
 
 def describe_removal(control: Control, card: Task, *, at_once: bool) -> Removal:

@@ -50,12 +50,10 @@ def carry_model(old: Participation, new: Participation, now: float) -> list[Any]
 
 
 def _is_worth_keeping(weights: WeightsPart) -> bool:
-    if weights.is_retraining or weights.run.is_damaged:
-        return False
     # In a larger network somebody is always absent, and a few devices matter little.
     if not 1 < len(weights.served_contributors) <= MAX_LISTED_CONTRIBUTORS:
         return False
-    return weights.handover.is_carried or weights.age >= MIN_CARRIED_EXCHANGES
+    return weights.handover.is_pending(0) or weights.age >= MIN_CARRIED_EXCHANGES
 
 
 class EarlierModelWait:
@@ -69,17 +67,16 @@ class EarlierModelWait:
     def review(self, weights: WeightsPart, now: float) -> list[Any]:
         """End the wait if that is due, and return the records to persist."""
         handover = weights.handover
-        if not handover.is_carried:
+        is_without_run = weights.scale is None and not weights.is_local
+        if not (handover.is_carried or is_without_run):
             return []
-        if not any(map(self._is_missing, handover.contributors)):
+        missing = set(filter(self._is_missing, handover.contributors))
+        if not missing:
             self._missing_since = None
         elif self._missing_since is None:
             self._missing_since = now
         elif now >= self._missing_since + SWITCH_S:
-            handover.note_withdrawal()
-            if self._participation.is_alone:
-                handover.age = 0  # No exchange will come, so the local model takes over.
-            return weights.stop_waiting()
+            return self._note_departures(weights, missing, now)
         if handover.deadline is None:
             return []
         if not weights.awaited:
@@ -88,6 +85,17 @@ class EarlierModelWait:
             weights.resume_training(RETRAIN_CHANGE, now)
             return weights.stop_waiting()
         return weights.stop_waiting() if now >= handover.deadline else []
+
+    def _note_departures(self, weights: WeightsPart, gone: set[PeerId], now: float) -> list[Any]:
+        handover = weights.handover
+        if self._participation.is_alone and set(handover.contributors) <= {self._context.me, *gone}:
+            # No exchange will come, so the local model takes over, as an epoch of one device shows.
+            handover.age = 0
+            self._participation.on_departure(now)
+        elif not handover.is_carried:
+            return []
+        handover.note_withdrawal()
+        return weights.stop_waiting()
 
     def _is_missing(self, peer: PeerId) -> bool:
         """Return True if a device is revoked, or is known to take part in no revision."""

@@ -38,7 +38,9 @@ class RevisionState(NamedTuple):
     def has_joint_model(self) -> bool:
         if self.statistics is None or (self.weights is None and "weights" in self.task.parts):
             return False
-        return bool(round(self.statistics.facts["peers"]) > 1)
+        # Gossip-trained weights can be those of an earlier revision, which were carried over.
+        weights = None if self.task.has_private_sums else self.weights
+        return any(round(each.facts["peers"]) > 1 for each in (self.statistics, weights) if each)
 
     @property
     def is_left_alone(self) -> bool:

@@ -128,6 +128,7 @@ class TaskStatus(TypedDict, total=False):
     is_rows_estimated: bool
     is_settled: bool
     training_progress: float
+    withdrawal_warning: str
     epoch: int
     exchanges: int
     in_doubt: int

@@ -402,6 +402,10 @@ class TaskStatus(ResponseModel, frozen=True):
     history_alone: list[tuple[float, float]]
     history_now: list[tuple[float, float]]
     joined: list[tuple[float, str]]
+    training_progress: float | UnsetType = UNSET
+    """The completed share of the gossip training that is under way. `is_settled` is then false."""
+    withdrawal_warning: str | UnsetType = UNSET
+    """What the model would lose of sleeping devices if this one paused or left now."""
     custom: CustomProgress | UnsetType = UNSET
     is_peers_estimated: bool | UnsetType = UNSET
     is_rows_estimated: bool | UnsetType = UNSET

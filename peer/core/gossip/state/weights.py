@@ -198,7 +198,7 @@ class WeightsPart(Part):
     @property
     def is_local(self) -> bool:
         """True if neither the weights nor the model in use come from other devices."""
-        return self.scale is None and not self.handover.is_carried
+        return self.scale is None and not self.handover.is_pending(0)
 
     @property
     def age(self) -> int:
@@ -350,8 +350,9 @@ class WeightsPart(Part):
         """
         assert earlier.result is not None
         self.handover.begin(model.scaling, earlier.served_contributors, HANDOVER_EXCHANGES)
-        self.handover.is_carried = True
-        self.handover.deadline = deadline
+        if not (earlier.is_retraining or earlier.run.is_damaged):
+            self.handover.is_carried = True
+            self.handover.deadline = deadline
         # A scaling of one device is never shared, and the first statistics replace it.
         epoch = Epoch(0, NO_STARTER)
         facts = {"is_settled": True, "exchanges": 0, "peers": 1.0}
