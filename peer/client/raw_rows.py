@@ -15,6 +15,7 @@ from ..learning.errors import DataError
 from ..learning.fitted_models import Model
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.io.memory_source import MemorySource
+from ..tabular.io.number_formats import NUMERIC_MISSING
 from ..tabular.loader import encode_for_prediction
 from ..tabular.mapping.column_request import request_task_columns
 from ..tabular.profiling.number_conventions import list_missing_codes, parse_conventions
@@ -55,7 +56,11 @@ class RawRowEncoder:
         """
         if not self.has_sources(columns):
             return self._read(columns, self.mapping)
-        return self._read(columns, self.conventions)
+        features, notes = self._read(columns, self.conventions)
+        for column, values in zip(self.model.task.columns, features.T, strict=True):
+            if column.source is None and not column.is_category and np.isnan(values).all():
+                _reject_words(column.name, columns.get(column.name, ()))
+        return features, notes
 
     def remove_codes(self, X: Floats) -> tuple[Floats, list[str]]:
         """Return features (n, d) with NaN for the numbers that a file's reader takes for missing,
@@ -93,3 +98,13 @@ class RawRowEncoder:
         table = MemorySource("X", columns=columns).open()
         features, table = encode_for_prediction(self.model.task, table, mapping, self.model.words())
         return features, list(table.notes)
+
+
+def _reject_words(name: str, cells: Sequence[str]) -> None:
+    """Raise DataError if a column without any number has a word that does not mean "missing"."""
+    for cell in cells:
+        if cell.strip()[:1].isalpha() and cell.strip().lower() not in NUMERIC_MISSING:
+            raise DataError(
+                f"{name} is {cell!r} where a number is needed.",
+                "pass numbers, or NaN for missing values",
+            )

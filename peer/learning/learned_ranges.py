@@ -30,6 +30,11 @@ of the row count, beyond which no training row can lie (Samuelson's inequality).
 bound, at most one in 2,500 can.
 """
 
+MAX_MEAN_MULTIPLE: Final = 10.0
+"""The end of a range that is known only by its mean. At most a tenth of a positive column can lie
+beyond it (Markov's inequality).
+"""
+
 
 def compute_learned_ranges(task: Task, statistics: Arrays) -> dict[str, list[float]]:
     """Return the range of each measured feature that varies.
@@ -63,6 +68,13 @@ def estimate_deviations(model: Model) -> Floats:
         [np.ptp(ranges.get(column.name, 0.0)) for column in model.task.columns]
     )
     return widths / (2.0 * _count_deviations(model.about.get("rows") or 0.0))
+
+
+def estimate_pooled_ranges(model: Model) -> dict[str, list[float]]:
+    """Return the range of each feature, from its pooled mean if the model has learned no range."""
+    means = zip(model.task.columns, model.fill.tolist(), strict=True)
+    ranges = {column.name: sorted([0.0, MAX_MEAN_MULTIPLE * mean]) for column, mean in means}
+    return {**ranges, **model.about.get(LEARNED_RANGES, {})}
 
 
 class UnlearnedValues:

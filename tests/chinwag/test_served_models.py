@@ -89,3 +89,9 @@ def test_exported_file_loads_without_a_home_folder(home):
     np.testing.assert_allclose(
         chinwag.load_model(str(exported), home=home / "absent").predict_proba(frame), expected
     )
+
+
+def test_column_of_words_is_not_taken_for_missing_numbers(home):
+    model = chinwag.load_model("lda", home=home)
+    with pytest.raises(ValueError, match="temp is 'warm'"):
+        model.predict(pd.DataFrame({"rpm": [1460, 1400], "temp": ["warm", "cold"]}))

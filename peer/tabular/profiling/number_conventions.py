@@ -14,7 +14,9 @@ import numpy as np
 
 from protocol.cards.tasks import Column
 
-from ...learning.encoded_dataset import NumberConvention
+from ...learning.encoded_dataset import InputConventions, NumberConvention
+from ...learning.fitted_models import Model
+from ...learning.learned_ranges import estimate_pooled_ranges
 from ...learning.stats.sufficient_statistics import Floats
 from ..io.fast_numbers import NumberCells
 from .missing_codes import CODES, FAR_DISTANCE, SENTINELS
@@ -57,6 +59,24 @@ def learn_feature_conventions(columns: Sequence[Column], X: Floats) -> dict[str,
         for column, low, high in ranges
         if column.source is None and not column.is_category and low <= high
     }
+
+
+def widen_to_pooled_ranges(
+    conventions: InputConventions | None, model: Model
+) -> InputConventions | None:
+    """Return conventions under which no code is distant that another device may have measured."""
+    if conventions is None or round(model.about.get("peers") or 1) <= 1:
+        return conventions
+    numbers = dict(conventions.numbers)
+    for name, (low, high) in estimate_pooled_ranges(model).items():
+        own = numbers.get(name)
+        if own is None:
+            continue
+        # A range is symmetric about the mean, so its lower end is no evidence of negative values.
+        lowest = 0.0 if own.low >= 0.0 and low + high >= 0.0 else low
+        plausible = [own.low, own.high, *(code for code in CODES if lowest <= code <= high)]
+        numbers[name] = own._replace(low=min(plausible), high=max(plausible))
+    return conventions._replace(numbers=numbers)
 
 
 def list_missing_codes(convention: NumberConvention) -> set[float]:
