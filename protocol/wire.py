@@ -435,11 +435,15 @@ def _reject_extension(code: int, data: bytes) -> NoReturn:
 
 
 def _check_depth(value: Any) -> None:
+    kinds = (list, dict, msgpack.Timestamp)
     level: list[Any] = [[value]]
     depth = 0
     while level := [
-        v for c in level for v in (c.values() if type(c) is dict else c) if type(v) in (list, dict)
+        v for c in level for v in (c.values() if type(c) is dict else c) if type(v) in kinds
     ]:
+        # msgpack decodes timestamps without calling the hook for extension types.
+        if msgpack.Timestamp in map(type, level):
+            raise WrongType("extension types are not used")
         depth += 1
         if depth > MAX_DEPTH:
             raise TooDeep(f"more than {MAX_DEPTH} levels")

@@ -410,3 +410,8 @@ def test_every_truncation_is_refused(value: AllFields) -> None:
 @given(values(), st.binary(min_size=1, max_size=4))
 def test_trailing_bytes_are_rejected(value: AllFields, more: bytes) -> None:
     assert classify_decoding(AllFields, value.encode() + more) == "TrailingBytes"
+
+
+def test_timestamp_is_rejected_even_in_a_field_that_nobody_reads():
+    with pytest.raises(WrongType):
+        wire.unpack(one("x", b"\xd6\xff" + bytes(4)))
