@@ -44,7 +44,9 @@ def load_forecast_task(home: Path, name: str | None) -> StoredForecastTask:
     if task.forecast is None:
         remedy = shlex.join(["chinwag", "predict", "FILE", "--task", task.name])
         raise ControlError(f"{task.name} is not a forecast task.", remedy, Exit.USAGE)
-    if saved.tasks[task_id].decision == "offered":
+    # A served earlier revision counts as offered too, but has a result.
+    result = saved.results.get((task_id, "statistics"))
+    if saved.tasks[task_id].decision == "offered" and result is None:
         remedy = shlex.join(["chinwag", "task", "accept", task.name])
         raise ControlError(
             f"This device does not take part in {task.name} yet.", remedy, Exit.FAILED
@@ -52,7 +54,6 @@ def load_forecast_task(home: Path, name: str | None) -> StoredForecastTask:
     table = open_data_sources(home, saved).table(task_id, task.name)
     if table.serves_mixture:
         task = switch_to_mixture(task)
-    result = saved.results.get((task_id, "statistics"))
     if result is None:
         return StoredForecastTask(task_id, task, table, None, None)
     return StoredForecastTask(
