@@ -244,7 +244,9 @@ class PlanResults(Mapping[str, StudyResult]):
         The reason for each item that has no answer, by its title.
     """
 
-    def __init__(self, run: PlanRun, writer: OutputWriter) -> None:
+    _writer = OutputWriter()  # Results that an earlier release pickled have no writer of their own.
+
+    def __init__(self, run: PlanRun, writer: OutputWriter = _writer) -> None:
         self._writer = writer
         self._run = run
         self.refused = {item.title: error for item, _, error in run.outcomes if error is not None}

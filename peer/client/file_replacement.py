@@ -17,7 +17,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
-from ..home.atomic_files import flush_file, open_temporary, replace_file, sync_folder
+from ..home.atomic_files import flush_file, inherit_owner, open_temporary, replace_file, sync_folder
 
 
 def find_descriptor(path: Path) -> int | None:
@@ -38,10 +38,10 @@ def is_stream(path: Path) -> bool:
 
 
 @contextmanager
-def open_replacement(path: Path, *, is_private: bool = False) -> Iterator[IO[bytes]]:
+def open_replacement(path: Path, mode: int = 0o666) -> Iterator[IO[bytes]]:
     """Yield a file whose content replaces that of `path`, unless the block raises an exception.
 
-    With `is_private`, only the owner can read a new file. Raises OSError.
+    A new file gets `mode`, less what the umask or the folder's default ACL denies. Raises OSError.
     """
     if is_stream(path):
         # Opening a redirected descriptor by its name would truncate a file that it appends to.
@@ -55,11 +55,12 @@ def open_replacement(path: Path, *, is_private: bool = False) -> Iterator[IO[byt
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
     if target.exists() and not os.access(folder, os.W_OK):
         folder = Path(tempfile.gettempdir())
-    with open_temporary(path, folder, 0o600 if is_private or target.exists() else 0o666) as file:
+    with open_temporary(path, folder, 0o600 if target.exists() else mode) as file:
         yield file
         flush_file(file)
         file.close()
         if not target.exists():
+            inherit_owner(Path(file.name), folder)
             replace_file(Path(file.name), target)
         elif not _try_rename(Path(file.name), target):
             _copy_into(Path(file.name), target)
@@ -67,14 +68,14 @@ def open_replacement(path: Path, *, is_private: bool = False) -> Iterator[IO[byt
         sync_folder(target.parent)
 
 
-def replace_files(files: Mapping[Path, bytes], *, is_private: bool = False) -> None:
+def replace_files(files: Mapping[Path, bytes], mode: int = 0o666) -> None:
     """Write files that belong together, and then replace the old ones in the given order.
 
     A full disk therefore leaves all of the old files. Raises OSError.
     """
     with ExitStack() as stack:
         for path, content in reversed(list(files.items())):
-            file = stack.enter_context(open_replacement(path, is_private=is_private))
+            file = stack.enter_context(open_replacement(path, mode))
             file.write(content)
             file.flush()
 

@@ -117,6 +117,8 @@ def use_model(task: str, **choices: Any) -> None:
         served = next(iter(abouts.values())).get("variant", "shared")
         lines += _describe_choices(stored, abouts, table.serving)
         positive = abouts.get(card.target.name, {}).get(POSITIVE_CLASS)
+        if positive and table.positive is None:
+            sources.save_positive(task_id, card.name, positive)
         table = msgspec.structs.replace(table, positive=positive or table.positive)
     if table != before:
         sources.save_table(task_id, card.name, table, is_name_taken=False)
@@ -247,7 +249,7 @@ def export(
         files[page_path] = render_model_card(card).encode()
         summary += f"; {card_path} and {page_path}: model card"
     is_private = can_reveal_rows(stored.model)
-    writer.write(files, is_private=is_private)
+    OutputWriter(out.home, origins=[stored.table.source] if is_private else []).write(files)
     result = {
         "task": stored.task.name,
         "format": form,

@@ -96,7 +96,11 @@ def forecast(
     if target == "-" and sys.stdout.isatty() and not out.is_json:
         _show_report(report, has_details=has_details)
     else:
-        _print_report(report, target)
+        if file is None and target != "-":
+            from ...client.forecast_tasks import load_forecast_task
+
+            file = load_forecast_task(out.home, task).table.source
+        _print_report(report, target, file)
 
 
 def _view_report(report: ForecastReport) -> ForecastReport:
@@ -145,7 +149,7 @@ def _list_details(report: ForecastReport) -> list[str]:
     return lines
 
 
-def _print_report(report: ForecastReport, target: str) -> None:
+def _print_report(report: ForecastReport, target: str, source: str | None) -> None:
     out = get_output()
     steps = [unwrap_response(step) for step in report.steps]
     if report.series:
@@ -155,7 +159,7 @@ def _print_report(report: ForecastReport, target: str) -> None:
             for step in each.steps
         ]
     if target != "-" or not out.is_json:
-        _write_steps(steps, target)
+        _write_steps(steps, target, source)
     if target == "-":
         out.print_result(_build_result(report))
     else:
@@ -173,7 +177,7 @@ def _print_report(report: ForecastReport, target: str) -> None:
         out.note("low and high are empty until the log is long enough to measure the errors.")
 
 
-def _write_steps(steps: list[dict[str, Any]], target: str) -> None:
+def _write_steps(steps: list[dict[str, Any]], target: str, source: str | None) -> None:
     from ...tabular.io.output_format import OutputFormat, print_table
 
     labels = [name for name in ("series", "time") if name in steps[0]]
@@ -190,7 +194,9 @@ def _write_steps(steps: list[dict[str, Any]], target: str) -> None:
     else:
         from .input_stream import write_rows  # It loads NumPy.
 
-        write_rows(get_output(), target, (*labels, *numbers), rows, OutputFormat())
+        write_rows(
+            get_output(), target, (*labels, *numbers), rows, OutputFormat(), origins=[source]
+        )
 
 
 def _format_cell(value: float | None) -> str:

@@ -125,14 +125,15 @@ def write_rows(
     rows: Iterable[Sequence[str]],
     style: OutputFormat,
     *,
+    origins: Sequence[str | None] = (),
     is_in_place: bool = False,
 ) -> int:
     """Write rows to a file or to standard output ("-"), there as JSON lines with --json. Return
-    their number.
+    their number. `origins` are the files from which they come.
     """
     if target != "-":
-        writer = OutputWriter(out.home, is_in_place=is_in_place)
-        with writer.open(Path(target), is_private=True) as file:
+        writer = OutputWriter(out.home, is_in_place=is_in_place, origins=origins)
+        with writer.open(Path(target)) as file:
             return write_table(file, target, header, rows, style)
     if not out.is_json:
         return print_table(header, rows, style)

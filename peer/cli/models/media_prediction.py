@@ -128,7 +128,9 @@ class MediaModel:
             # An error should come before the header, as it does without windows.
             first = next(lines)
             header = [inputs.style.text(name) for name in header]
-            return write_rows(self.out, target, header, chain([first], lines), inputs.style)
+            return write_rows(
+                self.out, target, header, chain([first], lines), inputs.style, origins=files
+            )
 
         vectors, skipped = self._encode(inputs)
         if not vectors:
@@ -145,7 +147,7 @@ class MediaModel:
             for index, row in enumerate(inputs.rows)
         )
         header = [inputs.style.text(name) for name in header]
-        return write_rows(self.out, target, header, rows, inputs.style)
+        return write_rows(self.out, target, header, rows, inputs.style, origins=files)
 
     def _predict_windows(
         self, inputs: _Inputs, window_s: float, columns: _PredictionColumns

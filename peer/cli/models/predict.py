@@ -184,6 +184,7 @@ def predict(
                         table.header,
                         table.rows,
                         table.style,
+                        origins=[file if file == "-" else source],
                         is_in_place=table.is_in_place,
                     )
             for note in table.notes:

@@ -162,7 +162,7 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
         tensors = _remove_wrapper_names(out, tensors)
     metadata = {"format": "pt", "chinwag.custom": json.dumps(facts)}
     content = _sort_metadata(safetensors.numpy.save(tensors, metadata))
-    OutputWriter(out.home).write({target: content}, is_private=True)
+    OutputWriter(out.home).write({target: content})
     summary = f"Wrote {plural(len(tensors), 'shared tensor')} of {task.name} ({task_id.hex()[:8]}) after round {facts['round']} to {target}."
     out.print_result(facts | {"path": str(target)}, summary)
     return True

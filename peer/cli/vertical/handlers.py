@@ -232,4 +232,4 @@ def _write_predictions(
     header, rows, style = append_predictions(
         source, join_on, {"columns": result.columns, "rows": result.rows}, target, form
     )
-    write_rows(get_output(), target, header, rows, style)
+    write_rows(get_output(), target, header, rows, style, origins=[source])

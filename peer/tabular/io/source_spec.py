@@ -106,7 +106,7 @@ class Source:
         if not file.exists():
             return would_list(self.path, Path(os.path.realpath(file)))
         files = list_files(self.path) or [self.path]
-        return any(os.path.isfile(each) and each.samefile(file) for each in files)
+        return any(os.path.isfile(each) and _is_same_file(each, file) for each in files)
 
     def stat(self) -> FileStamp | None:
         """Return a stamp that changes with the source's files, or None if it has none."""
@@ -134,6 +134,15 @@ class Source:
 
 SourceLike = Source | str | Path
 """A source, or its text form."""
+
+
+def _is_same_file(first: Path, second: Path) -> bool:
+    """Return True for two names of one file. FUSE gives each spelling of a name its own inode, so
+    names that differ only in case are compared by their size and modification time.
+    """
+    spellings = {os.path.realpath(each).casefold() for each in (first, second)}
+    versions = {(status.st_size, status.st_mtime_ns) for status in (first.stat(), second.stat())}
+    return first.samefile(second) or len(spellings) == len(versions) == 1
 
 
 def format_selector(part: str | None, layout: Mapping[str, str | None]) -> str:

@@ -3,6 +3,7 @@
 The listing tests fail for a new one until it is added to a table here, which then tries each rule.
 """
 
+import copy
 import errno
 import inspect
 import os
@@ -113,7 +114,7 @@ NEW_FOLDER_OPTIONS = {
 
 NEVER_REPLACING = {"study plan --output", "scenario new name", "release keygen file"}
 
-PRIVATE = {"predict --out", "forecast --out", "release keygen file", "export"}
+PRIVATE = {"release keygen file", "export"}
 
 INPUT_OPTIONS = {
     *("--home", "--data", "--test", "--model", "--encoder", "--flower", "--initial", "--plan"),
@@ -451,10 +452,23 @@ class TestRules:
         assert run_command("conformance", "prepare", tmp_path).code == 0
         assert (tmp_path / "key.pem").read_bytes() == key
 
-    def test_model_of_this_devices_rows_is_private_with_its_cards(self, sites, tmp_path):
+    @pytest.mark.parametrize("mode", [0o600, 0o644])
+    def test_outputs_that_reveal_rows_are_as_private_as_those(self, sites, tmp_path, mode):
+        config = load_config(Home(sites.home))
+        training = config.tasks["risk"].source or config.rows.source
+        for path in (training, sites.folder / "log.csv", sites.folder / "new.csv"):
+            os.chmod(path, mode)
         assert "reveal" in sites.write("model export risk --use local -o", "own.npz")
+        sites.write("forecast load -o", "forecast.csv")
+        sites.write("predict {in}/new.csv --task risk -o", "predicted.csv")
         modes = [stat.S_IMODE(path.stat().st_mode) for path in tmp_path.iterdir()]
-        assert modes == [0o600] * 3
+        assert modes == [mode] * 5
+
+    def test_plan_results_that_were_pickled_without_a_writer_report(self, sites, tmp_path):
+        results = copy.copy(sites.results)
+        del results._writer
+        results.report(tmp_path / "report.html")
+        assert "<table" in (tmp_path / "report.html").read_text()
 
     def test_table_of_a_study_is_not_replaced(self, sites, tmp_path):
         path = tmp_path / "visits.csv"

@@ -1,5 +1,8 @@
 """The paths that count as training data, or are protected for another reason."""
 
+import os
+from contextlib import suppress
+
 import msgspec
 import pytest
 
@@ -75,3 +78,38 @@ def test_damaged_settings_prevent_only_the_replacement_of_a_file(home, tmp_path)
     OutputWriter(home).write(files)
     with pytest.raises(Exception, match=r"config\.toml"):
         OutputWriter(home).write(files)
+
+
+@pytest.mark.skipif(os.name != "posix", reason="needs file modes")
+@pytest.mark.parametrize("mode", [0o644, 0o640, 0o600])
+@pytest.mark.parametrize("origin", ["rows.csv", "r*.csv#header=2"])
+def test_new_file_is_as_private_as_its_origin(tmp_path, mode, origin):
+    (tmp_path / "rows.csv").touch(mode)
+    OutputWriter(tmp_path, origins=[f"{tmp_path}/{origin}"]).write({tmp_path / "out": b""})
+    assert (tmp_path / "out").stat().st_mode & 0o044 == (
+        tmp_path / "rows.csv"
+    ).stat().st_mode & 0o044
+
+
+def test_new_file_takes_its_owner_from_the_folder(tmp_path):
+    with suppress(AttributeError, OSError):  # Only root can give the folder away.
+        os.chown(tmp_path, 54321, 54321)
+    OutputWriter(tmp_path).write({tmp_path / "out": b""}, is_private=True)
+    assert (tmp_path / "out").stat().st_uid == tmp_path.stat().st_uid
+
+
+@pytest.mark.parametrize("has_home", [True, False])
+def test_unusable_default_home_is_ignored(home, tmp_path, monkeypatch, has_home):
+    (home / "config.toml").write_text("[")
+    monkeypatch.setenv("CHINWAG_HOME", str(home) if has_home else "~no-such-account/home")
+    for content in (b"first", b"second"):
+        OutputWriter().write({tmp_path / "model.npz": content})
+    assert (tmp_path / "model.npz").read_bytes() == b"second"
+
+
+def test_input_is_protected_under_a_spelling_with_another_inode(tmp_path):
+    for name in ("Train.csv", "train.csv"):
+        (tmp_path / name).write_text("x")
+        os.utime(tmp_path / name, (1, 1))
+    with pytest.raises(OutputRefused):
+        OutputWriter(tmp_path, [tmp_path / "Train.csv"]).check(tmp_path / "train.csv")
