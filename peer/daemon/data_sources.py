@@ -29,6 +29,7 @@ from ..home.config import (
     save_config,
 )
 from ..home.served_files import delete_served_files
+from ..home.threshold_classes import load_threshold_classes, save_threshold_class
 from ..learning.trees.privacy_limits import TreeLimits
 from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
@@ -66,7 +67,7 @@ class DataSources:
         """
         config = self._load()
         self.config = msgspec.structs.replace(self.config, rows=config.rows, tasks=config.tasks)
-        table = self.config.tasks.get(self._find_id_key(config, task) or name) or TaskTable()
+        table = self._load_table(config, self._find_id_key(config, task) or name)
         if table.source:
             return table
         return msgspec.structs.replace(table, source=self.config.rows.source)
@@ -112,7 +113,7 @@ class DataSources:
             self._find_id_key(config, TaskId(bytes.fromhex(task["id"]))) or task["name"]
             for task in statuses
         )
-        own = (config.tasks.get(key) or TaskTable() for key in keys)
+        own = (self._load_table(config, key) for key in keys)
         return [
             task | {"serving": table.serving} for task, table in zip(statuses, own, strict=True)
         ]
@@ -140,18 +141,28 @@ class DataSources:
         """
         config = self._load()
         key = short_id(task) if is_name_taken or self._find_id_key(config, task) else name
+        inferred = load_threshold_classes(self._home.path).get(key)
+        if table.positive == inferred:
+            table = msgspec.structs.replace(table, positive=None)
+        elif inferred is not None:
+            save_threshold_class(self._home.path, key, None)
         self._save(config, tasks={**config.tasks, key: table})
 
     def save_positive(self, task: TaskId, name: str, positive: str) -> None:
-        """Save the class of a task's decision threshold.
+        """Save the inferred class of a task's decision threshold.
 
-        The owner has not asked for this, so an invalid file or a failed write is passed over.
+        The owner has not asked for this, so a failed write is passed over.
         """
-        with suppress(ConfigError, OSError, KeyError):
-            config = load_config(self._home)
-            key = self._find_id_key(config, task) or name
-            table = msgspec.structs.replace(config.tasks[key], positive=positive)
-            self._save(config, tasks={**config.tasks, key: table})
+        key = self._find_id_key(self._load(), task) or name
+        with suppress(OSError):
+            save_threshold_class(self._home.path, key, positive)
+
+    def _load_table(self, config: Config, key: str) -> TaskTable:
+        table = config.tasks.get(key) or TaskTable()
+        if table.threshold == 0.5 or table.positive is not None:
+            return table
+        inferred = load_threshold_classes(self._home.path).get(key)
+        return msgspec.structs.replace(table, positive=inferred)
 
     def load_defaults(self) -> RowsTable:
         """Return the current [rows] table of config.toml, which holds the default source and

@@ -50,6 +50,7 @@ ENTRIES: Final = (
     HomeEntry("config.toml", "settings", is_moved=True),
     HomeEntry("declined.json", "declined requests", is_moved=True),
     HomeEntry("dismissed.json", "dismissed doubts about data", is_moved=True),
+    HomeEntry("threshold-classes.json", "the inferred classes of thresholds", is_moved=True),
     HomeEntry("standing-grants.json", "standing consent", is_moved=True),
     HomeEntry("own-devices", "the network in which all devices have one owner", is_moved=True),
     # Tasks, studies and the records of released rows

@@ -1,15 +1,26 @@
 """A signed release spreads between three real daemons, with real installation and probation."""
 
+import os
+import signal
+import subprocess
+
 import pytest
 
 from peer import __version__
 from peer.cli.system.start import has_exited
 from peer.software_updates.installation import Installation
-from scenarios.testbed.devices import provision_network, until
+from scenarios.testbed.devices import Device, provision_network, until
 from tests.lan.test_differential_privacy import write_table
 from tests.peer.software_updates.releases import FINGERPRINT, build_bundle, pin_root
+from tests.promises.release import ReleasedHost, from_history
 
 DESTROY_STORE = "'peer.cli.update_self_test' in sys.orig_argv and (os.remove(sys.orig_argv[-1] + '/state.db'), os._exit(9))"
+
+CRASH_ON_TRIGGER = """
+import os, sys
+if "--until-stdin-closes" in sys.orig_argv and os.path.exists({trigger!r}):
+    os._exit(9)
+"""
 
 
 def wait_for_event(device, event, count=1, **facts):
@@ -96,3 +107,56 @@ def test_release_reaches_only_devices_that_pinned_its_key(group, tmp_path):
     for device in (importer, neighbour):
         device.chinwag("audit", "verify")
         device.stop()
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("is_background", [False, True])
+def test_crashing_update_is_rolled_back_however_it_was_started(lan, tmp_path, is_background):
+    device = Device(lan(1).hosts[0], tmp_path / "home")
+    provision_network([device])
+    installation = pin_root(device.home)
+    trigger = tmp_path / "trigger"
+    bundle = build_bundle(tmp_path, defect=CRASH_ON_TRIGGER.format(trigger=str(trigger)))
+    device.start()
+    device.wait_until_up()
+    device.chinwag("update", "import", str(bundle))
+    device.chinwag("update", "apply", "--yes")
+    if is_background:
+        device.stop()
+        device.chinwag("start", "--background")
+
+    def is_running(version):
+        return f'"version": "{version}"' in device.chinwag("status", "--json", code=None).out
+
+    until(lambda: is_running("90.0.0"), device.read_log_tail, every_s=1.0)
+    trigger.touch()
+    os.kill(device.status()["pid"], signal.SIGKILL)
+    until(lambda: is_running(__version__), device.read_log_tail, every_s=1.0)
+    assert "90.0.0" in installation.load_selection().failures
+    device.chinwag("stop")
+
+
+@pytest.mark.parametrize("commit", ["6a68014a", "eb4defef"], ids=["0.10.0", "0.11.0"])
+def test_earlier_release_starts_and_predicts_on_a_used_home_folder(lan, tmp_path, commit):
+    code = from_history(commit, ("chinwag", "peer", "protocol", "scenarios"))
+    if code is None:
+        pytest.skip("This clone lacks the history.")
+    subprocess.run(["tar", "x", "-C", tmp_path], input=code, check=True)
+    device = Device(lan(1).hosts[0], tmp_path / "home")
+    provision_network([device])
+    device.start()
+    device.wait_until_up()
+    file = write_table(tmp_path / "rows.csv", 0)
+    device.chinwag(
+        "task", "new", "risk", "--data", file, "--target", "ill", "--threshold", "0.3", "--yes"
+    )
+    until(lambda: "positive" in device.status()["tasks"][0]["serving"], device.status, every_s=1.0)
+    expected = device.chinwag("predict", file).out
+    device.stop()
+
+    earlier = Device(ReleasedHost(device.host, tmp_path), device.home)
+    assert earlier.chinwag("predict", file).out == expected
+    earlier.start()
+    earlier.wait_until_up()
+    assert earlier.chinwag("predict", file).out == expected
+    earlier.stop()

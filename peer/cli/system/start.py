@@ -231,6 +231,7 @@ def launch(out: CommandOutput, home: Home) -> Status:
 
     from ...client import subprocesses
     from ...home.atomic_files import inherit_owner
+    from ...software_updates.installation import get_base_python
 
     log = home.log
     argv = subprocesses.command_line(
@@ -244,6 +245,10 @@ def launch(out: CommandOutput, home: Home) -> Status:
     )
     launch_id = secrets.token_hex(8)
     environment = subprocesses.environment(**{LAUNCH_ID_VARIABLE: launch_id})
+    if sys.executable != get_base_python():
+        # An update must not put itself on PYTHONPATH. The launcher would pass that on to the base
+        # installation, which would then import the update even after a rollback.
+        environment = os.environ | {LAUNCH_ID_VARIABLE: launch_id}
     with log.open("ab") as file:
         inherit_owner(log, home.path)
         log_offset = file.tell()

@@ -256,3 +256,17 @@ def test_failed_read_is_retried_with_growing_pauses_until_one_succeeds(tmp_path:
     watch.cancel_retry(TASK)
     now[0] = 9000
     assert watch.poll(tables) == []
+
+
+def test_inferred_class_stays_out_of_the_settings_and_ends_with_its_threshold(
+    tmp_path: Path,
+) -> None:
+    sources = make_sources(tmp_path)
+    sources.save_table(TASK, "pumps", TaskTable(threshold=0.1), is_name_taken=False)
+    sources.save_positive(TASK, "pumps", "worn")
+    sources.save_table(TASK, "pumps", sources.table(TASK, "pumps"), is_name_taken=False)
+    assert make_sources(tmp_path).table(TASK, "pumps").positive == "worn"
+    assert "worn" not in (tmp_path / "config.toml").read_text()
+    for table in (TaskTable(), TaskTable(threshold=0.2), TaskTable(threshold=0.2, positive="ok")):
+        sources.save_table(TASK, "pumps", table, is_name_taken=False)
+        assert sources.table(TASK, "pumps").positive == table.positive

@@ -32,18 +32,22 @@ SEQUENCES = itertools.count(100)
 SOURCE_PATHS = (str(Path(peer.__file__).parents[1]), sysconfig.get_path("purelib"))
 
 
-def build_wheel(folder, version, startup="pass", paths=SOURCE_PATHS):
+def build_wheel(folder, version, startup="pass", paths=SOURCE_PATHS, defect=None):
     """Build a wheel that needs three parts to transfer, and imports Chinwag and its dependencies
     from `paths`.
 
-    `startup` is a line of code that runs whenever its interpreter starts.
+    `startup` is a line of code that runs whenever its interpreter starts. With a `defect`, the
+    wheel has its own copy of Chinwag, which runs that code when it is imported.
     """
     path, info = folder / f"chinwag-{version}-py3-none-any.whl", f"chinwag-{version}.dist-info"
     lines = [*paths, f"import os, sys, peer; peer.__version__ = {version!r}; {startup}"]
     with zipfile.ZipFile(path, "w") as wheel:
         wheel.writestr("release.pth", "\n".join(lines) + "\n")
         wheel.writestr("padding", random.Random(0).randbytes(150_000))
-        wheel.writestr("peer/home/database.py", "SCHEMA_VERSION: Final = 1\n")
+        if defect is None:
+            wheel.writestr("peer/home/database.py", "SCHEMA_VERSION: Final = 1\n")
+        else:
+            copy_packages(wheel, defect)
         wheel.writestr(
             f"{info}/METADATA", f"Metadata-Version: 2.1\nName: chinwag\nVersion: {version}\n"
         )
@@ -54,18 +58,30 @@ def build_wheel(folder, version, startup="pass", paths=SOURCE_PATHS):
     return path
 
 
+def copy_packages(wheel, defect):
+    root = Path(SOURCE_PATHS[0])
+    for package in ("chinwag", "peer", "protocol"):
+        for file in (root / package).rglob("*"):
+            name = file.relative_to(root).as_posix()
+            if name == "peer/__init__.py":
+                wheel.writestr(name, file.read_text() + defect)
+            elif file.is_file() and "__pycache__" not in file.parts:
+                wheel.write(file, name)
+
+
 def build_bundle(
     folder,
     version="90.0.0",
     *,
     startup="pass",
+    defect=None,
     root=ROOT,
     signer=SIGNER,
     keys=None,
     platform=None,
     **changes,
 ):
-    file, expires = build_wheel(folder, version, startup), int(time.time()) + 86_400
+    file, expires = build_wheel(folder, version, startup, defect=defect), int(time.time()) + 86_400
     wheel = Wheel(file.name, file.stat().st_size, hash_file(file))
     certified = ReleaseKeys(
         **{"generation": 1, "signers": (peer_id(SIGNER),), "expires": expires} | (keys or {})
