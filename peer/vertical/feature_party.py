@@ -308,7 +308,12 @@ class Partner(Party):
             self.files.write("answers", answers)
             outdated = {key: answer for key, answer in outdated.items() if key not in fresh}
         self.report["answered_rows"] = len(answers)
-        self.report["note"] = self._advise_renewal(len(outdated)) if outdated else None
+        notes = self.review_new_rows(self._table.select(identifiers))
+        if notes:
+            notes.insert(0, "The last prediction met unusable values in this device's table.")
+        if outdated:
+            notes.append(self._advise_renewal(len(outdated)))
+        self.report["note"] = " ".join(notes) or None
         withheld = Answer(0, bytes([WITHHELD_LEVEL]) * self.card.outputs)
         payload = b"".join(answers.get(keys[key], withheld).levels for key in identifiers)
         if appends_days:

@@ -512,7 +512,8 @@ class Lead(Party):
         features = encode_features(
             encoding[self.card.target_width :], table.columns, len(table.identifiers)
         )
-        notes, remedy = list(table.notes), None
+        notes = [*table.notes, *self.review_new_rows(table.columns)]
+        remedy = None
         try:
             partial, days = yield from self._collect_scores(model.batch, table.identifiers, notes)
         except StepError as error:

@@ -31,6 +31,7 @@ from .identifiers import split_holdout
 from .protocol_generators import StepError, require_state
 from .storage import IdentifierLedger, RecordFolder
 from .table_loader import KeyedTable, list_confirmed_columns
+from .unusable_values import ColumnSummary, describe_unusable_values, summarize_column
 
 
 class Encoding(Struct, frozen=True):
@@ -44,6 +45,7 @@ class Encoding(Struct, frozen=True):
     features: list[Feature]
     dropped: list[str]
     clipped: list[str] = []
+    summaries: dict[str, ColumnSummary] = {}
 
 
 class Snapshot(Struct, frozen=True):
@@ -82,6 +84,12 @@ class Party:
 
     def read_encoding(self) -> Encoding:
         return self.files.read("encoding", Encoding)
+
+    def review_new_rows(self, columns: Columns) -> list[str]:
+        """Return notes for this party's owner on the values that the model cannot use."""
+        encoding = self.read_encoding()
+        inputs = [each for each in encoding.features if each.column != self.task.table.target]
+        return describe_unusable_values(inputs, encoding.summaries, columns)
 
     def read_snapshot(self, batch: int) -> Snapshot:
         return self.files.read(f"snapshot-{batch}", Snapshot)
@@ -140,7 +148,10 @@ class Party:
             ) == len(features):
                 break
         omitted = [feature.label for feature in proposed if feature not in features]
-        self.files.write("encoding", Encoding(targets + features, omitted, list(clipped)))
+        summaries = {name: summarize_column(columns[name]) for name in self.task.table.columns}
+        self.files.write(
+            "encoding", Encoding(targets + features, omitted, list(clipped), summaries)
+        )
         return targets + features, matrix, replaced
 
     def _encode_later_batch(

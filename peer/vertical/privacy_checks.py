@@ -6,7 +6,7 @@ the guard against differencing.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from hashlib import sha256
 from typing import Any, Final
 
@@ -65,6 +65,14 @@ def compute_min_support(other_width: int) -> int:
     matrix by linear programming.
     """
     return max(MIN_SUPPORT, 2 * other_width)
+
+
+def describe_small_classes(class_rows: Mapping[str, int], minimum: int) -> str | None:
+    """Return a sentence that names all classes with fewer than `minimum` training rows, or None."""
+    small = [f"{label!r} has {count}" for label, count in class_rows.items() if count < minimum]
+    if not small:
+        return None
+    return f"A class needs {minimum} training rows to hide them from the partners, but {', '.join(small)}."
 
 
 def count_support(values: Floats) -> int:

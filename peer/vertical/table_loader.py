@@ -31,8 +31,13 @@ from ..tabular.profiling.number_format_inference import infer_column_formats
 from ..text.cell_text import category_key
 from ..text.user_messages import add_hint, get_options, get_plain_text, suggest_options
 from .features import Columns, clip_gross_errors, propose_features
-from .identifiers import are_padded_integers, describe_partial_matches, normalize_identifiers
-from .privacy_checks import MIN_MATCHES, MIN_SUPPORT, count_support
+from .identifiers import (
+    are_padded_integers,
+    describe_partial_matches,
+    normalize_identifiers,
+    split_holdout,
+)
+from .privacy_checks import MIN_MATCHES, MIN_SUPPORT, count_support, describe_small_classes
 
 MAX_FILE_ROWS: Final = 8 * MAX_ROWS
 """Maximum number of rows before duplicates are merged, which allows two years of readings at one
@@ -115,6 +120,8 @@ def inspect_table(
             remedy,
         )
 
+    class_rows = _count_class_rows(table, settings, join)
+
     def count_features(splines: bool) -> int:
         proposed = propose_features(table.columns, settings.columns, splines)
         return sum(count_support(each.encode(table.columns)) >= MIN_SUPPORT for each in proposed)
@@ -133,8 +140,30 @@ def inspect_table(
     ]
     is_padded = join.kind == "text" and are_padded_integers(table.identifiers)
     return TableInspection(
-        settings, len(table.identifiers), width, spline_width, (*table.notes, *notes), is_padded
+        settings,
+        len(table.identifiers),
+        width,
+        spline_width,
+        (*table.notes, *notes),
+        is_padded,
+        class_rows,
     )
+
+
+def _count_class_rows(table: KeyedTable, settings: TableSettings, join: JoinRule) -> dict[str, int]:
+    """Count each class's training rows, assuming that the partners know every identifier.
+
+    Raises DataError if a class is too small for any partner.
+    """
+    if settings.target is None or not settings.classes:
+        return {}
+    train, _ = split_holdout(table.identifiers, join)
+    counts = Counter(table.select(train)[settings.target])
+    class_rows = {label: counts[category_key(label)] for label in settings.classes}
+    problem = describe_small_classes(class_rows, MIN_SUPPORT)
+    if problem:
+        raise DataError(problem, "add rows, or merge or remove these classes in the file")
+    return class_rows
 
 
 def list_confirmed_columns(home: Path, settings: TableSettings) -> list[str]:

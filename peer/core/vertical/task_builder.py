@@ -32,6 +32,8 @@ class TableInspection(Struct, frozen=True):
     spline_width: int
     notes: tuple[str, ...]
     has_padded_identifiers: bool = False
+    class_rows: dict[str, int] = {}
+    """The training rows of each class, if all identifiers match."""
 
 
 def build_offer(inspection: TableInspection, join: JoinRule) -> LocalOffer:

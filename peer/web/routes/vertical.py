@@ -320,7 +320,7 @@ class VerticalApi:
                     terms=VerticalTerms(reuse_identifiers=body.reuse_identifiers),
                     table=table,
                 )
-        return self._coordinator.describe(task) | {"notes": inspection.notes}
+        return self._coordinator.describe(task) | {"notes": _list_notes(task, inspection)}
 
     async def accept(self, request: Request, body: VerticalAcceptance) -> Mapping[str, Any]:
         """Join a vertical learning task, or change the owner's permissions for it. Training that
@@ -548,6 +548,20 @@ class VerticalApi:
             self._daemon, ExtensionCommand(VERTICAL, verb, {"task": task, **arguments})
         )
         return self._coordinator.describe(task)
+
+
+def _list_notes(task: VerticalTask, inspection: TableInspection) -> list[str]:
+    """Return the notes on a new task. A partner's final width is known only after the matching, so
+    a class that is too small for its offer is not refused.
+    """
+    from ...vertical.privacy_checks import compute_min_support, describe_small_classes
+
+    minimum = compute_min_support(max(party.width for party in task.card.parties[1:]))
+    problem = describe_small_classes(inspection.class_rows, minimum)
+    if problem is None:
+        return list(inspection.notes)
+    advice = "Training will probably fail: merge these classes, or ask for fewer columns."
+    return [*inspection.notes, f"{problem} {advice}"]
 
 
 @contextmanager

@@ -13,6 +13,7 @@ from sklearn.preprocessing import minmax_scale
 
 from peer.core import events as ev
 from peer.core.vertical.stored_state import VerticalTerms
+from peer.learning.errors import DataError
 from peer.vertical.feature_party import Partner
 from peer.vertical.identifiers import split_holdout
 from peer.vertical.jobs import VerticalWorker
@@ -232,12 +233,6 @@ def test_rerun_without_one_row_reveals_it_only_if_both_owners_waive_the_ledger(s
             {"id": np.arange(400)},
             "share 0 of this device's 400 identifiers",
             "--id-kind integer",
-        ),
-        (
-            0,
-            {"y": np.where(np.arange(400) < 15, "yes", "no")},
-            "The class 'yes' occurs in",
-            "merge or remove rare classes",
         ),
         (
             1,
@@ -599,3 +594,35 @@ def test_damaged_dates_of_scores_never_crash_the_lead(split_table, monkeypatch):
         assert result.outcome.notes or result.outcome.error
         # Release 0.8.0 sends no dates, and three rows have six bytes of them.
         assert bool(result.arrays) == (size in (0, 6))
+
+
+def test_small_classes_are_refused_before_the_proposal(split_table):
+    table = split_table()
+    table.write(0, y=np.repeat(["late", "lost", "paid"], [9, 15, 376]))
+    with pytest.raises(DataError, match=r"'late' has \d+, 'lost' has"):
+        table.simulation.propose(table.tables)
+
+
+def test_class_that_is_small_among_the_shared_rows_stops_the_training(split_table):
+    table = split_table()
+    table.write(0, y=np.where(np.arange(400) < 60, "yes", "no"))
+    table.write(1, slice(45, None))
+    status = table.train(OPEN)
+    assert "The class 'yes' occurs in" in status["why"]
+    assert "merge or remove rare classes" in status["next"]
+    assert count_ledger_entries(table.simulation) == [0, 0]
+
+
+def test_each_party_hears_only_of_its_own_unusable_values(split_table):
+    table = split_table(classes=0)
+    table.train(OPEN)
+    [partner] = table.simulation.partners
+    table.write(1, x4=[""] * 400)
+    new = table.write(0, slice(100), "new", x0=table.X[:, 0] * 1000)
+    [note] = table.simulation.predict(new.source).outcome.notes
+    assert note.startswith("x0:")
+    assert "x4:" in partner.task.report["note"]
+    assert "x0" not in partner.task.report["note"]
+    table.write(1)
+    assert not table.predict().outcome.notes
+    assert partner.task.report["note"] is None
