@@ -59,7 +59,7 @@ _PARTIAL_ADVICE: Final = {
 
 CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.BUDGET: "{detail}",
-    WaitCause.NOISY_RUN_FAILED: "training failed: {detail}",
+    WaitCause.NOISY_RUN_FAILED: "training failed: {detail}[{if_kept}; the model of the last completed step stays in use, and the stated epsilon holds for it]",
     WaitCause.STORAGE: "the rows cannot be compared with earlier releases: {detail}",
     WaitCause.OWN_CORRECTION: "{detail}, so this device [{if_kept}contributes its earlier rows][{unless_kept}sits out] until you approve",
     WaitCause.NO_LINK: (

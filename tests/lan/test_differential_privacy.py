@@ -53,7 +53,8 @@ def test_task_waits_for_the_cap_and_spends_its_epsilon_once(group, tmp_path):
         card = device.chinwag("task", "show", "risk", "--json").out
         assert "epsilon 3" in card
         assert "undeclared" not in card
-        device.chinwag("task", "accept", "risk", "--data", file, "--yes")
+        accepted = device.chinwag("task", "accept", "risk", "--data", file, "--yes")
+        assert ("--cap 3" in accepted.out) == (device is careful)
 
     until(
         lambda: "--cap 3" in (careful.status()["tasks"][0]["next"] or ""),
@@ -75,3 +76,6 @@ def test_task_waits_for_the_cap_and_spends_its_epsilon_once(group, tmp_path):
     for device in devices:
         [budget] = device.chinwag("budget", "--json").json["budgets"]
         assert (budget["spent"], budget["has_exact_release"]) == (pytest.approx(3.0), False)
+    new[2] = "costly"
+    created = author.chinwag(*new, "--class", "no,yes", "--category", "sex=F,M", "--epsilon", "10")
+    assert "exceeds the remaining privacy budget" in created.out

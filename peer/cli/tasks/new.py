@@ -172,9 +172,9 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     if draft.warnings:
         result["warnings"] = draft.warnings
     lines = [f"Created {out.strong(name)} ({created.id[:8]})."]
+    if answer.report and (summary.forecast or summary.epsilon):
+        lines += answer.report.notes or ()
     if summary.forecast:
-        if answer.report:
-            lines += answer.report.notes or ()
         out.print_result(result, *lines)
         print_first_answer(out, control, created.id)
         command = shlex.join(["chinwag", "forecast", name])

@@ -28,6 +28,15 @@ class NoisyTasks:
         """The reason why each task's training failed. It is not retried automatically, because
         every attempt costs budget.
         """
+        self.furthest_runs: dict[TaskId, TaskRun] = {}
+        """The interrupted attempt of each task that has completed the most steps. Its totals are
+        paid for, so the model that they yield costs no further budget.
+        """
+
+    def record_interruption(self, task: TaskId, run: TaskRun) -> None:
+        """Keep an interrupted attempt, unless an earlier one got further."""
+        if len(run.transcript) >= len(self.furthest_runs.get(task, run).transcript):
+            self.furthest_runs[task] = run
 
     def find_block(self, participation: Participation) -> Wait | None:
         """Return the wait of a differentially private task that lacks budget or has failed, or else
@@ -39,7 +48,12 @@ class NoisyTasks:
             return None
 
         if (reason := self.failures.get(participation.task_id)) is not None:
-            return Wait(WaitCause.NOISY_RUN_FAILED, action=Remedy(RemedyKind.CLOSE), detail=reason)
+            return Wait(
+                WaitCause.NOISY_RUN_FAILED,
+                action=Remedy(RemedyKind.CLOSE),
+                detail=reason,
+                is_kept=participation.statistics.is_shared,
+            )
         try:
             if (remaining := self._get_remaining(participation)) > 1e-9:
                 self._budgets.check(dataset, participation.task_id, remaining)

@@ -35,6 +35,7 @@ from ...learning.local_statistics import StateRefused
 from ...learning.secagg.multi_step_algorithm import Step, StepFailed
 from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
 from ..events import Action, LinkId, Persist, Seconds, Send, TaskId, Trained, merge_persists
+from ..jobs import TrainSecurely
 from ..notifications import SumAborted, SumAdded, SumEntered, TaskChanged
 from ..overlay.connection_table import Link
 from ..persisted_records import Saved
@@ -241,7 +242,8 @@ class SecAggCoordinator:
         training has finished.
         """
         self._now, task = now, event.task
-        if (run := self.get_run(task)) is None:
+        is_unfinished = isinstance(event.job, TrainSecurely) and event.job.plan.is_interrupted
+        if is_unfinished or (run := self.get_run(task)) is None:
             return self._store_unfinished(event, now)
         if (output := run.read(event)) is None:
             return []
@@ -271,6 +273,7 @@ class SecAggCoordinator:
             ]
         part.is_aggregating = False
         self._failed_at.pop(task, None)
+        self._noisy_tasks.furthest_runs.pop(task, None)
         name, records = run.store(output, now)
         if not participation.task.uses_ledger:
             return self._publish(participation, run, name, [*history_records, *records], now)
@@ -288,7 +291,7 @@ class SecAggCoordinator:
         """Adopt the model that the trainer has built from an interrupted run, unless a finished one
         has arrived meanwhile.
         """
-        run = self._runs.get(event.task)
+        run = self._noisy_tasks.furthest_runs.get(event.task) or self._runs.get(event.task)
         if (
             run is None
             or not run.is_finishing_early
@@ -425,7 +428,9 @@ class SecAggCoordinator:
         actions += self.ledger.advance(now)
         if records := tracker.update_wait(now):
             actions.append(Persist(tuple(records)))
-        if status == Status.READY:
+        if status == Status.READY or (
+            participation.may_share and task in self._noisy_tasks.furthest_runs
+        ):
             actions += self._request_unfinished(participation, part, now)
         state = self._ledger_tasks.build_state(
             participation, part, _get_highest_number(participation, now)
@@ -510,15 +515,21 @@ class SecAggCoordinator:
         there is no finished model.
         """
         task = participation.task_id
-        if (
-            now < self._interrupted_at.get(task, math.inf) + UNFINISHED_AFTER_S
-            or self.ledger.get_permit(task) is not None
-        ):
+        if task not in self._interrupted_at:
+            return []
+        is_recent = now < self._interrupted_at[task] + UNFINISHED_AFTER_S
+        may_go_on = is_recent or self.ledger.get_permit(task) is not None
+        if may_go_on and task not in self._noisy_tasks.failures:
             return []
         del self._interrupted_at[task]
-        if not len(part.transcript) or not _lacks_finished_model(participation):
+        run = self._noisy_tasks.furthest_runs.get(task) or self._runs.get(task)
+        if run is None or not len(run.transcript) or not _lacks_finished_model(participation):
             return []
-        return [self._runs[task].finish_early()]
+        # An attempt that began after a restart of the daemon may have got less far.
+        stored_steps = 0 if part.result is None else part.result.facts.get("unfinished_after", 0)
+        if participation.task.epsilon is not None and len(run.transcript) <= stored_steps:
+            return []
+        return [run.finish_early()]
 
     def _build_legacy_state(
         self, participation: Participation, part: SecureStatistics, now: Seconds
@@ -571,6 +582,9 @@ class SecAggCoordinator:
                     actions += self._on_aggregate(effect, now)
                 case SessionAborted(task, cohort, reason):
                     self._interrupted_at[TaskId(task)] = now
+                    run = self._runs.get(TaskId(task))
+                    if run is not None and self._tasks[TaskId(task)].task.epsilon is not None:
+                        self._noisy_tasks.record_interruption(TaskId(task), run)
                     self._gate.budgets.release(task)
                     if task in self.ledger.state.scopes:
                         self.ledger.abort(task, reason)

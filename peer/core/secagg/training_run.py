@@ -33,6 +33,7 @@ from ..events import Train, Trained
 from ..jobs import TrainSecurely
 from ..persisted_records import HoldState
 from ..tasks.participation import Participation
+from .absence.run_transcript import RunTranscript
 from .model_weights import SecureWeights
 from .statistics import SecureEvaluation, SecureStatistics
 from .trainer_jobs import Failed, Finished, StepJobs
@@ -73,6 +74,10 @@ class TaskRun:
         self._me = me
         self._participation = participation
         self._part = participation.statistics
+        self.transcript = self._part.transcript
+        """The completed totals. Each attempt at a private model has its own."""
+        if participation.task.epsilon is not None:
+            self.transcript = RunTranscript(participation.task_id, {})
         self._permit = permit
         self._carry = permit.carry if permit is not None else None
         self._spent = spent
@@ -157,7 +162,7 @@ class TaskRun:
             return []
         records = self._part.attendance.mark_started(self._determine_origins(self._permit, offers))
         if self.is_resumable:
-            records += self._part.transcript.enter(self.cohort, self._permit.view)
+            records += self.transcript.enter(self.cohort, self._permit.view)
         return records
 
     def _determine_origins(self, permit: Permit, offers: OffersByScope) -> VersionOrigins | None:
@@ -193,8 +198,8 @@ class TaskRun:
             )
             arrays = self._get_carried_arrays()
         elif self.is_resumable:
-            plan = plan._replace(resume=self._part.transcript.get_resume_point())
-            arrays = self._part.transcript.get_arrays()
+            plan = plan._replace(resume=self.transcript.get_resume_point())
+            arrays = self.transcript.get_arrays()
         elif not self._participation.task.uses_ledger:
             arrays = {spec.name: own[spec.name] for spec in self._part.manifest.tensors}
         self._jobs = self._create_jobs(self._session, plan)
@@ -238,7 +243,7 @@ class TaskRun:
         self.is_finishing_early = True
         plan = self._build_plan()._replace(is_interrupted=True)
         self._jobs = self._create_jobs(self._session + b"unfinished", plan)
-        return self._jobs.start(self._part.transcript.get_arrays())
+        return self._jobs.start(self.transcript.get_arrays())
 
     def _build_plan(self) -> TrainingPlan:
         is_protected = self._permit is None or bool(self._permit.protected)
@@ -310,7 +315,7 @@ class TaskRun:
         """Return the worker job that continues training from the latest secure sum."""
         self.is_computing = True
         if self._is_replayable:
-            self._part.transcript.append(total)
+            self.transcript.append(total)
         return self._jobs.resume(total)
 
     def read(self, event: Trained) -> Step | Finished | Failed | None:
@@ -324,7 +329,8 @@ class TaskRun:
         if isinstance(output, Step):
             self._step = output
             self.progress = {"sums": self._jobs.completed, **output.progress}
-            self._is_replayable = self.is_resumable and output.is_replayable
+            is_private = self._participation.task.epsilon is not None and not self.is_grouped
+            self._is_replayable = (self.is_resumable or is_private) and output.is_replayable
         return output
 
     def retain(self, step: Step, offers: Mapping[PeerId, Offer]) -> list[HoldState]:
@@ -332,7 +338,7 @@ class TaskRun:
         masked input is sent.
         """
         if TOTALS in step.keep:
-            self._part.transcript.restart(self.cohort, step.keep)
+            self.transcript.restart(self.cohort, step.keep)
         records = self._part.record_input(self.epoch, select_counted(step.keep))
         if SNAPSHOT not in step.keep:
             return records
@@ -374,14 +380,14 @@ class TaskRun:
             "at": int(now),
         }
         if is_unfinished:
-            facts["unfinished_after"] = len(self._part.transcript)
+            facts["unfinished_after"] = len(self.transcript)
         if self.is_grouped:
             facts["peers"] = float(self.roster.devices)
         records = self._part.store_aggregate(
             self.result_cohort, _select_arrays(result, self._part), facts
         )
         if not is_unfinished:
-            self._part.transcript.clear()
+            self.transcript.clear()
             records += self._record_snapshots(result, now)
         weights = self._participation.parts.get("weights")
         if isinstance(weights, SecureWeights):

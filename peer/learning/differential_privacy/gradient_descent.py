@@ -6,6 +6,7 @@ budget on the loss.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 import numpy as np
@@ -17,7 +18,7 @@ from ..encoded_dataset import Rows
 from ..learners.layers import standardize
 from ..learners.losses import LogLoss, Poisson, count_unit, softmax, target_scale
 from ..models import learner_of
-from ..secagg.multi_step_algorithm import Algorithm
+from ..secagg.multi_step_algorithm import Algorithm, Interrupted
 from ..stats.pooled_moments import compute_scaling
 from ..stats.sufficient_statistics import Floats
 from .adaptive_clipping import compute_headroom
@@ -52,7 +53,8 @@ def descend(
     weights.
 
     Inputs are standardized with the noisy `statistics`, and `n_rows` is the noisy total row count.
-    The factor `tail` widens the clipping norm for a target with a long tail.
+    The factor `tail` widens the clipping norm for a target with a long tail. An interrupted run
+    returns the weights of its last completed step.
     """
     learner = learner_of(task)
     clip = CLASSIFICATION_CLIP if task.is_classification else REGRESSION_CLIP
@@ -82,7 +84,12 @@ def descend(
     for step in range(steps):
         # Half of the added steps anneal the rate, which averages out their noise.
         decay = min((steps - step) / (1 + (steps - STEPS) / 2), 1.0)
-        total = yield from allowance.take(1 / steps).sum_rows(len(rows), contribute)
+        try:
+            total = yield from allowance.take(1 / steps).sum_rows(len(rows), contribute)
+        except Interrupted:
+            if step == 0:
+                raise
+            return weights
         for name, gradient in zip(velocity, np.split(total * (clip / n_rows), ends), strict=True):
             penalty = task.alpha * name.startswith("coef") * weights[name]
             velocity[name] = MOMENTUM * velocity[name] + gradient.reshape(penalty.shape) + penalty
@@ -90,7 +97,8 @@ def descend(
     if is_calibrated:
         intercept = list(weights)[-1]
         outputs = learner.outputs(weights, x)
-        weights[intercept] += yield from _calibrate_intercept(outputs, target, calibration)
+        with suppress(Interrupted):
+            weights[intercept] += yield from _calibrate_intercept(outputs, target, calibration)
     return weights
 
 

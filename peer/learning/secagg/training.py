@@ -62,12 +62,12 @@ def run_training_job(
         peer = None if plan.is_interrupted else plan.peer
         algorithm = train_and_validate(train, task, rows, cohort, peer)
     if task.epsilon is not None:
-        parts = yield from train_privately(task, rows, cohort, plan.spent)
-    elif plan.resume is not None:
+        algorithm = train_privately(task, rows, cohort, plan.spent)
+    if plan.resume is not None:
         parts = yield from resume(algorithm, cohort, plan.resume, arrays)
     elif plan.is_interrupted:
         parts = finish_early(algorithm, arrays)
-    elif task.is_validated:
+    elif task.is_validated or task.epsilon is not None:
         parts = yield from algorithm
     else:
         parts = yield from train(task, rows, cohort, arrays or None)

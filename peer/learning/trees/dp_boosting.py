@@ -28,7 +28,7 @@ from ..differential_privacy.feature_scaling import estimate_scales
 from ..differential_privacy.noisy_sums import Allowance
 from ..encoded_dataset import Rows
 from ..learners.losses import softmax
-from ..secagg.multi_step_algorithm import Algorithm, Step
+from ..secagg.multi_step_algorithm import Algorithm, Interrupted, Step
 from ..stats.sufficient_statistics import Floats
 from .binning import Ints
 from .boosting import Ensemble
@@ -108,9 +108,14 @@ def boost_privately(
         share = allowance.take((1.0 - SCALES_FRACTION) * len(trees) / settings.size)
         local = _sum_by_leaf(contributions, leaves, settings.depth)
         progress = {"round": numbers.stop, "rounds": settings.size}
-        total = yield Step(
-            local.ravel(), hash_arrays({"windows": windows}), progress=progress, rho=share.rho
-        )
+        try:
+            total = yield Step(
+                local.ravel(), hash_arrays({"windows": windows}), progress=progress, rho=share.rho
+            )
+        except Interrupted:
+            if not splits:
+                raise
+            break
         units = units * math.sqrt(len(trees))
         for rules, leaf, sums in zip(
             trees, leaves, total.reshape(local.shape) / UNIT * units, strict=True
