@@ -46,13 +46,13 @@ class Terminal:
     def read(self, command: str) -> Screen:
         """Run a command that asks nothing and changes nothing."""
         output = io.StringIO()
-        with self._enter(), contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
+        with self.enter(), contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
             exit_code = chinwag.main(shlex.split(command))
         return Screen(output.getvalue(), exit_code)
 
     def type(self, command: str, unwanted_task: str | None = None) -> Screen:
         """Run a command. Confirm what it is for, decline extras, and otherwise take the default."""
-        with self._enter():
+        with self.enter():
             pid, descriptor = pty.fork()
             if pid == 0:
                 _run_and_exit(command)
@@ -62,7 +62,8 @@ class Terminal:
         return Screen(text.replace("\r", ""), os.waitstatus_to_exitcode(status))
 
     @contextlib.contextmanager
-    def _enter(self) -> Iterator[None]:
+    def enter(self) -> Iterator[None]:
+        """Give this process the network, environment and folder of the terminal."""
         os.environ.update(HOME=str(self.folder), CHINWAG_HOME=str(self.folder / "home"))
         os.environ.update(NO_COLOR="1", TERM="dumb", COLUMNS="2000")
         namespace = Path(self.host.inside([])[1].removeprefix("--net="))
