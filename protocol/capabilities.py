@@ -61,6 +61,7 @@ FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = (
     "media-2",
     "adaptive-clipping",
     "auto-tune",
+    "single-class",
 )
 """The later capabilities. The position of each is its bit, so new ones are appended and none is
 removed.

@@ -105,7 +105,9 @@ BAD = {
         lambda path: path.write_text(HEADER + ROWS + "1.5,inf,yes\n" * 9), "'inf'", at_init=False
     ),
     "unknown-class": BadFile(
-        lambda path: path.write_text(HEADER + ROWS + "1.5,2,perhaps\n"), "perhaps", at_init=False
+        lambda path: path.write_text(HEADER + ROWS + "1.5,2,perhaps\n" * 5),
+        "perhaps",
+        at_init=False,
     ),
 }
 

@@ -45,6 +45,7 @@ from peer.learning.trees.features import list_features
 from peer.learning.variants.local_trees import adapt_model
 from peer.tabular.profiling.number_conventions import learn_feature_conventions
 from protocol.cards.task_record import DEFAULT_STRATEGY
+from protocol.cards.task_revisions import accepts_proposals
 from protocol.cards.tasks import Task
 from protocol.cards.tree_settings import accepts_sample_weights
 from protocol.merge_rules import apply_increments
@@ -300,7 +301,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             if card is not None:
                 check_task_parameters(self, card)
                 propose = getattr(network, "propose_values", None)
-                if propose and X is not None and card.is_extensible:
+                if propose and X is not None and accepts_proposals(card):
                     card = propose(X, y)
         except NetworkUnavailable as error:
             return TaskLookup(None, None, error)

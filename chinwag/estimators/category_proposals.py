@@ -16,6 +16,7 @@ from chinwag.estimators.backend_interface import NetworkUnavailable
 from peer.client.proposals import find_proposal, send_proposal
 from peer.client.task_lookup import fetch_task, load_saved_task
 from peer.local_api.api_client import Control
+from protocol.cards.task_revisions import accepts_proposals
 
 STORE_TIMEOUT_S: Final = 30.0
 """Seconds to wait for the daemon to save the extended task."""
@@ -29,7 +30,7 @@ def propose_frame_values(home: Path, name: str, X: Any, y: Any) -> None:
     keep these values private. Raises ControlError if the daemon is unreachable or refuses.
     """
     task_id, task, saved = load_saved_task(home, name)
-    if not task.is_extensible or saved.tasks[task_id].decision != "offered":
+    if not accepts_proposals(task) or saved.tasks[task_id].decision != "offered":
         return
     if set(map(str, getattr(X, "columns", ()))) != {column.origin for column in task.columns}:
         return  # X is already encoded, or the fit is about to reject it.

@@ -11,7 +11,7 @@ from typing import Final
 from protocol.cards.forecasts import DAY_S, may_select_several
 from protocol.cards.site_validation import MIN_CLASS_ROWS
 from protocol.cards.task_record import list_source_columns
-from protocol.cards.task_revisions import list_categories, list_extra_classes
+from protocol.cards.task_revisions import accepts_proposals
 from protocol.cards.tasks import Task
 from protocol.cards.tree_settings import resolve_tree_settings
 from protocol.model_registry import KINDS
@@ -334,9 +334,7 @@ def _list_own_sums(task: Task) -> list[Disclosure]:
 
 def _list_names(task: Task) -> list[Disclosure]:
     disclosures = []
-    if task.is_extensible and (
-        task.is_classification or list_categories(task) or list_extra_classes(task)
-    ):
+    if accepts_proposals(task):
         detail = (
             "Participants may add their own classes and frequent categories to the task. All members see these names and who added "
             "them. You are not asked again when that happens."

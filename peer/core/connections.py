@@ -17,6 +17,7 @@ from protocol.cards.task_requirements import (
     AUTO_TUNE,
     DEFINITIONS,
     FORECASTS,
+    SINGLE_CLASS,
     SITE_VALIDATION,
     SUBMODEL_OPTIONS,
 )
@@ -460,6 +461,7 @@ class ConnectionManager:
             FORECASTS,
             ADAPTIVE_CLIPPING,
             AUTO_TUNE,
+            SINGLE_CLASS,
             *self.extension_capabilities,
         )
         return Hello(

@@ -79,6 +79,8 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     """The reason why earlier rows stand in for the file (`peer/worker/last_reads.py`)."""
     file_advice: str | None = None
     unknown_labels: Sequence[UnknownLabel] = ()
+    ignored_columns: str | None = None
+    """A note on the usable columns that the task does not read."""
     is_partly_labelled: bool | None = None
     """None unless the task has several targets."""
     suspect_cells: Sequence[SuspectCell] = ()
@@ -89,6 +91,7 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
         values = super().to_json()
         del values["suspect_cells"]  # The notes describe them.
         del values["unknown_labels"]  # The same holds for these.
+        del values["ignored_columns"]  # A first acceptance adds it to the notes.
         del values["lacks_target"]  # The notes say so, where it matters.
         del values["train_classes"]  # Only the list of classes shows them.
         for name in ("view", "file_problem", "file_advice", "is_partly_labelled"):

@@ -8,9 +8,9 @@ also drives older daemons.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -23,13 +23,26 @@ from protocol.wire import WireError
 from ..core.tasks.summary import check_size
 from ..expressions.errors import StudyError
 from ..expressions.task_definitions import select_task_definitions
+from ..learning.embeddings import parse_embedding
 from ..learning.multi_model_tasks.consent_text import warn_of_lacking_targets
+from ..tabular.new_task_request import MAX_NULLABLE_COLUMNS
 from .network_view import NetworkView
 from .options import NO_CLUSTERS, DraftError, TaskOptions
 from .planning import plan_task
 from .private_schema import declare_public_definitions, declare_public_values
 from .rules import TITLES, apply_rules
 from .task_request import NewColumn, NewSettings, NewTarget, NewTask
+
+PER_COLUMN_MODELS: Final = (
+    "gaussian-nb",
+    "multinomial-nb",
+    "bernoulli-nb",
+    "standard-scaling",
+    "min-max-scaling",
+    "imputation",
+    "categories",
+)
+"""The exact models whose statistics have no products of two columns."""
 
 Bounded = TypeVar("Bounded", NewColumn, NewTarget)
 S = TypeVar("S", bound=msgspec.Struct)
@@ -174,18 +187,34 @@ def _set_columns(request: NewTask, options: TaskOptions) -> NewTask:
         for column in request.columns
         if column.origin not in targets
     ]
-    if options.has_gaps is not None:
+    has_gaps = options.has_gaps
+    if has_gaps is False:
+        request = replace(request, optional_columns=False)  # See `Task.refuses_gaps`.
+    elif options.is_interactive and _are_gaps_cheap(request, columns):
+        has_gaps = True
+    if has_gaps is not None:
         # An indicator of a category has no missing values, because they form a category of their
         # own.
-        columns = [
-            replace(column, is_gappy=options.has_gaps and not column.texts) for column in columns
-        ]
+        columns = [replace(column, is_gappy=has_gaps and not column.texts) for column in columns]
     used = [*(column.origin for column in columns), request.target.name, *targets]
     definitions = select_task_definitions(request.definitions, used, has_population=True)
     request = replace(request, columns=tuple(columns), definitions=definitions)
     if options.epsilon is not None:
         request = declare_public_definitions(declare_public_values(request, options), options)
     return request
+
+
+def _are_gaps_cheap(request: NewTask, columns: Sequence[NewColumn]) -> bool:
+    """Return True if missing values should be allowed in every column, because that costs little.
+
+    They quadruple the pairwise products of an exact model, which also finds the clusters.
+    """
+    kind = KINDS[request.model]
+    is_embedding = parse_embedding([column.name for column in columns]) is not None
+    if not kind.has_gaps or request.forecast or request.epsilon is not None or is_embedding:
+        return False
+    has_few_sums = kind.is_trained or kind.is_boosted or request.model in PER_COLUMN_MODELS
+    return len(columns) <= MAX_NULLABLE_COLUMNS or (has_few_sums and not request.clusters)
 
 
 def _set_range(value: Bounded, ranges: Mapping[str, tuple[float, float]]) -> Bounded:

@@ -20,6 +20,7 @@ from protocol.cards.task_requirements import (
     DIFFERENTIAL_PRIVACY,
     LEDGER,
     MIN_VERSION,
+    SINGLE_CLASS,
     STORED_STATISTICS,
     SUBMODELS,
 )
@@ -33,7 +34,7 @@ from ..learning.embeddings import parse_embedding
 from ..text.formatting import join_names
 from ..text.user_messages import UserMessage
 from .network_view import EarlierTask, Member, NetworkView
-from .options import TaskOptions
+from .options import DraftError, TaskOptions
 from .task_request import NewSettings, NewTask
 
 DEFAULT_UPDATES: Final = "batched"
@@ -100,7 +101,7 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
     if propose is None and request.extra_targets:
         propose = False
     if privacy == "open" or open_reason is not None:
-        plan = _plan_open_task(request, options.min_peers, propose, members)
+        plan = _plan_open_task(request, options, propose, members)
     else:
         plan = _plan_secure_task(request, options, propose, network, members)
     unknown = [member for member in members if member.is_unknown]
@@ -187,15 +188,22 @@ def _is_outdated(member: Member, minimum: str | None) -> bool:
 
 
 def _plan_open_task(
-    request: NewTask, min_peers: int | None, propose: bool | None, members: Sequence[Member]
+    request: NewTask, options: TaskOptions, propose: bool | None, members: Sequence[Member]
 ) -> TaskPlan:
-    request = drop_single_categories(request)
+    older = [member for member in members if not member.is_current]
+    is_proposed_by_default = propose is None and options.is_interactive and not older
+    if not (propose or is_proposed_by_default):
+        request = drop_single_categories(request)
     request = replace(
         request,
         privacy="open",
-        thresholds=replace(request.thresholds, min_peers=min_peers or DEFAULT_OPEN_PEERS),
+        thresholds=replace(request.thresholds, min_peers=options.min_peers or DEFAULT_OPEN_PEERS),
     )
-    older = [member for member in members if not member.is_current]
+    lacking = [member for member in members if not member.supports(SINGLE_CLASS)]
+    if lacking and SINGLE_CLASS in request.needs:
+        raise DraftError(
+            f"Chinwag on {_join(lacking)} is too old for an open task with only one class. Update it, or name a second class."
+        )
     has_categories = any(column.texts for column in request.columns)
     if propose is not None:
         request = replace(request, is_extensible=propose)

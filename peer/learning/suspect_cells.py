@@ -9,6 +9,9 @@ from msgspec import Struct
 
 from ..text.user_messages import UserMessage, add_hint
 
+INCOMPLETE_ROWS: Final = "incomplete-rows"
+"""The cause of the note on rows that are left out for their missing values."""
+
 DAMAGED_LINES: Final = "damaged-lines"
 """The cause of the note on lines that were skipped because their cells do not fit the header."""
 

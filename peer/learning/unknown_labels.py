@@ -1,4 +1,4 @@
-"""The labels in a running task's file that are none of its classes. Their rows are skipped."""
+"""The labels in a task's file that are none of its classes. Their rows are skipped."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ import shlex
 from collections.abc import Sequence
 
 from msgspec import Struct
+
+from protocol.cards.task_revisions import accepts_classes
+from protocol.cards.tasks import Task
 
 from ..text.formatting import format_list, plural
 from ..text.user_messages import UserMessage, add_hint
@@ -18,6 +21,31 @@ class UnknownLabel(Struct, frozen=True):
     text: str
     n_rows: int
     meaning: str | None = None
+
+
+def can_propose(task: Task, labels: Sequence[UnknownLabel]) -> bool:
+    """Return True if a participant may add all the labels, so that the author is not needed."""
+    has_other_targets = any(label.target != task.target.name for label in labels)
+    return bool(task.is_extensible) or (accepts_classes(task) and not has_other_targets)
+
+
+def list_revision_options(task: Task, labels: Sequence[UnknownLabel]) -> list[str]:
+    """Return the options of `chinwag task revise` that add each label to its own target."""
+    options = []
+    for label in labels:
+        if label.target == task.target.name:
+            options.append(f"--class={label.text}")
+        else:
+            options.append(f"--category={label.target}={label.text}")
+    return options
+
+
+def suggest_addition(task: Task, labels: Sequence[UnknownLabel]) -> str:
+    """Return the step that makes classes of the labels."""
+    if can_propose(task, labels):
+        return shlex.join(["chinwag", "task", "accept", task.name, "--propose"])
+    command = ["chinwag", "task", "revise", task.name, *list_revision_options(task, labels)]
+    return f"ask its author for {shlex.join(command)}"
 
 
 def describe_unknown_labels(labels: Sequence[UnknownLabel], task_name: str) -> UserMessage:

@@ -21,12 +21,14 @@ from ..learning.contradicting_rows import note_contradiction
 from ..learning.differential_privacy.adaptive_clipping import describe_clipped_tail
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows, keep_in_place
 from ..learning.errors import DataError
+from ..learning.unknown_labels import describe_unknown_labels, suggest_addition
 from ..text.cell_text import parse_float
 from ..text.user_messages import add_hint
 from .dates.date_formats import ORDER_KEY_SUFFIX
 from .encoding.clipping import clip_to_range
 from .encoding.derived_table import derive_table
 from .encoding.feature_builder import FeatureBuilder
+from .encoding.incomplete_rows import find_complete_rows
 from .encoding.sample_weights import add_sample_weights
 from .encoding.target_encoding import TargetBuilder
 from .encoding.winsorizing import Winsorizer
@@ -48,6 +50,7 @@ from .mapping.column_request import MapCommand, request_task_columns
 from .mapping.mapped_table import MappedTable, map_table
 from .mapping.target_columns import find_target_tasks
 from .private_reading import check_private_source
+from .profiling.column_types import MIN_CATEGORY_ROWS
 from .profiling.number_conventions import FORMAT_KEY_SUFFIX, has_only_measurements
 from .profiling.number_format_inference import split_progress
 from .refused_rows import RefusedRows
@@ -154,6 +157,31 @@ def read_rows_and_table(
     if task.epsilon is not None and not allow_missing:
         check_private_source(Source.parse(source))
     return process_table(source, load, is_growing=is_growing)
+
+
+def read_rows_to_join(
+    task: Task, source: str, mapping: Mapping[str, str], on_progress: ProgressCallback | None = None
+) -> tuple[Rows, Table, NDArray[np.bool_]]:
+    """Do the same as `read_rows_and_table`, but skip rare unknown labels, as an acceptance does."""
+    rows, table, is_kept = read_rows_and_table(
+        task, source, mapping, skip_unknown_labels=True, on_progress=on_progress
+    )
+    check_skipped_labels(task, source, mapping, rows)
+    if rows.unknown_labels:
+        note = describe_unknown_labels(rows.unknown_labels, task.name)
+        rows = replace(rows, notes=(*rows.notes, note))
+    return rows, table, is_kept
+
+
+def check_skipped_labels(task: Task, source: str, mapping: Mapping[str, str], rows: Rows) -> None:
+    """Raise DataError if a file may not join without the rows that were skipped for their labels.
+
+    A frequent unknown label, or a majority of rare ones, suggests another coding or a wrong column.
+    """
+    counts = [label.n_rows for label in rows.unknown_labels]
+    if max(counts, default=0) >= MIN_CATEGORY_ROWS or sum(counts) > len(rows):
+        # This raises the error that names the first such line and its repair.
+        read_rows(task, source, mapping)
 
 
 def read_to_score(
@@ -327,14 +355,9 @@ def _load_rows(
         is_labelled = is_known | (y == NO_CLASS) if unknown else is_known
         if not is_labelled.all():
             notes.append(target.describe_missing(is_labelled))
-    if mapped.is_noisy:
-        required = [index for index, column in enumerate(task.columns) if not column.is_gappy]
-        is_complete = ~np.isnan(X[:, required]).any(axis=1)
-        if not is_complete.all():
-            notes.append(
-                f"The task does not allow missing values, so {np.count_nonzero(~is_complete):,} of the rows are left out."
-            )
-        is_known &= is_complete
+    if features.first_blank is not None:
+        is_known, blank_notes = find_complete_rows(task, X, is_known, features.first_blank)
+        notes += blank_notes
     if not is_known.all():
         X = keep_in_place(X, is_known)
         y = y[is_known]
@@ -408,8 +431,10 @@ def _load_several_targets(
     labels = np.full((len(X), len(names)), np.nan)
     notes = [*mapped.describe(), *features.notes()]
     unknown = []
+    lacking = [label for target in targets.values() for label in target.list_unknown()]
+    addition = suggest_addition(task, lacking)
     for k, target in targets.items():
-        unknown += target.check_labels(skip_unknown=skip_unknown_labels)
+        unknown += target.check_labels(skip_unknown=skip_unknown_labels, addition=addition)
         y = target.y[target.is_known]
         limited = _apply_secagg_limits(
             tasks[k],
@@ -425,9 +450,12 @@ def _load_several_targets(
             f"No row of {table.source.label} holds any of {', '.join(names)}.",
             "choose a file with labels",
         )
+    if features.first_blank is not None:
+        known, blank_notes = find_complete_rows(prepared.task, X, known, features.first_blank)
+        notes += blank_notes
     counts = ", ".join(
         f"{name} {count:,}"
-        for name, count in zip(names, (~np.isnan(labels)).sum(axis=0), strict=True)
+        for name, count in zip(names, (~np.isnan(labels[known])).sum(axis=0), strict=True)
     )
     note = f"Labelled rows: {counts}."
     if len(tasks) < len(names):

@@ -29,7 +29,7 @@ from .io.file_validation import source_id, source_label
 from .io.growing_file_reader import ProgressCallback
 from .io.table import Table, process_table, read_table
 from .io.tokenizer import Block
-from .loader import read_rows_and_table
+from .loader import read_rows_to_join
 from .mapping.column_mapping import ColumnMismatch, locate_columns, resolve_task_mapping
 from .mapping.column_request import request_task_columns
 from .mapping.target_columns import find_first_target_task
@@ -37,6 +37,7 @@ from .mapping.unit_conversion import UnitMismatch
 from .new_task_request import propose_card, with_secure_aggregation
 from .profiling.column_inference import infer_definitions
 from .profiling.dataset_profile import DataReport, derive_card_fields, profile_source
+from .profiling.ignored_columns import describe_ignored_columns
 from .series.readings import years_to_seconds
 from .series.series_selection import find_selection
 
@@ -89,7 +90,7 @@ def inspect_source(
     card, obstacle = None, _describe_empty_target(profile)
     try:
         if chosen is not None and obstacle is None:
-            card = propose_card(derive_card_fields(profile))
+            card = propose_card(derive_card_fields(profile, min_classes=1))
     except DataError as error:
         obstacle = error.sentence
     if card and KINDS[card["model"]].is_summed:
@@ -129,7 +130,8 @@ def inspect_source(
     about |= {"dataset": source_id(source), "layout": dict(table.source.layout)}
     about |= _group_notes([*profile.problems, *profile.notes], overrides)
     if card:
-        extended = propose_card(derive_card_fields(profile, keep_single_categories=True))
+        fields = derive_card_fields(profile, min_classes=1, keep_single_categories=True)
+        extended = propose_card(fields)
         about["extensible_columns"] = extended["columns"][len(card["columns"]) :]
         about["tree_columns"] = _list_tree_columns(profile, card["model"])
     return (
@@ -145,7 +147,9 @@ def _list_tree_columns(profile: DataReport, model: str) -> list[dict[str, Any]]:
     """
     if names := {column.name for column in profile.columns if column.tree_categories}:
         with suppress(DataError):  # The trees can do without these columns.
-            card = propose_card(derive_card_fields(profile, find_tree_alternative(model)))
+            card = propose_card(
+                derive_card_fields(profile, find_tree_alternative(model), min_classes=1)
+            )
             return [column for column in card["columns"] if column.get("source") in names]
     return []
 
@@ -251,7 +255,7 @@ def preview(
             name for name in targets if name not in (*extra_targets, task.target.name)
         ]
     try:
-        rows, _, is_kept = read_rows_and_table(task, source, mapping, on_progress=on_progress)
+        rows, parsed, is_kept = read_rows_to_join(task, source, mapping, on_progress)
     except DataError as error:
         result |= {"error": error.sentence, "next": error.next}
         if isinstance(error, ColumnMismatch):
@@ -288,13 +292,14 @@ def preview(
         seen = dict(zip(columns, cells, strict=False)) | decode_row(task, rows, at)
         sample.append([seen.get(name, "") for name in columns])
     other = {name: mapping[name] for name in wanted if mapping.get(name, name) != name}
+    ignored = describe_ignored_columns(task, parsed, mapping, targets)
     more = {
         "rows": len(rows),
         "columns": columns,
         "map": other,
         "used": list(wanted),
         "three": sample,
-        "notes": list(rows.notes),
+        "notes": [*rows.notes, ignored] if ignored else list(rows.notes),
     }
     return result | more
 

@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
@@ -337,6 +338,11 @@ class Api:
                 Exit.SCHEMA,
             )
         report = await self._daemon.try_rows(task, table)
+        is_author = summary["author"] == self._daemon.identity.peer.hex()
+        is_first = not self._daemon.sources.has_table(task, summary["name"])
+        if report.ignored_columns and is_first and not is_author:
+            notes = [*report.notes, report.ignored_columns]
+            report = msgspec.structs.replace(report, notes=notes)
         if params.cluster not in (None, summary.get("cluster", "")):
             await task_lifecycle.send_notice(
                 self._daemon, "declare", task, cluster=params.cluster or None

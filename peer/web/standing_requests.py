@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, Literal
 
 import msgspec
 
+from protocol.cards.task_revisions import accepts_proposals
 from protocol.cards.tasks import Task
 from protocol.studies.study_definition import StudyCard
 
@@ -119,16 +120,15 @@ class TaskRequest(OwnerRequest):
             table = msgspec.structs.replace(table, use=use)
 
         proposal = CategoriesProposed()
-        if self.card.is_extensible:
-            job = ProposeCategories(daemon.node.card(task_id), table.source or "", dict(table.map))
+        if self._may_propose():
+            # Standing consent does not cover the name of a rare class, so its rows are skipped.
+            job = ProposeCategories(
+                daemon.node.card(task_id), table.source or "", dict(table.map), with_rare=False
+            )
             proposal = await daemon.read_file(job)
         if proposal.doubtful:
             raise refuse(
                 f"the labels {', '.join(proposal.doubtful)} may be other names for its classes"
-            )
-        if proposal.rare:
-            raise refuse(
-                f"joining would show every member a label that few of your rows have: {', '.join(proposal.rare)}"
             )
         if proposal.classes or proposal.categories:
             from .routes.task_lifecycle import send_notice
@@ -156,6 +156,11 @@ class TaskRequest(OwnerRequest):
 
     async def leave(self) -> None:
         await submit_command(self.daemon, LeaveTask(TaskId(self.id), False))
+
+    def _may_propose(self) -> bool:
+        """Return True if the task accepts proposals, and every participant can follow them."""
+        are_current = all(member["is_current"] for member in self.daemon.status()["members"])
+        return accepts_proposals(self.card) and (self.card.uses_ledger or are_current)
 
     def _find_extension(self) -> TaskRequest:
         """Return this task with the classes and categories that members have added meanwhile."""

@@ -21,7 +21,9 @@ def propose_categories(job: ProposeCategories, home: str) -> CategoriesProposed:
     """
     task = open_built_in_task(job.card)
     source = restore_header(home, job.source)
-    proposal = find_proposal(task, source, job.mapping, is_forced=job.is_forced)
+    proposal = find_proposal(
+        task, source, job.mapping, is_forced=job.is_forced, with_rare=job.with_rare
+    )
     extended = extend_task(task, proposal.classes, proposal.categories)
     rows: dict[str, Any] | None = None
     if job.with_preview and extended != task:

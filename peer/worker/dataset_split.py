@@ -34,6 +34,7 @@ from ..tabular.io.source_spec import SourceLike
 from ..tabular.io.table import Table, read_table
 from ..tabular.io.tokenizer import Block
 from ..tabular.loader import TableObserver, read_rows, read_rows_and_table
+from ..tabular.profiling.ignored_columns import describe_ignored_columns
 from ..tabular.profiling.rare_categories import describe_rare_categories
 from ..tabular.series.readings import Readings, read_readings
 from ..tabular.series.series_logs import read_all_series
@@ -89,6 +90,8 @@ class DatasetSplit:
     test_groups: NDArray[Any] | None = None
     suggested: dict[str, str] = field(default_factory=dict)
     """Split options that the data appears to need, with their columns."""
+    ignored_columns: str | None = None
+    """A note on the usable columns that the task does not read."""
 
     def select_target(self, task: Task, index: int) -> DatasetSplit:
         """Reduce a dataset with several targets to one of them, dropping the rows that have no
@@ -242,6 +245,7 @@ def load_split(
     train = replace(train, notes=tuple(describe_rare_categories(task, train)))
     if settings.get("share_rare_columns"):
         train = replace(train, share_rare_columns=True)
+    split_columns = [settings.get("split_by"), settings.get("split_time")]
     return DatasetSplit(
         rows,
         train,
@@ -250,6 +254,7 @@ def load_split(
         folds,
         groups,
         suggested,
+        describe_ignored_columns(task, table, mapping, split_columns),
     )
 
 

@@ -68,7 +68,7 @@ from ..learning.unknown_labels import describe_unknown_labels
 from ..learning.variants.unsent_statistics import Total
 from ..tabular.io.file_validation import source_label, source_version
 from ..tabular.io.growing_file_reader import ProgressCallback
-from ..tabular.loader import read_rows
+from ..tabular.loader import check_skipped_labels
 from .algorithm_steps import advance_algorithm, return_arrays
 from .carried_trees import carry_trees
 from .dataset_registration import (
@@ -424,6 +424,7 @@ class JobRunner:
             file_advice=None if opened.problem is None else opened.problem.next,
             unknown_labels=split.rows.unknown_labels,
             is_partly_labelled=is_partly_labelled(split.rows) if task.extra_targets else None,
+            ignored_columns=split.ignored_columns,
             suspect_cells=split.rows.suspect_cells,
             lacks_target=bool(lacking),
         )
@@ -475,9 +476,8 @@ class JobRunner:
                         suggest_relocation(Path(self._home), chosen["source"]) or error.next
                     )
                 raise
-            if job.is_new_source and split.rows.unknown_labels:
-                # This raises the error that names the first such line and its repair.
-                read_rows(task, chosen["source"], chosen.get("map") or {})
+            if job.is_new_source:
+                check_skipped_labels(task, chosen["source"], chosen.get("map") or {}, split.rows)
             return OpenedRows(split, len(split.train), view)
 
         # A private task trains once, so it has no contribution to keep up to date. Without a home

@@ -80,7 +80,7 @@ class OpenRows(Job[RowsOpened], frozen=True, kw_only=True):
     is_trial: bool = False
     """True if the read validates the owner's choice, for which earlier rows never stand in."""
     is_new_source: bool = False
-    """True if the task does not run on this file yet, so that an unknown label is an error."""
+    """True if the task does not run on this file yet, so that frequent unknown labels fail."""
     former_ids: Sequence[bytes] = ()
     """The task's earlier revisions, newest first."""
     freed_ids: Sequence[bytes] = ()
@@ -189,6 +189,7 @@ class ProposeCategories(Job[CategoriesProposed], frozen=True):
     mapping: Mapping[str, str]
     is_forced: bool = False
     with_preview: bool = False
+    with_rare: bool = True
 
 
 class RegisterSources(Job[JobDone], frozen=True):

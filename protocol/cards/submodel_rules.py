@@ -40,7 +40,7 @@ def split_by_target(task: T) -> tuple[T, ...]:
         clusters=None,
         prunes_clusters=None,
         extra_targets=None,
-        optional_columns=None,
+        optional_columns=False if task.refuses_gaps else None,
     )
     return first, *(_replace_target(first, target) for target in task.extra_targets or ())
 

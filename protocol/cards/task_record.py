@@ -211,6 +211,14 @@ class TaskRecord(Structure):
         return KINDS[self.model].is_one_sum and not self.is_evaluated and not self.has_submodels
 
     @property
+    def refuses_gaps(self) -> bool:
+        """True if the author has ruled out missing values, so that a file with one is refused.
+
+        A field of its own would be lost when an earlier release derives an amended card.
+        """
+        return self.optional_columns is False
+
+    @property
     def has_submodels(self) -> bool:
         """True if the task trains several models: one per cluster of similar devices, per
         prediction target or per set of available columns.

@@ -30,6 +30,10 @@ AUTO_TUNE: Final = "auto-tune"
 """The capability to train a neural network whose penalty follows the pooled rows (SPEC 7.5.12)."""
 
 
+SINGLE_CLASS: Final = "single-class"
+"""The capability to take part in an open task that starts with one class (SPEC 12.2.4)."""
+
+
 SITE_VALIDATION: Final = "site-validation"
 """The capability to train a model without each site in turn, and to score it at that site."""
 
@@ -77,6 +81,7 @@ ABILITIES: Final[tuple[str, ...]] = (
     DEFINITIONS,
     ADAPTIVE_CLIPPING,
     AUTO_TUNE,
+    SINGLE_CLASS,
 )
 """Optional capabilities that a task can require.
 

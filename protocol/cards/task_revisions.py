@@ -49,6 +49,12 @@ def accepts_classes(task: Task) -> bool:
     )
 
 
+def accepts_proposals(task: Task) -> bool:
+    """Return True if participants may add any classes or categories to a task."""
+    has_lists = list_categories(task) or list_extra_classes(task)
+    return accepts_classes(task) or bool(task.is_extensible and has_lists)
+
+
 def list_categories(task: Task) -> dict[str, tuple[str, ...]]:
     """Return the categories of each one-hot encoded table column."""
     return {column.origin: column.texts or () for column in task.columns if column.is_other}

@@ -45,6 +45,7 @@ from .task_requirements import (
     FORECASTS,
     LEDGER,
     MIN_VERSION,
+    SINGLE_CLASS,
 )
 from .tree_settings import check_tree_task
 
@@ -126,9 +127,11 @@ class Task(TaskRecord):
             raise OutOfBounds("a column is named twice")
         if len(set(self.target.classes)) < len(self.target.classes):
             raise OutOfBounds("a class is named twice")
-        if self.is_classification and len(self.target.classes) < (
-            1 if self.is_extensible and self.uses_ledger else 2
-        ):
+        if self.privacy == "open":
+            may_have_one = SINGLE_CLASS in (self.needs or ()) and self.is_extensible is not False
+        else:
+            may_have_one = bool(self.is_extensible) and self.uses_ledger
+        if self.is_classification and len(self.target.classes) < (1 if may_have_one else 2):
             raise OutOfBounds(f"{self.model} needs a target with two classes or more")
         if not self.is_classification and self.target.classes:
             raise OutOfBounds(

@@ -36,11 +36,12 @@ def format_row_preview(
     `on_progress` receives the fraction of the file that has been read.
     """
     from ...tabular.encoding.row_display import decode_row
-    from ...tabular.loader import read_rows
+    from ...tabular.loader import read_rows, read_rows_to_join
 
-    rows = read_rows(
-        task, source, mapping, allow_missing=task.forecast is not None, on_progress=on_progress
-    )
+    if task.forecast is None:
+        rows, _, _ = read_rows_to_join(task, source, mapping, on_progress)
+    else:
+        rows = read_rows(task, source, mapping, allow_missing=True, on_progress=on_progress)
     # Under noise, unusable values cause no error and the model is trained once, so the owner needs
     # these notes before deciding.
     notes = []

@@ -155,14 +155,9 @@ def format_proposal(card: Task, proposal: ProposedValues) -> list[str]:
     """Return lines that tell the owner which local classes and categories will be added to a task's
     shared definition.
 
-    If some local labels may be other names for the task's existing classes, return only a warning
-    that lists those labels.
+    A last line lists the labels that are held back, because they may be other names for classes.
     """
     added = ({card.target: proposal.classes} if proposal.classes else {}) | proposal.categories
-    if doubtful := ", ".join(proposal.doubtful):
-        return [
-            f"These labels may be other names for the card's classes: {doubtful}. If they are new classes, accept with --propose."
-        ]
     lines = [
         f"  {column}: {', '.join(filter(None, texts))}"
         for column, texts in added.items()
@@ -183,6 +178,10 @@ def format_proposal(card: Task, proposal: ProposedValues) -> list[str]:
         lines.append(
             f"This device has missing values in {incomplete}. It will add a missing-value indicator to the card, where every member "
             "sees it (task accept --no-propose declines)."
+        )
+    if doubtful := ", ".join(proposal.doubtful):
+        lines.append(
+            f"These labels may be other names for the card's classes: {doubtful}. If they are new classes, accept with --propose."
         )
     return lines
 

@@ -128,10 +128,13 @@ def draft_card(
         with _convert_draft_errors(out):
             proposed = msgspec.convert(schema, NewTask)
             draft = build(proposed, options)
-    except ControlError:
+    except ControlError as error:
         if len(table.fields.target.classes) == 1:
-            # Its error says how to add a second class.
-            infer_schema(out, source, chosen, min_classes=2)
+            remedy = out.settings.extend_command("--class", "CLASS")
+            sentence = (
+                f"{error.sentence} The file holds only the class {table.fields.target.classes[0]}."
+            )
+            raise ControlError(sentence, remedy, Exit.SCHEMA) from None
         raise
     if options.is_interactive and options.model is None:
         neural = draft_network(draft.task, proposed, options, network, build)
@@ -365,7 +368,7 @@ def _describe_unused_columns(task: Task, table: TableSchema) -> list[str]:
         f"Not used: {', '.join(column.name for column in unused)}. `chinwag data check` gives the reasons."
     ]
     single = [column.name for column in unused if column.has_single_category]
-    if task.uses_ledger and task.is_extensible and single:
+    if single and task.is_extensible is not False and (task.uses_ledger or task.privacy == "open"):
         notes.append(
             f"Add --propose to keep {', '.join(single)}, to which other devices can add categories."
         )

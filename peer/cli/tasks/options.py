@@ -117,7 +117,7 @@ COLUMN_OPTIONS: Final = (
         "--gaps/--no-gaps",
         "has_gaps",
         default=None,
-        help="Allow missing values (default: allowed if there are at most 32 columns, otherwise only where the file has them).",
+        help="Allow missing values, or refuse files that have any (default: allowed up to 32 columns, and at a prompt wherever that is cheap; elsewhere, incomplete rows are left out).",
     ),
 )
 

@@ -65,9 +65,7 @@ def add_saved_choices(out: CommandOutput, source: str, chosen: NewOptions) -> Ne
     return replace(chosen, meanings=tuple(meanings.items()), units=tuple(units.items()))
 
 
-def infer_schema(
-    out: CommandOutput, source: str, chosen: NewOptions, *, min_classes: int = 1
-) -> TableSchema:
+def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSchema:
     """Read the file `source` and infer a task's columns from it. Raises DataError or ControlError
     if the options do not fit the file.
     """
@@ -94,7 +92,7 @@ def infer_schema(
     chosen = replace(chosen, drop=(*chosen.drop, *leaking))
     dropped = _list_dropped_columns(chosen)
     fields = _derive_fields(
-        profile, target, chosen.model, split_values(chosen.classes), chosen, min_classes
+        profile, target, chosen.model, split_values(chosen.classes), chosen, min_classes=1
     )
     if leaking:
         note = f"Left out, because they would give away the target: {', '.join(leaking)}. To use one anyway, add --keep COLUMN."
@@ -246,8 +244,8 @@ def _derive_fields(
         more_classes=classes,
         min_classes=min_classes,
         more_texts=group_values(chosen.texts),
-        # Planning removes them unless the card is secure and extensible. Scripts keep their columns
-        # unless they pass --propose.
+        # Planning removes them unless the card is extensible. Scripts keep their columns unless
+        # they pass --propose.
         keep_single_categories=bool(chosen.propose) or not chosen.is_sure or is_boosted,
         parts=group_values(chosen.parts),
     )

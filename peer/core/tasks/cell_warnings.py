@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from ...learning.suspect_cells import CONTRADICTING_ROWS, DAMAGED_LINES, LEGACY_READING
+from ...learning.suspect_cells import (
+    CONTRADICTING_ROWS,
+    DAMAGED_LINES,
+    INCOMPLETE_ROWS,
+    LEGACY_READING,
+)
 from ...status.task_messages import MessageFields, add_messages, make_doubt, make_message
 from ...text.user_messages import UserMessage, join_messages
 from .participation import Participation
@@ -56,7 +61,7 @@ def describe_suspect_cells(
 
 
 def list_file_messages(participation: Participation) -> list[MessageFields]:
-    """Return the reader's notes on damaged lines, contradicting rows and an outdated reading."""
+    """Return the reader's notes on unused lines, contradicting rows and an outdated reading."""
     opened = participation.opened
     if opened is None or participation.decision != "accepted":
         return []
@@ -64,8 +69,9 @@ def list_file_messages(participation: Participation) -> list[MessageFields]:
     for note in opened.notes:
         if not isinstance(note, UserMessage):
             continue
-        if note.cause == DAMAGED_LINES:
-            messages.append(make_doubt("notice", note.removesuffix("."), "lines", note))
+        if note.cause in (DAMAGED_LINES, INCOMPLETE_ROWS):
+            text = UserMessage(note.removesuffix("."), note.plain.removesuffix("."))
+            messages.append(make_doubt("notice", text, "lines", note))
         elif note.cause == CONTRADICTING_ROWS:
             messages.append(make_doubt("warning", note, "rows", note.column or "", note.row))
         elif note.cause == LEGACY_READING:

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from protocol.cards.task_revisions import accepts_classes
-
-from ...learning.unknown_labels import describe_unknown_labels
+from ...learning.unknown_labels import can_propose, describe_unknown_labels, list_revision_options
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from .participation import Participation
 
@@ -32,18 +30,12 @@ def find_label_wait(participation: Participation, maintainer: Sequence[str]) -> 
     labels = opened.unknown_labels
     # Misspellings come first, because a proposal would make classes of them too.
     entries = [f"{each.target}:{each.text}={each.meaning}" for each in labels if each.meaning]
-    has_other_targets = any(each.target != task.target.name for each in labels)
     if entries:
         action = Remedy(RemedyKind.MAP_LABELS, values=entries)
-    elif task.is_extensible or (accepts_classes(task) and not has_other_targets):
+    elif can_propose(task, labels):
         action = Remedy(RemedyKind.PROPOSE_CLASSES)
     else:
-        options = [f"--class={each.text}" for each in labels if each.target == task.target.name]
-        options += [
-            f"--category={each.target}={each.text}"
-            for each in labels
-            if each.target != task.target.name
-        ]
+        options = list_revision_options(task, labels)
         action = Remedy(RemedyKind.REVISE_CLASSES, maintainer, values=options)
     detail = describe_unknown_labels(labels, task.name)
     return Wait(WaitCause.UNKNOWN_LABELS, action=action, detail=detail)

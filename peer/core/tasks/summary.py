@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass, fields
 from typing import Any, Final
 
-from protocol.cards.task_revisions import accepts_classes, list_categories, list_extra_classes
+from protocol.cards.task_revisions import accepts_proposals
 from protocol.cards.tasks import DEFAULT_MAX_ROWS, Column, Task, UnsupportedTask, settings_of
 from protocol.model_registry import KINDS
 from protocol.tensors import BadManifest
@@ -198,8 +198,7 @@ def describe(task_id: bytes, task: Task) -> dict[str, Any]:
         **({"extra_targets": extra_targets} if extra_targets else {}),
         **_describe_definitions(task),
         "is_extensible": bool(task.is_extensible),
-        "accepts_proposals": accepts_classes(task)
-        or bool(task.is_extensible and (list_categories(task) or list_extra_classes(task))),
+        "accepts_proposals": accepts_proposals(task),
         "original_id": (task.amends or task_id).hex(),
         "expected": [peer.hex() for peer in task.expected or ()],
         "leaves": " ".join(details),

@@ -18,6 +18,7 @@ from ...learning.encoded_dataset import MAX_VALUE, InputConventions
 from ...learning.errors import DataError
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import MISSING, parse_float
+from ...text.user_messages import join_messages
 from ..io.number_formats import NUMERIC_MISSING
 from ..io.table import capitalize_first, quote_cell
 from ..io.tokenizer import Block
@@ -29,6 +30,7 @@ from ..profiling.number_format_inference import CellExamples
 from ..refused_rows import RefusedRows
 from .clipping import clip_to_range, count_beyond_range, describe_beyond_range
 from .encoders import HOURS, build_encoders, collect_conventions
+from .incomplete_rows import suggest_allowing_blanks
 
 _CATEGORY: Final = Text(MAX_CATEGORY_BYTES)
 """Validator for category names, which must be short and printable."""
@@ -56,6 +58,8 @@ class FeatureBuilder:
         allow_missing: bool = False,
         refused: RefusedRows | None = None,
     ) -> None:
+        self.first_blank: DataError | None = None
+        """The explanation of the first missing value in a column that allows none."""
         self._refused = refused
         self._task = task
         self._mapped = mapped
@@ -243,21 +247,19 @@ class FeatureBuilder:
             raise self._build_row_error(block, row, column, message) from None
 
     def _check_missing(self, block: Block, column: Column, values: NDArray[Any]) -> None:
-        if column.is_gappy or self._allow_missing:
+        if column.is_gappy or self._allow_missing or self.first_blank is not None:
             return
-        if self._mapped.is_noisy:
-            return  # The loader leaves out such rows.
         missing = np.flatnonzero(np.isnan(values))
-        if not missing.size:
-            return
+        if missing.size:
+            self.first_blank = self._explain_blank(block, int(missing[0]), column)
+
+    def _explain_blank(self, block: Block, row: int, column: Column) -> DataError:
+        remedy: str = suggest_allowing_blanks(self._task, [column.origin])
         if self._mapped.is_absent(column.origin):
             sentence = f"{column.origin} is declared missing, but the task does not allow missing values in it."
-            raise DataError(
-                sentence, "ask for a task that allows missing values or leaves out this column"
-            )
-        row = int(missing[0])
+            return DataError(sentence, remedy)
         cell = self._mapped.get_cells(block, column.origin)[row]
-        remedy = "complete or remove such rows, or ask for a task that allows missing values in this column"
+        remedy = join_messages("complete or remove such rows, or", remedy)
         taken = "missing"
         if column.part and cell.lower() not in NUMERIC_MISSING:
             taken = f"{quote_cell(cell)}, which has no {'time of day' if column.part in HOURS else 'date'}"
@@ -266,7 +268,7 @@ class FeatureBuilder:
             meaning = "NUMBER" if parse_float(cell) is None else cell
             command = self._mapped.request.command.format({f"{column.origin}:{cell}": meaning})
             remedy = f"{command}   if it was measured; or {remedy}"
-        raise DataError(
+        return DataError(
             f"{self._describe_row(block, row)}: {column.origin} is {taken}, but the task does not allow missing values.",
             remedy,
         )

@@ -60,11 +60,20 @@ class TargetBuilder:
         )
         return found
 
-    def check_labels(self, *, skip_unknown: bool) -> list[UnknownLabel]:
-        """Return the unknown labels if their rows may be skipped, and otherwise raise DataError."""
-        if skip_unknown:
-            return self.labels.list_skippable(self._label_counts)
-        self.labels.check()
+    def list_unknown(self) -> list[UnknownLabel]:
+        """Return the labels so far that are none of the task's classes."""
+        return self.labels.list_unknown(self._label_counts)
+
+    def check_labels(
+        self, *, skip_unknown: bool, addition: str | None = None
+    ) -> list[UnknownLabel]:
+        """Return the unknown labels if their rows may be skipped, and otherwise raise DataError.
+
+        In a task with several targets, `addition` is the step that adds the labels of them all.
+        """
+        if skip_unknown and self.labels.can_skip_unknown:
+            return self.list_unknown()
+        self.labels.check(addition)
         return []
 
     def notes(self) -> list[str]:

@@ -30,7 +30,7 @@ from ...text.cell_text import MISSING, parse_float
 from ..encoding.encoders import select_overrides
 from ..io.label_text import find_spelling
 from ..io.table import process_table
-from ..loader import prepare_table, read_rows
+from ..loader import prepare_table, read_rows_to_join
 from ..profiling.column_profile import MAX_INTEGER_CLASSES, category_sort_key
 from ..profiling.column_types import MIN_CATEGORY_ROWS, group_spellings, is_valid_category
 from .class_label_mapping import NO, YES, card_key, class_key, strip_ordinals
@@ -57,12 +57,18 @@ class Proposal:
 
 
 def find_proposal(
-    task: Task, source: str, mapping: Mapping[str, str], *, is_forced: bool = False
+    task: Task,
+    source: str,
+    mapping: Mapping[str, str],
+    *,
+    is_forced: bool = False,
+    with_rare: bool = True,
 ) -> Proposal:
     """Find the class labels and frequent categories in a local data file that the task does not
     define yet, and return them as proposed additions.
 
-    Raises DataError if the file would not fit the task even with these additions.
+    Without `with_rare`, the rare classes are not proposed. Raises DataError if the file would not
+    fit the task even with the additions.
     """
     target = task.target.name
     known = list_categories(task) if task.is_extensible else {}
@@ -71,6 +77,7 @@ def find_proposal(
         targets[target] = task.target.classes
     added = {}
     rare = []
+    doubtful = []
     for name, classes in targets.items():
         labels = _count_labels(task, source, mapping, name, classes)
         added[name] = _list_unknown(labels, classes, min_rows=1)
@@ -81,18 +88,30 @@ def find_proposal(
             added[name] += [
                 label for label in labels if _is_number(label) and label not in known_or_added
             ]
-        if added[name] and not is_forced and _are_doubtful(added[name], labels, classes):
-            return Proposal(doubtful=added[name])
-        rare += [label for label in added[name] if labels[label] < MIN_CATEGORY_ROWS]
+        frequent = [label for label in added[name] if labels[label] >= MIN_CATEGORY_ROWS]
+        if not with_rare:
+            added[name] = frequent
+        if not is_forced:
+            if frequent and _are_doubtful(frequent, labels, classes):
+                return Proposal(doubtful=added[name])
+            # A slip in a few rows does not hold back the other classes.
+            slips = [label for label in added[name] if _are_doubtful([label], labels, classes)]
+            added[name] = [label for label in added[name] if label not in slips]
+            doubtful += slips
+        rare += [label for label in added[name] if label not in frequent]
     counts = _count_values(task, source, mapping, known) if known else {}
     added |= {name: _list_unknown(counts[name], known[name], MIN_CATEGORY_ROWS) for name in counts}
     # The classes of further targets are proposed like categories, under the target's name.
     proposal = Proposal(
-        added.pop(target, []), {name: values for name, values in added.items() if values}, rare=rare
+        added.pop(target, []),
+        {name: values for name, values in added.items() if values},
+        doubtful,
+        rare,
     )
     if proposal.classes or proposal.categories:
         try:
-            read_rows(extend_task(task, proposal.classes, proposal.categories), source, mapping)
+            extended = extend_task(task, proposal.classes, proposal.categories)
+            read_rows_to_join(extended, source, mapping)
         except WireError as error:
             raise DataError(
                 f"{task.name} has no room for this device's categories ({error})."

@@ -21,7 +21,7 @@ from protocol.cards.tasks import MAX_CLASSES, Task
 
 from ...learning.embeddings import find_embedding
 from ...learning.errors import DataError
-from ...learning.unknown_labels import UnknownLabel
+from ...learning.unknown_labels import UnknownLabel, suggest_addition
 from ...text.cell_text import (
     MISSING,
     canonicalize_label,
@@ -152,17 +152,17 @@ class LabelMapper:
             )
         return notes
 
-    def list_skippable(self, counts: Mapping[str, int]) -> list[UnknownLabel]:
-        """Return the unknown labels, given the number of rows with each label, so that their rows
-        can be skipped. Raises DataError like `check` if no label is known or spellings collide.
-        """
-        if self._is_noisy or not self._seen_classes or self._find_collisions():
-            self.check()
-            return []
+    @property
+    def can_skip_unknown(self) -> bool:
+        """False if no label is known or spellings collide. Under noise, `index` skips them."""
+        return bool(self._seen_classes) and not self._is_noisy and not self._find_collisions()
+
+    def list_unknown(self, counts: Mapping[str, int]) -> list[UnknownLabel]:
+        """Return the unknown labels, given the number of rows with each label."""
         target = self._task.target.name
         return [
             UnknownLabel(target, label, counts[label], self._guess_meaning(label, counts))
-            for label in self._unknown
+            for label in self._unknown | self._find_collisions()
         ]
 
     def _guess_meaning(self, label: str, counts: Mapping[str, int]) -> str | None:
@@ -188,8 +188,10 @@ class LabelMapper:
             if spellings[index] > 1
         }
 
-    def check(self) -> None:
-        """Raise DataError with a suggested fix if any unknown labels were seen."""
+    def check(self, addition: str | None = None) -> None:
+        """Raise DataError with a suggested fix if any unknown labels were seen. `addition` replaces
+        the step that would add them to this target alone.
+        """
         if self._is_noisy:
             return
         self._unknown |= self._find_collisions()
@@ -223,7 +225,9 @@ class LabelMapper:
             nor = f" Nor {'is' if len(others) == 1 else 'are'} {format_list([quote_cell(o) for o in others])}."
         else:
             nor = ""
-        raise DataError(f"{message} ({format_list(classes)}){suggestion}{nor}", self._suggest_fix())
+        raise DataError(
+            f"{message} ({format_list(classes)}){suggestion}{nor}", self._suggest_fix(addition)
+        )
 
     def _is_renumbered_folder(self, cell: str) -> bool:
         """Return True for a folder such as 1.10 that equals a class only as a number."""
@@ -275,17 +279,12 @@ class LabelMapper:
         ]
         return shlex.join(["chinwag", "data", "map", self._task.name, *pairs])
 
-    def _suggest_fix(self) -> str:
+    def _suggest_fix(self, addition: str | None = None) -> str:
         """Return the suggested mapping, and how to add a label that has no obvious class."""
         command = self._suggest_mapping()
         if all(self._find_synonym(label) for label in self._unknown):
             return command
-        name = self._task.name
-        if accepts_classes(self._task):
-            addition = shlex.join(["chinwag", "task", "accept", name, "--propose"])
-        else:
-            revise = ["chinwag", "task", "revise", name, "--class", ",".join(self._unknown)]
-            addition = f"ask its author for {shlex.join(revise)}"
+        addition = addition or suggest_addition(self._task, self.list_unknown(Counter()))
         return (
             f"{command}   if it is another name for one of them; for a class of its own: {addition}"
         )

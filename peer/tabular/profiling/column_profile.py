@@ -603,6 +603,6 @@ def describe_excluded_columns(profilers: Iterable[ColumnProfiler]) -> list[str]:
         messages.append(UserMessage(text, columns, cause="left-out"))
     if extensible:
         listed = ", ".join(extensible[:MAX_NAMES]) + (" …" if len(extensible) > MAX_NAMES else "")
-        advice = f"To keep {listed} in a secure task, let other devices add categories"
+        advice = f"To keep {listed}, let other devices add categories"
         messages.append(UserMessage(f"{advice}: task new … --propose", f"{advice}."))
     return messages

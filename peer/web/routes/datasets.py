@@ -210,7 +210,7 @@ class Report(ResponseModel, frozen=True):
     unfit: dict[str, str]
     extensible_columns: list[CardColumn] | UnsetType = UNSET
     """Further columns for `card` that have one category here. `/tasks/plan` keeps them only on
-    extensible secure cards.
+    extensible cards.
     """
     tree_columns: list[CardColumn] | UnsetType = UNSET
     """Further columns for `card` with so many categories that only boosted trees use them."""

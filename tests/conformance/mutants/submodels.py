@@ -27,6 +27,13 @@ SUBMODEL_MUTANTS = (
         ("7.5.12",),
     ),
     Mutant(
+        "one-class-always-suffices",
+        "protocol/cards/tasks.py",
+        "(1 if may_have_one else 2)",
+        "1",
+        ("12.2.4",),
+    ),
+    Mutant(
         "definitions-are-not-checked",
         "protocol/cards/tasks.py",
         "self._check_definitions()",

@@ -36,7 +36,9 @@ class Journey:
         if world.interface == "page":
             self._create_on_page()
             return
-        options = "--yes --propose" if world.interface == "script" else ""
+        options = self._flag
+        if world.interface == "script" and not world.has_classes:
+            options += " --propose"  # The numeric target depends on a column that may be constant.
         if world.model:
             options += f" --model {world.model}"
         self._author.type(f"task new {TASK} --target {TARGET} {options}")
@@ -57,7 +59,7 @@ class Journey:
         self._author.post(f"/tasks/{created['id']}/accept")
 
     def allow_empty_columns(self) -> None:
-        """Take the one step that a wide task may ask of its author, as the refused site names it."""
+        """Take the one step that a wide task may ask of its author, as the refusal names it."""
         for site, table in zip(self._sites, self._world.tables, strict=True):
             self._expect("the task has not arrived", site.fetch_task)
             if not table.has_empty_column or self._world.width <= 32:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 
@@ -88,8 +90,9 @@ def test_file_notes_are_attached_to_rows(make_task, make_file):
     ],
 )
 def test_row_error_names_line_and_value(make_task, make_file, row, says):
+    task = replace(make_task(), optional_columns=False)
     with pytest.raises(DataError) as caught:
-        read_rows(make_task(), make_file(f"temp,rpm,fault\n1,2,no\n{row}\n"), {})
+        read_rows(task, make_file(f"temp,rpm,fault\n1,2,no\n{row}\n"), {})
     assert says in caught.value.sentence
     assert "ine 3 of rows.csv" in caught.value.sentence
     assert caught.value.next

@@ -4,10 +4,12 @@ nothing beyond them.
 
 import json
 
+import numpy as np
+import pandas as pd
 import pytest
 
 from benchmarks.studies import start_sites
-from chinwag import allow, main
+from chinwag import GossipClassifier, Network, allow, main
 from peer.demo.analytics import _wait_until
 from peer.terminal.output import CommandOutput
 
@@ -279,7 +281,7 @@ def test_rare_label_waits_for_the_owner_and_a_frequent_one_does_not():
             )
 
         write_labels(0, [])
-        write_labels(1, ["measles"] * 4)
+        write_labels(1, ["measles"] * 4 + ["mumps"] * 5)
         words = [
             "task",
             "new",
@@ -290,18 +292,31 @@ def test_rare_label_waits_for_the_owner_and_a_frequent_one_does_not():
             "diagnosis",
             "--updates",
             "per-site",
-            "--propose",
             "--yes",
         ]
         assert main(["--home", str(network.peers[0].home), *words]) == 0
         _wait_until(lambda: owner.get("/tasks")["tasks"])
-        [waiting] = give_consent()["waiting"]
-        assert "measles" in waiting["why"]
+        assert not give_consent()["waiting"]
+        _wait_until(lambda: "mumps" in json.dumps(author.get("/tasks")))
+        advice = "task accept dx --propose"
+        _wait_until(lambda: advice in json.dumps(owner.get("/status")))
         assert "measles" not in json.dumps([author.get("/tasks"), owner.get("/tasks")])
 
-        write_labels(1, ["measles"] * 5)
-        give_consent()
+        assert main(["--home", str(network.peers[1].home), *advice.split(), "--yes"]) == 0
         _wait_until(lambda: "measles" in json.dumps(author.get("/tasks")))
+
+
+def test_estimator_adds_its_class_to_an_open_task_with_one_class():
+    with start_sites(2, 10) as (network, controls, sources):
+        X = pd.DataFrame({"temp": np.random.default_rng(0).normal(37, 0.3, 60).round(2)})
+        X.assign(diagnosis="cold").to_csv(sources[0], index=False)
+        _wait_until(lambda: _have_met(controls))
+        words = ["task", "new", "dx", "--data", str(sources[0]), "--target", "diagnosis", "--yes"]
+        assert main(["--home", str(network.peers[0].home), *words]) == 0
+        _wait_until(lambda: controls[1].get("/tasks")["tasks"])
+        model = GossipClassifier(network=Network.task("dx", home=network.peers[1].home))
+        model.fit(X + 3, np.full(60, "flu"))
+        assert model.predict(pd.DataFrame({"temp": [37, 40]})).tolist() == ["cold", "flu"]
 
 
 def test_task_with_several_targets_asks_a_device_whose_rows_are_partly_labelled(capsys):

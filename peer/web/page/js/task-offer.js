@@ -98,13 +98,13 @@ async function loadPreview(card, choices) {
 	// A failed comparison is ignored, because the preview reports the error.
 	const compare = (is_forced) => post(`/tasks/${card.id}/compare`, { ...params, is_forced, with_preview: true }).catch(() => null);
 	const cautious = await compare(false),
-		isClear = !cautious?.doubtful.length,
+		isClear = !cautious?.doubtful.length || Boolean(cautious.preview), // A few misspelled labels do not hold back the other values.
 		found = isClear ? cautious : await compare(true),
 		isWanted = isClear || Boolean(getMedium(card.columns)); // Devices join such a task for each other's classes.
 	if (!found?.preview) return current;
-	const { classes, categories } = found;
+	const { classes, categories, rare } = found;
 	const { unmatched, refusal } = current; // The owner may map these values instead of adding them.
-	return { ...found.preview, unmatched, refusal, proposal: { classes, categories, target: card.target, isWanted } };
+	return { ...found.preview, unmatched, refusal, proposal: { classes, categories, rare, target: card.target, isWanted } };
 }
 
 /** Send the proposal if the owner left it ticked, and accept the task. */
@@ -122,7 +122,8 @@ const renderCheckbox = (label, checked, set) =>
 function renderProposal(proposal) {
 	const added = Object.entries({ [proposal.target]: proposal.classes, ...proposal.categories }).filter(([, texts]) => texts.length);
 	const values = added.map(([column, texts]) => `${formatList(texts.map((text) => text || "“missing”"))} (${column})`).join("; ");
-	const label = `Add your values that the task lacks: ${values}. Every member will see them.`;
+	const risk = proposal.rare?.length ? ` So few of your rows have ${formatList(proposal.rare)} that the label could identify a person.` : "";
+	const label = `Add your values that the task lacks: ${values}. Every member will see them.${risk}`;
 	return renderCheckbox(label, proposal.isWanted, (isWanted) => (proposal.isWanted = isWanted));
 }
 

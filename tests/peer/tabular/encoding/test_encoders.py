@@ -157,6 +157,7 @@ def test_one_override_resolves_day_month_order(bookings, make_file):
 )
 def test_non_nullable_date_rejects_invalid_cells(make_task, make_file, cells, says):
     task = make_task(columns=[replace(c, is_gappy=False) for c in BOOKED])
+    task = replace(task, optional_columns=False)
     with pytest.raises(DataError) as caught:
         read_rows(task, make_file(table("booked", *cells)), {})
     assert says in str(caught.value)

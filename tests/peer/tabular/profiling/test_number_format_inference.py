@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import shlex
+from dataclasses import replace
 
 import numpy as np
 import pytest
@@ -198,6 +199,7 @@ def test_mixed_units_are_not_numeric(make_file):
 
 def test_sentinel_error_offers_working_override(make_task, make_file):
     task, source = make_task(), make_file("temp,rpm,fault\n1,2,no\n2,2,yes\n-999,3,no\n1,4,no\n")
+    task = replace(task, optional_columns=False)
     with pytest.raises(DataError, match="temp is '-999', which counts as missing") as refused:
         read_rows(task, source, {})
     words = shlex.split(str(refused.value.next))
