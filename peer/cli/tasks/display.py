@@ -163,6 +163,8 @@ def _describe_model(task: Task) -> str:
     model = task.model
     if task.classes:
         kind = f"one of {len(task.classes)} classes ({format_list(task.classes, MAX_NAMES_SHOWN)})"
+        if len(task.classes) == 1:
+            kind = f"{task.classes[0]}, or a class that another device adds"
     else:
         kind = "a number"
     if task.target:
