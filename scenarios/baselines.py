@@ -22,6 +22,9 @@ from functools import partial
 from statistics import fmean
 from typing import Any, Final, TypeVar
 
+import numpy as np
+
+from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Model
 from peer.learning.variants.model_selection import ModelVariants
 from peer.worker.jobs import fit_local_model
@@ -202,6 +205,19 @@ def score_pooled_baseline(data_split: Split) -> float:
         ),
         9,
     )
+
+
+def score_constant_answer(metric: str, tests: Sequence[Rows]) -> float | None:
+    """Return the mean score of peers that always give the best single answer for their test rows.
+
+    Return None for several targets, and for a metric other than accuracy and R².
+    """
+    if metric not in ("accuracy", "r2") or tests[0].y.ndim > 1:
+        return None
+    if metric == "r2":
+        return 0.0  # R² is defined relative to the mean.
+    shares = [np.unique(rows.y, return_counts=True)[1].max() / len(rows) for rows in tests]
+    return round(fmean(shares), 9)
 
 
 def score_best_per_site(data_split: Split) -> float:

@@ -11,7 +11,7 @@ import numpy as np
 from protocol.model_registry import KINDS
 
 from .edge_lists import Graph
-from .release_defaults import UNSTATED_RELEASE, Release
+from .release_defaults import Release
 from .settings import (
     Algorithm,
     Attack,
@@ -57,14 +57,15 @@ class ScenarioFile:
     about: str
     seeds: tuple[int, ...]
     tables: Mapping[str, Mapping[str, Any]]
-    faults: tuple[ScheduledFault, ...]
+    faults: Mapping[str, Mapping[str, Any]]
+    """The raw settings of each fault, under the names fault1, fault2 and so on."""
     findings: tuple[Expectation, ...]
     folder: str
     text: str = field(repr=False)
     graphs: Mapping[str, Graph] = field(default_factory=dict)
     functions: Functions = field(default_factory=dict)
-    release: Release = UNSTATED_RELEASE
-    """The release whose defaults apply to the settings that the file omits."""
+    release: Release | None = None
+    """The release whose defaults and rules for expectations apply, or None if it is not stated."""
     baselines: tuple[BaselineName, ...] | None = None
 
     @property
@@ -104,6 +105,7 @@ class Cell:
     functions: Functions = field(default_factory=dict)
     baselines: tuple[BaselineName, ...] | None = None
     """The baselines that the scenario selects, or None for all that apply."""
+    release: Release | None = None
 
     def wants_baseline(self, name: str) -> bool:
         """Return True unless the scenario leaves out the baseline."""
@@ -125,6 +127,9 @@ class Cell:
         table, _, key = name.partition(".")
         if table == "parameters":
             return self.parameters[key]
+        if table.startswith("fault"):
+            number = int(table.removeprefix("fault"))
+            return getattr(self.faults[number - 1], key)
         return getattr(getattr(self, table), key)
 
 

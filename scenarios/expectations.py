@@ -4,7 +4,7 @@ matching cell and seed.
 `measure` selects the quantity: the mean, worst or median test score of the honest peers;
 `agreeing`, the fraction of them at most half a percentage point below the pooled baseline;
 `exchanges` or `kilobytes` per peer; the `spread` of their models; the share of all `devices` or
-`rows` in the running peers' models; or a baseline score. `minus` names a second measure to
+`rows` in their models; or a baseline score. `minus` names a second measure to
 subtract.
 
 Measures are taken at the end of the run, at time `at_s`, or when each peer has completed
@@ -12,25 +12,73 @@ Measures are taken at the end of the run, at time `at_s`, or when each peer has 
 or those `present` (online) at that time. An expectation whose moment never came does not hold.
 
 A peer without a model scores 0. An offline peer is scored with its persisted model.
+
+A scenario is judged by the rules of its release. If today's rules decide otherwise, the result
+records their verdict too, which causes a warning.
 """
 
 from __future__ import annotations
 
 import dataclasses
+import math
 from statistics import fmean, median
 from typing import Final
 
 import msgspec
 
-from .results import HOLDS, NOT_OBSERVED, OFFLINE_FAULTS, CellResult, Sample, is_online
+from .release_defaults import UNSTATED_RELEASE, Release
+from .results import (
+    HOLDS,
+    NOT_OBSERVED,
+    OFFLINE_FAULTS,
+    CellResult,
+    CurrentVerdict,
+    Sample,
+    is_failure,
+    is_online,
+)
 from .scenario import Cell, assign_peer_roles
 from .settings import Expectation
+from .sim.peer_measurements import GroupSpread, PeerMeasurements
 
 AGREEMENT_TOLERANCE: Final = 0.005
 """A peer counts as agreeing if its score is at most this far below the pooled baseline."""
 
+MOMENTS_RELEASE: Final[Release] = (0, 11, 0)
+"""The first release in which an expectation fails if its moment never came."""
 
-def check(cell: Cell, result: CellResult) -> dict[str, str]:
+NAMED_PEERS_RELEASE: Final[Release] = (0, 12, 0)
+"""The first release in which the measures cover the peers that an expectation names. Its rules are
+the current ones.
+"""
+
+PEER_SCORES: Final = frozenset({"mean", "worst", "median"})
+
+
+class NotMeasurable(Exception):
+    """Raised when the peers that an expectation names do not have its measure."""
+
+
+def add_verdicts(
+    cell: Cell, result: CellResult, measurements: PeerMeasurements | None
+) -> CellResult:
+    """Return the result with the verdicts of the cell's release, and those that differ today."""
+    findings = check(cell, result, measurements)
+    current = findings
+    if _get_release(cell) < NAMED_PEERS_RELEASE:
+        current_cell = dataclasses.replace(cell, release=NAMED_PEERS_RELEASE)
+        current = check(current_cell, result, measurements)
+    differing = {
+        name: CurrentVerdict(verdict, is_release_stated=cell.release is not None)
+        for name, verdict in current.items()
+        if is_failure(verdict) != is_failure(findings[name])
+    }
+    return msgspec.structs.replace(result, findings=findings, current_verdicts=differing)
+
+
+def check(
+    cell: Cell, result: CellResult, measurements: PeerMeasurements | None = None
+) -> dict[str, str]:
     """Check an experiment's results against the assertions in its scenario file, such as a minimum
     mean accuracy.
 
@@ -49,13 +97,24 @@ def check(cell: Cell, result: CellResult) -> dict[str, str]:
         while description in verdicts:
             number += 1
             description = f"{expectation.says} ({number})"
-        verdicts[description] = _evaluate(expectation, cell, result)
+        try:
+            verdict = _evaluate(expectation, cell, result, measurements or PeerMeasurements())
+        except NotMeasurable as error:
+            verdict = str(error)
+        verdicts[description] = verdict
     return verdicts
 
 
-def _evaluate(expectation: Expectation, cell: Cell, result: CellResult) -> str:
+def _get_release(cell: Cell) -> Release:
+    return cell.release or UNSTATED_RELEASE
+
+
+def _evaluate(
+    expectation: Expectation, cell: Cell, result: CellResult, measurements: PeerMeasurements
+) -> str:
     samples = select_samples(expectation, cell, result)
-    if reason := _explain_missed_moment(expectation, samples, result):
+    reason = _explain_missed_moment(expectation, samples, result)
+    if reason and (_get_release(cell) >= MOMENTS_RELEASE or not samples):
         return reason
     needed = {
         "pooled" if name == "agreeing" else name
@@ -70,16 +129,69 @@ def _evaluate(expectation: Expectation, cell: Cell, result: CellResult) -> str:
     if expectation.measure in ("devices", "rows") and not result.coverage:
         return f"{NOT_OBSERVED}only the simulator measures the share of {expectation.measure} in the model."
     if expectation.among == "woken":
-        result = _omit_sleepers(cell, result)
-    value = compute_measure(expectation.measure, samples, expectation, result)
+        result, measurements = _omit_sleepers(cell, result, measurements)
+
+    def compute(measure: str) -> float:
+        if _get_release(cell) >= NAMED_PEERS_RELEASE:
+            return _measure_named_peers(measure, samples, expectation, result, measurements)
+        if _get_release(cell) < MOMENTS_RELEASE and measure in ("devices", "rows"):
+            # These shares ignored `after_exchanges`.
+            return compute_measure(measure, list(result.samples), expectation, result)
+        return compute_measure(measure, samples, expectation, result)
+
+    value = compute(expectation.measure)
     if expectation.minus is not None:
-        value -= compute_measure(expectation.minus, samples, expectation, result)
+        value -= compute(expectation.minus)
     name = expectation.measure + (f" minus {expectation.minus}" if expectation.minus else "")
     if expectation.at_least is not None and not value >= expectation.at_least:
         return f"{name} is {value:.4g}; at least {expectation.at_least:g} was expected."
     if expectation.at_most is not None and not value <= expectation.at_most:
         return f"{name} is {value:.4g}; at most {expectation.at_most:g} was expected."
     return HOLDS
+
+
+def _measure_named_peers(
+    measure: str,
+    samples: list[Sample],
+    expectation: Expectation,
+    result: CellResult,
+    measurements: PeerMeasurements,
+) -> float:
+    """Compute a measure over the peers of `samples`. Raise `NotMeasurable` if they lack it."""
+    last_s = max(sample[0] for sample in samples)
+    peers = [sample[1] for sample in samples]
+    if measure == "spread":
+        spread = measurements.spreads.get((last_s, expectation.peers), GroupSpread(None))
+        return _require_comparison(spread, last_s, result)
+    if measure in ("devices", "rows"):
+        coverage = measurements.coverage[last_s]
+        shares = [getattr(coverage[peer], measure) for peer in peers if peer in coverage]
+        return round(_average(shares, "data"), 6)
+    if measure == "alone" and expectation.peers != "all":
+        scores = [result.peers[peer].alone for peer in peers]
+        return _average([score for score in scores if score is not None], "a local model")
+    if measure in PEER_SCORES and all(sample[4] is None for sample in result.samples):
+        raise NotMeasurable("No peer ever had a score.")
+    n_scored = sum(sample[4] is not None for sample in samples)
+    if {expectation.measure, expectation.minus} <= PEER_SCORES and n_scored < 2:
+        raise NotMeasurable(f"Fewer than two peers had a score to compare at {last_s:.6g} s.")
+    return compute_measure(measure, samples, expectation, result)
+
+
+def _require_comparison(spread: GroupSpread, at_s: float, result: CellResult) -> float:
+    """Return a spread if it covers its whole group, and at least two peers."""
+    if spread.without_model:
+        name = result.peers[spread.without_model[0]].name
+        raise NotMeasurable(f"{name} had no model to compare at {at_s:.6g} s.")
+    if spread.value is None:
+        raise NotMeasurable(f"Fewer than two peers had a model to compare at {at_s:.6g} s.")
+    return spread.value
+
+
+def _average(values: list[float], requirement: str) -> float:
+    if not values:
+        raise NotMeasurable(f"The expectation applies to no peer with {requirement}.")
+    return fmean(values)
 
 
 def _explain_missed_moment(
@@ -114,7 +226,9 @@ def _find_moment(expectation: Expectation, samples: list[Sample]) -> float:
     return max(sample[0] for sample in samples)
 
 
-def _omit_sleepers(cell: Cell, result: CellResult) -> CellResult:
+def _omit_sleepers(
+    cell: Cell, result: CellResult, measurements: PeerMeasurements
+) -> tuple[CellResult, PeerMeasurements]:
     """Restate the pooled baseline and the share of devices over the peers that were online at some
     time.
     """
@@ -134,14 +248,22 @@ def _omit_sleepers(cell: Cell, result: CellResult) -> CellResult:
         if share is not None and peer not in sleepers
     )
     if not sleepers or not woken:
-        return result
+        return result, measurements
 
     factor = sum(share is not None for share in split.shares) / len(woken)
     coverage = tuple((at, devices * factor, rows) for at, devices, rows in result.coverage)
     baselines = dict(result.baselines)
     if "pooled" in baselines:
         baselines["pooled"] = score_pooled_baseline(dataclasses.replace(split, shares=woken))
-    return msgspec.structs.replace(result, coverage=coverage, baselines=baselines)
+    peer_coverage = {}
+    for at, by_peer in measurements.coverage.items():
+        peer_coverage[at] = {
+            peer: shares._replace(devices=shares.devices * factor)
+            for peer, shares in by_peer.items()
+            if peer not in sleepers
+        }
+    result = msgspec.structs.replace(result, coverage=coverage, baselines=baselines)
+    return result, dataclasses.replace(measurements, coverage=peer_coverage)
 
 
 def select_samples(expectation: Expectation, cell: Cell, result: CellResult) -> list[Sample]:
@@ -170,14 +292,18 @@ def select_samples(expectation: Expectation, cell: Cell, result: CellResult) -> 
     samples = [latest[peer] for peer in sorted(latest)]
     if expectation.peers != "present":
         return samples
-    return [sample for sample in samples if is_online(sample[1], sample[0], result.faults)]
+    faults = result.faults
+    if _get_release(cell) < MOMENTS_RELEASE:
+        # A peer counted as offline for good after an immediate restart.
+        faults = tuple(f | {"kind": "stop"} if f["kind"] == "restart" else f for f in faults)
+    return [sample for sample in samples if is_online(sample[1], sample[0], faults)]
 
 
 def compute_measure(
     measure: str, samples: list[Sample], expectation: Expectation, result: CellResult
 ) -> float:
     """Compute a summary metric, such as the mean or worst peer score, from per-peer samples, or
-    look up the baseline of that name.
+    look up the baseline of that name. The spread and the shares are those of all running peers.
     """
     scores = [score or 0.0 for _, _, _, _, score in samples]
     moment_s = _find_moment(expectation, samples)
@@ -197,7 +323,8 @@ def compute_measure(
         case "kilobytes":
             return fmean(sent for _, _, _, sent, _ in samples) / 1000.0
         case "spread":
-            return next(value for when, value in reversed(result.spread) if when <= moment_s)
+            spreads = [value for when, value in result.spread if when <= moment_s]
+            return spreads[-1] if spreads else math.inf
         case "devices" | "rows":
             earlier = [point for point in result.coverage if point[0] <= moment_s]
             _, devices, rows = earlier[-1] if earlier else (0.0, 0.0, 0.0)

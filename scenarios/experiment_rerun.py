@@ -7,6 +7,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+import msgspec
+
 from peer.local_api.api_client import ControlError, Exit
 
 from . import results, runner
@@ -54,10 +56,17 @@ def replay_cell(source: str, seed: int | None, name: str | None) -> Replay:
     if is_folder and (stored := results.read_cell_files(folder, result.key)) is not None:
         old = results.load_cell(folder, result.key)
         if old is None or old.on == "sim":  # Runs on real daemons are not deterministic.
-            is_same = stored == results.cell_files(result, trace)
+            is_same = stored == results.cell_files(_omit_newer_keys(result, old), trace)
         else:
             stored_on = old.on
     return Replay(result, results.unpack_trace(trace), is_same, stored_on)
+
+
+def _omit_newer_keys(result: CellResult, stored: CellResult | None) -> CellResult:
+    """Drop the values that the release which wrote the `stored` result did not record."""
+    if stored is None or stored.constant_score is not None or stored.current_verdicts:
+        return result
+    return msgspec.structs.replace(result, constant_score=None, current_verdicts={})
 
 
 def format_event(event: TraceEvent, result: CellResult) -> str:

@@ -25,6 +25,7 @@ from typing import Any
 
 import tomlkit
 
+from peer.text.formatting import plural
 from peer.text.install_advice import format_install_command
 
 from . import result_comparison, results, runner, scenario, tidy_results
@@ -32,7 +33,7 @@ from .array_sources import SITE_KEY, convert_source, holds_examples, name_arrays
 from .cells import ScenarioError
 from .edge_lists import is_directed_graph, is_edge_list, list_networkx_edges
 from .ineffective_settings import list_run_warnings, list_warnings
-from .results import Results
+from .results import HOLDS, CellResult, Results, is_failure
 from .runner import ExecutorOptions, RunBackend
 from .topology import NoSuchGraph
 from .user_code import IN_MEMORY, SIGNATURES
@@ -46,7 +47,8 @@ class Scenario:
     setting given as a list becomes an axis of the parameter sweep. `model` and `algorithm` accept
     functions, and a topology may be a NetworkX graph or a list of edges. The `source` and the
     `test` set of `data` may each be a pair of arrays or a PyTorch dataset, and its `site` an array.
-    `baselines` selects the baselines, and may be empty.
+    `baselines` selects the baselines, and may be empty. `release` names the version of Chinwag
+    whose defaults and rules apply. To read a scenario file, use `Scenario.load`.
 
     Invalid settings raise `ScenarioError`, and settings without effect cause a `UserWarning`.
     """
@@ -59,9 +61,21 @@ class Scenario:
         folder: str | Path = ".",
         *,
         baselines: Sequence[str] | None = None,
+        release: str | None = None,
         **tables: Any,
     ):
-        head = {"name": name, "about": about, "seeds": list(seeds), "baselines": baselines}
+        advice = f"Scenario() defines a new scenario. Use Scenario.load({str(name)!r}) to read one."
+        if not tables and str(name).lower().endswith(".toml"):
+            raise ScenarioError(advice, None)
+        if not tables and name in scenario.list_builtin_scenarios():
+            _warn([advice])
+        head = {
+            "name": name,
+            "about": about,
+            "seeds": list(seeds),
+            "baselines": baselines,
+            "release": release,
+        }
         base = Path(folder).absolute()
         converter = _TableConverter(base)
         text = tomlkit.dumps(converter.convert({"scenario": head, **tables}))
@@ -95,7 +109,7 @@ class Scenario:
         the directory `out`.
 
         Each failed expectation or invariant causes a `UserWarning`, and so do missed deadlines and
-        scheduled events that did not happen.
+        scheduled events that did not happen. In a test, call `Run.assert_passed` on the result.
         """
         from . import report
 
@@ -130,6 +144,23 @@ class Run:
     def load(cls, folder: str | Path) -> Run:
         """Load the results of an earlier run from `folder`."""
         return cls(Path(folder), results.load(Path(folder)))
+
+    def assert_passed(self) -> None:
+        """Assert that every expectation holds and no invariant was violated.
+
+        A scenario that names no `release` is judged by the current rules.
+
+        Raises
+        ------
+        AssertionError
+            With each failed check, its cell, seed and value. An expectation that the backend could
+            not measure has not passed.
+        """
+        __tracebackhide__ = True  # pytest then shows the caller's line.
+        failures = [line for result in self.results.cells for line in _list_unmet_checks(result)]
+        if failures:
+            heading = f"{plural(len(failures), 'check')} failed. See {self.folder / 'report.html'}"
+            raise AssertionError("\n".join([heading, *failures]))
 
     def records(self) -> list[result_comparison.ComparisonRecord]:
         """Return one dictionary of summary statistics per parameter combination. Its estimates are
@@ -182,6 +213,16 @@ class Run:
 
     def _compare_cells(self) -> list[result_comparison.ComparedCell]:
         return result_comparison.compare({str(self.folder): self.results})
+
+
+def _list_unmet_checks(result: CellResult) -> list[str]:
+    findings = dict(result.findings)
+    for name, current in result.current_verdicts.items():
+        if not current.is_release_stated:
+            findings[name] = current.verdict
+    unmet = [(name, verdict) for name, verdict in findings.items() if verdict != HOLDS]
+    unmet += [(name, verdict) for name, verdict in result.verdicts.items() if is_failure(verdict)]
+    return [f'cell {result.cell}, seed {result.seed}, "{name}": {text}' for name, text in unmet]
 
 
 def _warn(messages: Sequence[str]) -> None:

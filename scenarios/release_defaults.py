@@ -19,10 +19,8 @@ UNSTATED_RELEASE: Final[Release] = (0, 6, 0)
 """The release of a file that names none. It is the last one that did not write the setting."""
 
 
-def parse_release(text: str | None) -> Release:
+def parse_release(text: str) -> Release:
     """Parse `[scenario] release`. Raise `SettingError` if it is malformed or too new."""
-    if text is None:
-        return UNSTATED_RELEASE
     if re.fullmatch(r"[0-9]{1,4}\.[0-9]{1,4}\.[0-9]{1,4}", text) is None:
         message = f'[scenario] release must be a version such as "{__version__}", not {text!r}.'
         raise SettingError(("scenario",), "release", message)

@@ -215,7 +215,7 @@ def render_comparison_table(lines: Sequence[ComparedCell]) -> str:
 def _render_comparison(results: Results) -> str:
     table = render_comparison_table(compare({results.scenario: results}))
     unit = SCORE_UNITS[results.cells[0].metric if results.cells else "r2"]
-    note = f"Means over seeds ± 95 % confidence, in {unit}. “−” columns are paired differences; * marks intervals that exclude zero."
+    note = f"Means over seeds ± 95 % confidence, in {unit}. “constant” is the score of always giving the same answer. “−” columns are paired differences; * marks intervals that exclude zero."
     return html_layout.render_html_section("Means", f'{table}<p class="note">{note}</p>')
 
 
@@ -230,7 +230,7 @@ def _render_cell(seed_results: Sequence[CellResult]) -> str:
         _plot_scores(_build_learning_curves(seed_results, 3, 1), 3, first.metric),
         _plot_scores(_build_time_curves(seed_results), None, first.metric, spans),
         _render_figure(
-            "Spread of the models",
+            "Spread of the online peers' models",
             charts.render_line_chart(
                 _build_spread_curves(seed_results),
                 x="time",
@@ -576,13 +576,13 @@ def _render_peer_table(result: CellResult) -> str:
 
 def _group_by_peer(result: CellResult) -> list[list[Sample]]:
     """Return one time series of measurements per peer from an experiment's result, omitting
-    Byzantine peers and the time before a late peer has started.
+    Byzantine peers and the time before a peer has first started.
     """
     grouped: list[list[Sample]] = [[] for _ in result.peers]
-    join_times = result.join_times
+    start_times = result.start_times
     for sample in result.samples:
         at, peer, *_ = sample
-        if at > join_times.get(peer, -math.inf):
+        if at > start_times.get(peer, -math.inf):
             grouped[peer].append(sample)
     return [
         samples

@@ -16,9 +16,10 @@ from dataclasses import dataclass
 from statistics import NormalDist, fmean, stdev
 from typing import Any, Final, NotRequired, TypedDict
 
+from peer import __version__
 from peer.text.formatting import plural
 
-from .results import CellResult, Results
+from .results import HOLDS, CellResult, Results
 
 CONFIDENCE: Final = 0.95
 
@@ -46,6 +47,8 @@ BASELINES: Final = {
     "best": "best per site",
 }
 """The display names of the baselines that every report compares with gossip."""
+
+METRIC_LABELS: Final = {"accuracy": "accuracy %", "r2": "R²", "score": "your score"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +99,8 @@ class ComparedCell:
     without_model: float = 0.0
     """The mean number of honest peers without a model, each of which scores 0."""
     notes: tuple[str, ...] = ()
+    constant: Estimate | None = None
+    """The score of always giving the same answer."""
 
 
 class EstimateRecord(TypedDict):
@@ -113,6 +118,7 @@ class ComparisonRecord(TypedDict):
     metric: str
     score: EstimateRecord | None
     worst: EstimateRecord | None
+    constant: EstimateRecord | None
     exchanges: EstimateRecord
     bytes_sent: EstimateRecord
     baselines: dict[str, EstimateRecord]
@@ -229,6 +235,7 @@ def _summarize_cell(
         faults,
         fmean(result.n_without_model for result in seed_results),
         tuple(dict.fromkeys(note for result in seed_results for note in result.notes)),
+        estimate(r.constant_score for r in seed_results if r.constant_score is not None),
     )
 
 
@@ -247,6 +254,8 @@ def format_cell_label(axes: Mapping[str, Any]) -> str:
     for key, value in axes.items():
         if key == "algorithm.peer":
             labels.append(str(value).rpartition(":")[2])
+        elif key.startswith("fault"):
+            labels.append(f"{key}={value}")  # Several faults can sweep the same setting.
         else:
             labels.append(f"{key.rpartition('.')[2]}={value}")
     return " ".join(labels) or "–"
@@ -267,7 +276,18 @@ def list_notes(lines: Sequence[ComparedCell]) -> list[str]:
 
 
 def describe_misses(runs: Sequence[CellResult]) -> Iterator[str]:
-    """Yield a warning for each event that a run missed, and for each cell with missed deadlines."""
+    """Yield a warning for each expectation that today's rules decide differently, each event that a
+    run missed, and each cell with missed deadlines.
+    """
+    for name in dict.fromkeys(name for run in runs for name in run.current_verdicts):
+        first = next(run for run in runs if name in run.current_verdicts)
+        verdict = first.current_verdicts[name].verdict
+        outcome = "holds." if verdict == HOLDS else f"fails: {verdict}"
+        yield (
+            f'The expectation "{name}" keeps the verdict of an earlier release. By the current rules, '
+            f"in the cell {first.cell} with seed {first.seed}, it {outcome} "
+            f'To apply them, set release = "{__version__}" under [scenario], or pass it to Scenario().'
+        )
     for event in dict.fromkeys(event for run in runs for event in run.missed_events):
         affected = [run for run in runs if event in run.missed_events]
         first = affected[0]
@@ -295,8 +315,10 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
     head = [
         "cell",
         "seeds",
+        "metric",
         "gossip",
         "worst peer",
+        "constant",
         *(f"− {BASELINES[name]}" for name in names),
         "exchanges",
         "kB per peer",
@@ -313,7 +335,9 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
         scale, digits = (100.0, 1) if line.metric == "accuracy" else (1.0, 3)
         row = [line.run] if len(runs) > 1 else []
         row += [format_cell_label(line.axes), str(line.exchanges.count)]
-        row += [value.text(scale, digits) if value else "–" for value in (line.score, line.worst)]
+        row.append(METRIC_LABELS.get(line.metric, line.metric) if line.score else "–")
+        scores = (line.score, line.worst, line.constant)
+        row += [value.text(scale, digits) if value else "–" for value in scores]
         row += [_format_difference(line.differences.get(name), scale, digits) for name in names]
         row += [f"{line.exchanges.mean:.0f}", f"{line.bytes_sent.mean / 1000:.0f}"]
         if has_reference:
@@ -343,6 +367,7 @@ def to_records(lines: Sequence[ComparedCell]) -> list[ComparisonRecord]:
             metric=line.metric,
             score=line.score.to_record() if line.score else None,
             worst=line.worst.to_record() if line.worst else None,
+            constant=line.constant.to_record() if line.constant else None,
             exchanges=line.exchanges.to_record(),
             bytes_sent=line.bytes_sent.to_record(),
             baselines={name: value.to_record() for name, value in line.baselines.items()},

@@ -15,6 +15,7 @@ from __future__ import annotations
 import csv
 import hashlib
 import io
+import math
 import shlex
 from collections.abc import Iterable
 from pathlib import Path
@@ -140,6 +141,14 @@ class ViolationRecord(TypedDict):
     events: list[TraceEvent]
 
 
+class CurrentVerdict(msgspec.Struct, frozen=True):
+    """The verdict of today's rules on an expectation that an earlier release's rules decided."""
+
+    verdict: str
+    is_release_stated: bool
+    """True if the scenario asks for the earlier rules, and False if it names no release."""
+
+
 class CellResult(msgspec.Struct, frozen=True):
     """The results of running one cell (one combination of swept settings) with one seed."""
 
@@ -182,6 +191,10 @@ class CellResult(msgspec.Struct, frozen=True):
     """The reason for each scheduled event that did not happen, keyed by its name."""
     missed_deadlines: int = 0
     """The number of times that a peer of the user's algorithm gave up waiting for a neighbour."""
+    constant_score: float | None = None
+    """The score of always giving the same answer, if it is known."""
+    current_verdicts: dict[str, CurrentVerdict] = {}
+    """The expectations in `findings` that today's rules would decide the other way."""
 
     @property
     def key(self) -> tuple[str, int]:
@@ -215,6 +228,16 @@ class CellResult(msgspec.Struct, frozen=True):
         """Return the time at which each late peer joined, keyed by its index."""
         joins = [fault for fault in self.faults if fault["kind"] == "join"]
         return {peer: join["at"] for join in joins for peer in join["peers"]}
+
+    @property
+    def start_times(self) -> dict[int, float]:
+        """Return the first start of each peer that was absent at first, which can be infinite."""
+        times = self.join_times
+        for fault in self.faults:
+            if fault["kind"] == "stop" and fault["at"] == 0:
+                until = math.inf if fault["until"] is None else fault["until"]
+                times |= {peer: max(until, times.get(peer, 0)) for peer in fault["peers"]}
+        return times
 
     @property
     def faults_found(self) -> dict[str, str]:
@@ -387,15 +410,17 @@ def _encode_json(value: object) -> bytes:
 
 
 def _prepare_for_json(result: CellResult) -> CellResult:
-    """Drop the samples, which metrics.csv holds, and omit the keys of misses if there are none.
+    """Drop the samples, which metrics.csv holds, and omit the optional keys that have no value.
 
-    A run without misses then has the same bytes as in earlier releases, which `replay` compares.
+    A run without them then has the same bytes as in earlier releases, which `replay` compares.
     """
     return msgspec.structs.replace(
         result,
         samples=(),
         missed_events=result.missed_events or msgspec.UNSET,
         missed_deadlines=result.missed_deadlines or msgspec.UNSET,
+        constant_score=msgspec.UNSET if result.constant_score is None else result.constant_score,
+        current_verdicts=result.current_verdicts or msgspec.UNSET,
     )
 
 

@@ -36,6 +36,7 @@ from .sim.trace import TraceEvent
 
 if TYPE_CHECKING:
     from .sim.inputs_and_results import Outcome, Violation, World
+    from .sim.peer_measurements import PeerMeasurements
 
 RunBackend = Literal["sim", "processes", "lan"]
 """The backend of a run: the simulator, real daemons on loopback, or real daemons in separate
@@ -232,8 +233,8 @@ def run_cell(
     from . import expectations
     from .sim.trace import pack_trace
 
-    result, events = _run_any_kind(cell, seed, on, cache or BaselineCache())
-    result = msgspec.structs.replace(result, findings=expectations.check(cell, result))
+    result, events, measurements = _run_any_kind(cell, seed, on, cache or BaselineCache())
+    result = expectations.add_verdicts(cell, result, measurements)
     return _keep_selected_baselines(cell, result), pack_trace(events)
 
 
@@ -253,18 +254,19 @@ def _keep_selected_baselines(cell: Cell, result: CellResult) -> CellResult:
 
 def _run_any_kind(
     cell: Cell, seed: int, on: RunBackend, cache: BaselineCache
-) -> tuple[CellResult, list[TraceEvent]]:
-    from .baselines import compute_baselines
+) -> tuple[CellResult, list[TraceEvent], PeerMeasurements | None]:
+    from .baselines import compute_baselines, score_constant_answer
     from .missed_events import find_missed_events
 
     if cell.data.partition == "vertical":
         from .vertical import run_vertical_cell
 
-        return run_vertical_cell(cell, seed, on), []
+        return run_vertical_cell(cell, seed, on), [], None
     if cell.upkeep.days is not None:
         from .upkeep.experiment import run_upkeep_cell
 
-        return run_upkeep_cell(cell, seed, on), []
+        result, measurements = run_upkeep_cell(cell, seed, on)
+        return result, [], measurements
     world = _build_checked_world(cell, seed, on)
     if cell.has_user_code:
         from .custom_experiments import run_experiment
@@ -298,13 +300,16 @@ def _run_any_kind(
         samples=tuple((s.at, s.peer, s.exchanges, s.bytes_sent, s.score) for s in outcome.samples),
         notes=(
             *_describe_reduced_view(cell, world, on),
-            *_describe_joins(world, outcome, seed),
+            *_describe_joins(world, outcome, seed, on),
             *baseline_results.notes,
         ),
         missed_deadlines=outcome.missed_deadlines,
     )
     missed = find_missed_events(cell, world, outcome, result)
-    return msgspec.structs.replace(result, missed_events=missed), outcome.trace
+    tests = [plan.test for plan in world.peers if plan.test] or [world.test]
+    constant = score_constant_answer(result.metric, tests) if result.scores else None
+    result = msgspec.structs.replace(result, missed_events=missed, constant_score=constant)
+    return result, outcome.trace, outcome.measurements
 
 
 def _list_faults(world: World, outcome: Outcome) -> tuple[results.FaultRecord, ...]:
@@ -315,16 +320,27 @@ def _list_faults(world: World, outcome: Outcome) -> tuple[results.FaultRecord, .
             joined_at = outcome.join_times.get(number, plan.joins_at)
             joiners.setdefault(joined_at, []).append(number)
     faults = [results.serialize_fault(fault) for fault in world.faults]
+    for fault in faults:
+        if fault["kind"] == "stop" and fault["at"] == 0 and fault["until"] is not None:
+            joined = [outcome.join_times.get(peer, 0) for peer in fault["peers"]]
+            fault["until"] = max(fault["until"], *joined)
     for at, peers in joiners.items():
         faults.append(results.FaultRecord(at=at, until=None, kind="join", peers=peers, value=None))
     return tuple(sorted(faults, key=lambda fault: fault["at"]))
 
 
-def _describe_joins(world: World, outcome: Outcome, seed: int) -> Iterator[str]:
+def _describe_joins(world: World, outcome: Outcome, seed: int, on: RunBackend) -> Iterator[str]:
     """Yield a note for each late daemon, which may need much time to start on a busy machine."""
-    for number, at in sorted(outcome.join_times.items()):
-        plan = world.peers[number]
-        yield f"With seed {seed}, {plan.name} was due at {plan.joins_at:g} s and joined at {at:.1f} s."
+    if on == "sim":
+        return
+    first_absences = [fault for fault in world.faults if fault.kind == "stop" and fault.at == 0]
+    for number, plan in enumerate(world.peers):
+        wakes = [fault.until or 0 for fault in first_absences if number in fault.peers]
+        due_s = max([plan.joins_at, *wakes])
+        if 0 < due_s < outcome.seconds:
+            at = outcome.join_times.get(number)
+            joined = "never joined" if at is None else f"joined at {at:.1f} s"
+            yield f"With seed {seed}, {plan.name} was due at {due_s:g} s and {joined}."
 
 
 def count_pair_exchanges(

@@ -13,13 +13,14 @@ from __future__ import annotations
 
 import itertools
 import tomllib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
+from peer import __version__
 from peer.home import toml
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
@@ -37,7 +38,7 @@ from .datasets import Dataset, concatenate_rows, load_dataset
 from .edge_lists import Graph, is_edge_list, load_graph
 from .forecasts import load_logs
 from .media_sources import find_media
-from .release_defaults import parse_release, restore_defaults
+from .release_defaults import UNSTATED_RELEASE, parse_release, restore_defaults
 from .settings import TABLES, Data, Expectation, ScenarioHeader, ScheduledFault
 from .settings_validation import (
     check_user_code,
@@ -138,16 +139,15 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
             if value == []:
                 raise toml.SettingError((table,), key, f"[{table}] {key} is an empty list.")
     graphs = _load_graphs(tables.pop("graphs", {}), tables.get("peers", {}), folder)
-    faults = tuple(
-        toml.parse_table(("[fault]",), each, ScheduledFault) for each in document.get("fault", [])
-    )
+    faults = _name_faults(document.get("fault", []))
     findings = tuple(
         toml.parse_table(("[finding]",), each, Expectation) for each in document.get("finding", [])
     )
     axes = {
         f"{table}.{key}": value
-        for table, settings in tables.items()
+        for table, settings in (tables | faults).items()
         for key, value in settings.items()
+        if (table in tables or key != "peers")
     }
     for finding in findings:
         for key, value in finding.when.items():
@@ -162,6 +162,9 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
             "seeds",
             "[scenario] seeds contains a duplicate; each seed must be unique.",
         )
+    release = head.release
+    if release is None and Path(folder) == BUILTIN_DIRECTORY.absolute():
+        release = __version__
     return ScenarioFile(
         head.name or name,
         head.about,
@@ -172,9 +175,16 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
         folder,
         text,
         graphs,
-        release=parse_release(head.release),
+        release=None if release is None else parse_release(release),
         baselines=head.baselines,
     )
+
+
+def _name_faults(entries: object) -> dict[str, dict[str, Any]]:
+    """Return the settings of each `[[fault]]` under the name that its sweep axes have."""
+    if not isinstance(entries, list) or not all(isinstance(each, dict) for each in entries):
+        raise toml.SettingError((), "fault", "put [[fault]] above the settings of each fault.")
+    return {f"fault{number}": each for number, each in enumerate(entries, start=1)}
 
 
 def _load_graphs(
@@ -223,6 +233,10 @@ def expand_cells(scenario: ScenarioFile) -> list[Cell]:
         for key, value in found.items()
         if isinstance(value, list)
     }
+    for name, fault in scenario.faults.items():
+        for key, value in fault.items():
+            if isinstance(value, list) and value and key != "peers":
+                axes[name, key] = value
     for (table, key), each in axes.items():
         reject_duplicate_values(table, key, each, [_slugify(value) for value in each])
     return [
@@ -236,10 +250,11 @@ def _build_cell(scenario: ScenarioFile, chosen: Mapping[tuple[str, str], Any]) -
     values.
     """
 
+    raw_tables = {**scenario.tables, **scenario.faults}
+
     def select(table: str) -> dict[str, Any]:
         return {
-            key: chosen.get((table, key), value)
-            for key, value in scenario.tables.get(table, {}).items()
+            key: chosen.get((table, key), value) for key, value in raw_tables.get(table, {}).items()
         }
 
     given = {name: select(name) for name in TABLES}
@@ -250,7 +265,7 @@ def _build_cell(scenario: ScenarioFile, chosen: Mapping[tuple[str, str], Any]) -
         given["protocol"]["model"] = "linear-sgd" if is_regression else "logistic"
         if is_array_source(given["data"].get("source")):
             given["model"].setdefault("features", "raw")
-    restore_defaults(given, scenario.release)
+    restore_defaults(given, scenario.release or UNSTATED_RELEASE)
     tables: dict[str, Any] = {
         name: toml.parse_table((name,), given[name], kind) for name, kind in TABLES.items()
     }
@@ -268,13 +283,16 @@ def _build_cell(scenario: ScenarioFile, chosen: Mapping[tuple[str, str], Any]) -
         label,
         axes,
         **tables,
-        faults=scenario.faults,
+        faults=tuple(
+            toml.parse_table(("[fault]",), select(name), ScheduledFault) for name in scenario.faults
+        ),
         findings=scenario.findings,
         folder=scenario.folder,
         parameters=select("parameters"),
         graph=graph,
         functions=scenario.functions,
         baselines=scenario.baselines,
+        release=scenario.release,
     )
 
 
@@ -493,10 +511,21 @@ def build_world(cell: Cell, seed: int) -> World:
         view=peers.view,
         settings=partitioned.dataset.task.settings,
         scores_alone=cell.wants_baseline("alone"),
+        compared_groups=_list_compared_groups(cell, plans),
     )
     if cell.has_user_code:
         return world
     return replace(world, card=build_card(cell, partitioned.dataset.task, world))
+
+
+def _list_compared_groups(cell: Cell, plans: Sequence[PeerPlan]) -> dict[str, frozenset[int]]:
+    """Return the honest peers with data in each group whose spread an expectation names."""
+    joiners = [k for k, plan in enumerate(plans) if plan.joins_at > 0]
+    roles = assign_peer_roles(cell, len(plans), joiners)
+    learners = frozenset(k for k, plan in enumerate(plans) if plan.rows is not None)
+    learners -= roles["liars"]
+    names = [each.peers for each in cell.findings if each.measure == "spread"]
+    return {name: learners & roles.get(name, learners) for name in names}
 
 
 def _build_edges(cell: Cell, count: int, seed: int) -> topology.Pairs | None:

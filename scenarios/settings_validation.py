@@ -58,7 +58,7 @@ def reject_ineffective_settings(cells: Sequence[Cell]) -> None:
                 f"[{table}] {key} is swept but has no effect without {other} = {needed}.",
             )
     longest = max(cell.stop.seconds for cell in cells)
-    for fault in cells[0].faults:
+    for fault in (fault for cell in cells for fault in cell.faults):
         if fault.at_s >= longest:
             raise SettingError(
                 ("[fault]",),

@@ -20,7 +20,7 @@ from peer.core.vertical.stored_state import TableSettings, VerticalTerms
 from peer.learning.errors import DataError
 from protocol.vertical import MAX_PARTIES, MAX_ROWS, MODELS
 
-from .baselines import score_pooled_baseline
+from .baselines import score_constant_answer, score_pooled_baseline
 from .datasets import Dataset, concatenate_rows
 from .results import HOLDS, CellResult, PeerScore
 from .scenario import Cell, ScenarioError, Split, derive_rng, partition_dataset
@@ -61,12 +61,13 @@ def run_vertical_cell(cell: Cell, seed: int, on: str) -> CellResult:
         PeerScore(name, rows, 0, size, None, None)
         for name, size in zip(names[1:], sent[1:], strict=True)
     ]
+    metric = "accuracy" if dataset.task.is_classification else "r2"
     return CellResult(
         cell=cell.name,
         axes=dict(cell.axes),
         seed=seed,
         on=on,
-        metric="accuracy" if dataset.task.is_classification else "r2",
+        metric=metric,
         peers=(PeerScore(names[0], rows, 0, sent[0], joint, alone), *partners),
         baselines={
             "alone": alone,
@@ -76,6 +77,7 @@ def run_vertical_cell(cell: Cell, seed: int, on: str) -> CellResult:
         verdicts={"total": HOLDS},
         findings={},
         samples=((0.0, 0, 0, 0, alone), (seconds, 0, 0, sent[0], joint)),
+        constant_score=score_constant_answer(metric, [dataset.test]),
     )
 
 

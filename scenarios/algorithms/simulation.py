@@ -16,7 +16,7 @@ from ..results import HOLDS, NOT_OBSERVED
 from ..sim.byzantine import POISONING_ATTACKS
 from ..sim.event_queue import EventQueue
 from ..sim.inputs_and_results import Outcome, Sample, World
-from ..sim.simulator import measure_spread
+from ..sim.peer_measurements import PeerMeasurements, measure_spread
 from ..sim.trainer import SimulatedTrainer
 from ..user_code import UserFunction, preserve_global_generators
 from .device import Device, Environment
@@ -73,6 +73,7 @@ class AlgorithmSimulation:
             self._environment.devices.append(device)
         self._samples: list[Sample] = []
         self._spread: list[tuple[float, float]] = []
+        self._measurements = PeerMeasurements(world.compared_groups)
         self._scores: dict[int, tuple[Array, float | None]] = {}
 
     def run(self) -> Outcome:
@@ -109,6 +110,7 @@ class AlgorithmSimulation:
             queue.now,
             violations=(),
             missed_deadlines=environment.n_missed_deadlines,
+            measurements=self._measurements,
         )
 
     def _is_over(self) -> bool:
@@ -130,15 +132,17 @@ class AlgorithmSimulation:
     def _sample(self) -> None:
         now = self._environment.queue.now
         bytes_sent = self._environment.links.bytes_sent
-        models = []
+        models = {}
         for device in self._environment.devices:
             number = device.number
             score = self._score(device)
             self._samples.append(Sample(now, number, device.n_completed, bytes_sent[number], score))
-            if device.model is not None and device.is_online:
-                models.append(device.model.astype(np.float64))
-        if models:
-            self._spread.append((now, measure_spread(models)))
+            if device.model is not None:
+                models[number] = device.model.astype(np.float64)
+        online = [device.number for device in self._environment.devices if device.is_online]
+        self._measurements.compare_models(now, models, online)
+        if running := [models[peer] for peer in online if peer in models]:
+            self._spread.append((now, measure_spread(running)))
 
     def _score(self, device: Device) -> float | None:
         if device.model is None:

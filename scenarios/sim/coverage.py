@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from statistics import fmean
 from typing import Any
 
@@ -15,6 +15,7 @@ from protocol.exchange import Epoch
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from .host import SimulatedHost
+from .peer_measurements import Coverage
 
 
 class ContributorTracker:
@@ -61,18 +62,13 @@ def _identify(result: KeepResult) -> tuple[Epoch, float, float | None]:
 
 def measure_coverage(
     hosts: Sequence[SimulatedHost], task_id: TaskId, tracker: ContributorTracker | None = None
-) -> tuple[float, float] | None:
-    """Return the shares of all devices and of their current rows that the running peers' models
-    hold, on average.
-
-    A running peer without a model holds none. Return None if no peer with data is running.
-    """
+) -> dict[int, Coverage]:
+    """Return the coverage of the stored model of each peer with data, or zeros if it has none."""
     sizes = {host.number: len(host.trainer.rows) for host in hosts if host.trainer.rows is not None}
     total_rows = max(sum(sizes.values()), 1)
-    device_shares = []
-    row_shares = []
+    coverage = {}
     for host in hosts:
-        if not host.is_up or host.number not in sizes:
+        if host.number not in sizes:
             continue
         result = host.disk.results.get((task_id, "statistics"))
         devices = float(result.facts["peers"]) if result is not None else 0.0
@@ -98,8 +94,18 @@ def measure_coverage(
             devices = len(current_rows)
             rows = sum(stored_rows.get(peer, count) for peer, count in current_rows.items())
         # An unconverged average can overestimate both counts.
-        device_shares.append(min(devices / len(sizes), 1.0))
-        row_shares.append(min((rows or 0.0) / total_rows, 1.0))
-    if not device_shares:
+        device_share = min(devices / len(sizes), 1.0)
+        row_share = min((rows or 0.0) / total_rows, 1.0)
+        coverage[host.number] = Coverage(device_share, row_share)
+    return coverage
+
+
+def average_running_peers(
+    coverage: Mapping[int, Coverage], hosts: Sequence[SimulatedHost]
+) -> Coverage | None:
+    """Return the mean coverage of the running peers, or None if no peer with data is running."""
+    running = [coverage[host.number] for host in hosts if host.is_up and host.number in coverage]
+    if not running:
         return None
-    return round(fmean(device_shares), 6), round(fmean(row_shares), 6)
+    devices, rows = zip(*running, strict=True)
+    return Coverage(round(fmean(devices), 6), round(fmean(rows), 6))

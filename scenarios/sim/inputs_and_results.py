@@ -10,6 +10,7 @@ from peer.learning.encoded_dataset import Rows
 from protocol.cards.tasks import Settings, Task
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 
+from .peer_measurements import PeerMeasurements
 from .trace import TraceEvent
 
 FAULTS: Final = (
@@ -145,6 +146,8 @@ class World:
         The peers on a second network, which reach the others only through a relay broker.
     most_together
         The maximum cohort size for secure aggregation.
+    compared_groups
+        The named groups of peers whose models are compared at every sample.
     """
 
     peers: tuple[PeerPlan, ...]
@@ -172,6 +175,7 @@ class World:
     most_together: int = MAX_COHORT_SIZE
     protocol: str = "gossip"
     scores_alone: bool = True
+    compared_groups: dict[str, frozenset[int]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,10 +230,13 @@ class Outcome:
     over the running peers.
     """
     join_times: dict[int, float] = field(default_factory=dict)
-    """The time at which each late daemon had joined the task. Simulated peers join on schedule."""
+    """The time at which each daemon that was absent at first had joined the task. Simulated peers
+    join on schedule.
+    """
     first_skipped_s: float = math.inf
     """The time of the first scheduled step that real daemons did not take. On a busy machine, it
     can lie before the end of the run.
     """
     missed_deadlines: int = 0
     """The number of times that a peer of the user's algorithm gave up waiting for a neighbour."""
+    measurements: PeerMeasurements = field(default_factory=PeerMeasurements)

@@ -12,7 +12,7 @@ wall-clock time or hash order.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import cache
 from random import Random
@@ -33,7 +33,7 @@ from protocol.signed_envelopes import card_id, sign_card
 from protocol.tensors import Array, Arrays
 
 from .byzantine import install_attack
-from .coverage import ContributorTracker, measure_coverage
+from .coverage import ContributorTracker, average_running_peers, measure_coverage
 from .event_queue import EventQueue
 from .faults import FaultInjector
 from .host import CORE_FAILED_EVENT, START, HostContext, SimulatedHost
@@ -51,6 +51,7 @@ from .inputs_and_results import (
 )
 from .invariants import InvariantChecker
 from .network import SimulatedNetwork, make_relay_address
+from .peer_measurements import PeerMeasurements, measure_spread
 from .trace import Trace
 from .trainer import SimulatedTrainer
 
@@ -115,6 +116,7 @@ class Simulation:
         self._samples: list[Sample] = []
         self._spread: list[tuple[float, float]] = []
         self._coverage: list[tuple[float, float, float]] = []
+        self._measurements = PeerMeasurements(world.compared_groups)
         self._contributors = ContributorTracker(self.hosts, self.task_id)
         context = HostContext(
             self.queue,
@@ -161,6 +163,7 @@ class Simulation:
             self.queue.now,
             violations,
             tuple(self._coverage),
+            measurements=self._measurements,
         )
 
     def start(self, host: SimulatedHost) -> None:
@@ -256,7 +259,7 @@ class Simulation:
 
     def _sample(self) -> None:
         now = self.queue.now
-        models = []
+        models = {}
         for host in self.hosts:
             score, model = self._measure(host)
             self._samples.append(
@@ -268,12 +271,16 @@ class Simulation:
                     score,
                 )
             )
-            if model is not None and host.is_up:
-                models.append(model)
-        if (shares := measure_coverage(self.hosts, self.task_id, self._contributors)) is not None:
+            if model is not None:
+                models[host.number] = model
+        coverage = measure_coverage(self.hosts, self.task_id, self._contributors)
+        self._measurements.coverage[now] = coverage
+        if (shares := average_running_peers(coverage, self.hosts)) is not None:
             self._coverage.append((now, *shares))
-        if models:
-            self._spread.append((now, measure_spread(models)))
+        online = [host.number for host in self.hosts if host.is_up]
+        self._measurements.compare_models(now, models, online)
+        if running := [models[peer] for peer in online if peer in models]:
+            self._spread.append((now, measure_spread(running)))
 
     def _measure(self, host: SimulatedHost) -> tuple[float | None, Array | None]:
         """Return the test score of a host's model and the model as a flat vector. Both are None if
@@ -307,14 +314,6 @@ class Simulation:
         if weights is None or state is None:
             return None
         return select_prefixed("preparation/", state.arrays), weights.arrays
-
-
-def measure_spread(models: Sequence[Array]) -> float:
-    """Return the largest distance of a flat model from the mean one, relative to its norm."""
-    rows = np.stack(models)
-    mean = rows.mean(0)
-    distance = np.linalg.norm(rows - mean, axis=1).max() / (np.linalg.norm(mean) + 1e-300)
-    return float(f"{distance:.9e}")
 
 
 def choose_view(world: World, *, is_secure: bool) -> int:

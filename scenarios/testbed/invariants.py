@@ -32,12 +32,12 @@ from peer.core.persisted_records import HoldState, KeepResult, Saved
 from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId
 from protocol.signed_envelopes import open_card
-from protocol.tensors import Arrays
+from protocol.tensors import Array, Arrays
 from protocol.wire import decode
 
 from ..results import HOLDS, NOT_OBSERVED
 from ..sim.invariants import POOLED_TOLERANCE, find_components
-from ..sim.simulator import measure_spread
+from ..sim.peer_measurements import measure_spread
 
 MAX_DAEMON_MIB: Final = 124.0
 """The memory limit of a daemon, excluding its trainer. It is about 1.5 times the memory of an idle
@@ -380,17 +380,18 @@ def compute_spread(snapshot: NetworkSnapshot) -> float | None:
     """Return the largest relative distance between a running device's model and the mean model, or
     None if there are no models.
     """
+    running = [model for k, model in flatten_models(snapshot).items() if snapshot.is_up[k]]
+    return measure_spread(running) if running else None
+
+
+def flatten_models(snapshot: NetworkSnapshot) -> dict[int, Array]:
+    """Return the stored model of each device that has one, as a flat vector."""
     card = snapshot.card()
     part = "weights" if card is not None and "weights" in card.parts else "statistics"
-    used = [
-        store.results.get((snapshot.task, part))
-        for store, is_up in zip(snapshot.stores, snapshot.is_up, strict=True)
-        if is_up
-    ]
+    results = [store.results.get((snapshot.task, part)) for store in snapshot.stores]
     # Sort by name because the store returns arrays in arbitrary order.
-    models = [
-        np.concatenate([np.ravel(array) for _, array in sorted(r.arrays.items())])
-        for r in used
-        if r is not None
-    ]
-    return measure_spread(models) if models else None
+    return {
+        k: np.concatenate([np.ravel(array) for _, array in sorted(result.arrays.items())])
+        for k, result in enumerate(results)
+        if result is not None
+    }

@@ -19,6 +19,7 @@ from peer.local_api.api_client import ControlError
 from ..results import HOLDS, NOT_OBSERVED, is_failure
 from ..sim.inputs_and_results import World
 from ..sim.invariants import RECOVERY_TIME_S, find_components
+from ..sim.peer_measurements import PeerMeasurements
 from . import invariants
 from .api_proxy import DeviceControl
 from .devices import Device
@@ -63,6 +64,7 @@ class RunMonitor:
         self._changed_at = 0.0
         self._killed: set[int] = set()
         self.spread: list[tuple[float, float]] = []
+        self.measurements = PeerMeasurements(world.compared_groups)
 
     def record_change(self, now: float) -> None:
         """Record the time of a fault, join or departure, which restarts the period allowed for
@@ -85,7 +87,10 @@ class RunMonitor:
         for k, device in enumerate(self._devices):
             if (mib := device.peak_mib()) is not None:
                 self._peak_mib[k] = max(mib, self._peak_mib[k] or 0.0)
-        if (spread := invariants.compute_spread(self._take_snapshot())) is not None:
+        snapshot = self._take_snapshot()
+        online = [k for k, is_up in enumerate(snapshot.is_up) if is_up]
+        self.measurements.compare_models(round(now, 3), invariants.flatten_models(snapshot), online)
+        if (spread := invariants.compute_spread(snapshot)) is not None:
             self.spread.append((round(now, 3), spread))
 
     def finish(

@@ -295,6 +295,7 @@ class _Testbed:
             violations,
             join_times=self._join_times,
             first_skipped_s=self._first_skipped_s,
+            measurements=self.monitor.measurements,
         )
 
     # Internals
@@ -375,7 +376,7 @@ class _Testbed:
         if self.world.peers[k].rows is not None:
             client.post(f"/tasks/{self.task}/accept", {}, READ_TIMEOUT_S)
         self._joined.add(k)
-        if self.world.peers[k].joins_at > 0:
+        if self.world.peers[k].joins_at > 0 or k in list_initial_sleepers(self.world):
             self._join_times.setdefault(k, round(self._now(), 3))
 
     def _start(self, k: int) -> None:

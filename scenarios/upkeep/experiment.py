@@ -21,14 +21,15 @@ from ..datasets import concatenate_rows
 from ..missed_events import find_missed_upkeep
 from ..results import HOLDS, CellResult, PeerScore, Sample, serialize_fault
 from ..scenario import Cell, ScenarioError
-from ..sim.coverage import measure_coverage
+from ..sim.coverage import average_running_peers, measure_coverage
+from ..sim.peer_measurements import PeerMeasurements
 from .secagg_test_network import Device
 from .unattended_fleet import INVARIANTS, UnattendedFleet, UpkeepPlan
 
 TEST_ROWS: Final = 500
 
 
-def run_upkeep_cell(cell: Cell, seed: int, on: str) -> CellResult:
+def run_upkeep_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, PeerMeasurements]:
     """Simulate one unattended fleet, and return its result, which has no event trace. Raises
     ScenarioError for another backend.
     """
@@ -41,7 +42,7 @@ def run_upkeep_cell(cell: Cell, seed: int, on: str) -> CellResult:
     fleet = run.fleet
     peers = tuple(recorder.summarize(device) for device in fleet.devices)
     pooled = recorder.score_rows(concatenate_rows([logger.rows for logger in fleet.loggers]))
-    return CellResult(
+    result = CellResult(
         cell=cell.name,
         axes=dict(cell.axes),
         seed=seed,
@@ -59,7 +60,9 @@ def run_upkeep_cell(cell: Cell, seed: int, on: str) -> CellResult:
         samples=tuple(recorder.samples),
         coverage=tuple(recorder.coverage),
         missed_events=find_missed_upkeep(cell, run.faults),
+        constant_score=0.0,
     )
+    return result, recorder.measurements
 
 
 def build_plan(cell: Cell) -> UpkeepPlan:
@@ -86,6 +89,7 @@ class _Recorder:
         self._test = run.fleet.draw_rows(TEST_ROWS)
         self.samples: list[Sample] = []
         self.coverage: list[tuple[float, float, float]] = []
+        self.measurements = PeerMeasurements()
 
     def sample(self) -> None:
         now = round(self._fleet.queue.now, 3)
@@ -94,7 +98,9 @@ class _Recorder:
             self.samples.append(
                 (now, device.number, self._count_sessions(device), sent, self._score_model(device))
             )
-        shares = measure_coverage(self._fleet.loggers, self._task_id)
+        coverage = measure_coverage(self._fleet.loggers, self._task_id)
+        self.measurements.coverage[now] = coverage
+        shares = average_running_peers(coverage, self._fleet.loggers)
         if shares is not None:
             self.coverage.append((now, *shares))
 

@@ -48,7 +48,7 @@ def test_tutorial_example_has_twenty_runs() -> None:
 
 @pytest.mark.slow
 def test_churn_example_loads_its_trace(tmp_path: Path) -> None:
-    [settings] = re.findall(r"```toml\n(.*?)```", TEXT, re.DOTALL)
+    [settings] = re.findall(r"```toml\n(\[churn.*?)```", TEXT, re.DOTALL)
     [trace] = re.findall(r"```csv\n(.*?)```", TEXT, re.DOTALL)
     (tmp_path / "on-and-off.csv").write_text(trace)
     [cell] = expand_cells(

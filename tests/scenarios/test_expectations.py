@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from peer import __version__
 from scenarios.expectations import check
 from scenarios.results import HOLDS, CellResult, PeerScore, Sample
 from scenarios.runner import run_cell
 from scenarios.scenario import expand_cells, parse
+from scenarios.sim.peer_measurements import Coverage, GroupSpread, PeerMeasurements
 
 SAMPLES: tuple[Sample, ...] = (
     (1.0, 0, 2, 1000, 0.2), (1.0, 1, 4, 2000, 0.6), (1.0, 2, 3, 1000, None),
@@ -24,11 +26,21 @@ FAULTS = (
 )
 
 
-def verdict(finding: str) -> str:
-    text = f"[peers]\ncount = 3\nlate = 0.3\nlate_at_s = 2.5\n[attack]\nkind = 'noise'\nshare = 0.3\n[[finding]]\nsays = 'so it is'\n{finding}"
+MEASUREMENTS = PeerMeasurements(
+    spreads={(2.0, "all"): GroupSpread(0.5), (3.0, "all"): GroupSpread(1e-9)},
+    coverage={
+        2.0: {1: Coverage(0.75, 0.5), 2: Coverage(0.25, 0.5)},
+        3.0: {1: Coverage(1.0, 1.0), 2: Coverage(1.0, 1.0)},
+    },
+)
+
+
+def verdict(finding: str, release: str = __version__) -> str:
+    text = f"[scenario]\nrelease = '{release}'\n[peers]\ncount = 3\nlate = 0.3\nlate_at_s = 2.5\n[attack]\nkind = 'noise'\nshare = 0.3\n[[finding]]\nsays = 'so it is'\n{finding}"
     [cell] = expand_cells(parse(text, "x"))
     peers = tuple(
-        PeerScore(f"peer-{k}", 10, 9, 5000, 0.9, 0.3, "noise" if k == 0 else None) for k in range(3)
+        PeerScore(f"peer-{k}", 10, 9, 5000, 0.9, 0.2 + k / 10, "noise" if k == 0 else None)
+        for k in range(3)
     )
     result = CellResult(
         cell="all",
@@ -46,7 +58,7 @@ def verdict(finding: str) -> str:
         coverage=((2.0, 0.5, 0.5), (3.0, 1.0, 1.0)),
         faults=FAULTS,
     )
-    found = check(cell, result)
+    found = check(cell, result, MEASUREMENTS)
     assert set(found) <= {"so it is"}
     return found.get("so it is", "of another cell")
 
@@ -137,8 +149,8 @@ def test_expectation_applies_only_to_matching_cells() -> None:
     assert "no peer" in check(many, result)["s"]
 
 
-def run_scenario(text: str) -> CellResult:
-    head = "[scenario]\nbaselines = []\n[data]\nsource = 'synthetic'\nrows = 200\n[stop]\nseconds = 4\n"
+def run_scenario(text: str, release: str = __version__) -> CellResult:
+    head = f"[scenario]\nrelease = '{release}'\nbaselines = []\n[data]\nsource = 'synthetic'\nrows = 200\n[stop]\nseconds = 4\n"
     [cell] = expand_cells(parse(f"{head}[peers]\ncount = 3\n{text}", "x"))
     return run_cell(cell, 1)[0]
 
@@ -167,3 +179,67 @@ def test_every_way_to_join_makes_a_peer_late(joiner: str) -> None:
     result = run_scenario(joiner + "".join(findings))
     assert result.findings == dict.fromkeys(bounds, HOLDS)
     assert list(result.join_times.values()) == [3]
+
+
+@pytest.mark.parametrize(
+    "finding",
+    [
+        "measure = 'mean'\nat_least = 0\nat_s = 3.1",
+        "measure = 'mean'\nat_least = 0\nafter_exchanges = 10",
+        "measure = 'devices'\nat_least = 1\nafter_exchanges = 6",
+    ],
+)
+def test_older_file_keeps_its_verdict_on_moments(finding: str) -> None:
+    assert verdict(finding, "0.10.0") == HOLDS
+    assert verdict(finding, "0.11.0") != HOLDS
+
+
+@pytest.mark.parametrize(
+    ("finding", "cause"),
+    [
+        ("measure = 'devices'\nat_least = 0.5\nat_s = 2", "is 0.25"),
+        ("measure = 'alone'\nat_most = 0.3", "is 0.4"),
+        ("measure = 'mean'\nminus = 'worst'\nat_most = 0.01", "Fewer than two"),
+    ],
+)
+def test_measures_cover_the_named_peers(finding: str, cause: str) -> None:
+    assert cause in verdict(f"{finding}\npeers = 'late'")
+    assert verdict(f"{finding}\npeers = 'late'", "0.11.0") == HOLDS
+
+
+AGREEMENT = "[[finding]]\nsays = 's'\nmeasure = 'spread'\nat_most = 1e-6\n"
+PARTITION = "[[fault]]\nkind = 'partition'\nat_s = 0\npeers = [0]\n"
+STOP = "[[fault]]\nkind = 'stop'\nat_s = {}\npeers = {}\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        (PARTITION + STOP.format(3.9, [0]) + AGREEMENT, "spread is"),
+        (STOP.format(0, [0]) + AGREEMENT, "peer-0 had no model"),
+        (STOP.format(3, [0, 1]) + AGREEMENT + "peers = 'present'", "Fewer than two"),
+        ("slow = 0.3\n" + AGREEMENT + "peers = 'slow'", "Fewer than two"),
+        (
+            "[protocol]\nmin_rows = 999\n[[finding]]\nsays = 's'\nmeasure = 'mean'\nat_most = 0.5",
+            "No peer ever",
+        ),
+    ],
+)
+def test_vacuous_expectation_holds_only_in_an_older_file(text: str, cause: str) -> None:
+    assert cause in run_scenario(text).findings["s"]
+    older = run_scenario(text, "0.11.0")
+    assert older.findings == {"s": HOLDS}
+    assert cause in older.current_verdicts["s"].verdict
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        STOP.format(3.9, [0]) + AGREEMENT,
+        "relays = 0.3\n" + AGREEMENT,
+        STOP.format(0, [0]) + AGREEMENT + "peers = 'present'",
+        "slow = 0.7\n" + PARTITION + AGREEMENT + "peers = 'slow'",
+    ],
+)
+def test_named_peers_with_equal_models_agree(text: str) -> None:
+    assert run_scenario(text).findings == {"s": HOLDS}

@@ -31,7 +31,7 @@ THREE_ROUNDS = {"protocol": {"model": "logistic"}, "algorithm": {"merge": averag
 
 def define(**tables):
     defaults = {"data": {"source": "iris"}, "peers": {"count": 4}}
-    return Scenario(seeds=[1], baselines=[], **defaults | tables)
+    return Scenario(release=chinwag.__version__, seeds=[1], baselines=[], **defaults | tables)
 
 
 def simulate(**tables):

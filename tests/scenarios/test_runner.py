@@ -298,7 +298,7 @@ def test_python_api_runs_scenario(tmp_path: Path) -> None:
         fault=[{"kind": "crash", "at_s": 1.0, "until_s": 1.5, "peers": [0]}],
         seeds=[1],
     )
-    assert parse(skew.text, "skew").faults[0].kind == "crash"
+    assert parse(skew.text, "skew").faults["fault1"]["kind"] == "crash"
     run = skew.run(tmp_path)
     assert [record["axes"] for record in run.records()] == [
         {"data.alpha": 0.1},
