@@ -320,6 +320,9 @@ async def _request_membership(
         # A listener with no open invite rejects the connection in TLS, after the client's side of
         # the handshake has finished.
         joiner.connection_lost()
+    except TimeoutError:
+        link.writer.write(joiner.time_out())
+        raise
     finally:
         link.writer.close()
     return joiner

@@ -241,3 +241,10 @@ def read_specification() -> str:
     folder = files("protocol").joinpath("spec")
     names = sorted(entry.name for entry in folder.iterdir() if entry.name.endswith(".md"))
     return "\n".join(folder.joinpath(name).read_text(encoding="utf-8") for name in names)
+
+
+def describe_close_code(code: int) -> str:
+    """Return a close code with its name and its meaning in SPEC 3.8."""
+    section = read_specification().partition("### 3.8")[2].partition("### 3.9")[0]
+    row = re.search(rf"^\| {code} \| (\w+) \| (.+) \|$", section, re.M)
+    return f"code {code} ({row[1]}: {row[2]})" if row else f"the unknown code {code}"

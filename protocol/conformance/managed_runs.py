@@ -11,6 +11,7 @@ import time
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from queue import Queue
 from threading import Event, Thread
@@ -23,7 +24,7 @@ from .live_network import DaemonFactory, LiveNetwork
 from .peer_test_harness import Connector
 from .runner import CaseOutcome, run
 from .supervision import Supervisor
-from .targets import HOST, Implementation, Target
+from .targets import HOST, Implementation, Target, move_target
 from .transports import JoinerLauncher, ListeningConnector, TcpConnector
 from .verdicts import Behaviour, Ending, SetupFailed, Verdict
 
@@ -57,6 +58,8 @@ def _name_batch(case: Case) -> str:
         )
     if find_level(case) is TRAINING:
         return TRAINING.name  # These cases build on each other, so their order matters.
+    if case.clause == "5.6.3":
+        return case.clause  # A stalled exchange may keep a peer from starting other cases' ones.
     section = case.clause.rpartition(".")[0]
     chapter = int(section.partition(".")[0])
     if section in CROWDED_SECTIONS:
@@ -196,4 +199,5 @@ class ManagedRun:
         launch(target)
         kit.invites = target.invite
         kit.owner = target.owner
+        kit.move = partial(move_target, target)
         return TcpConnector(HOST, target.port)

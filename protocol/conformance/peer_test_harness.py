@@ -52,6 +52,7 @@ from protocol.training_runs import TrainingState
 from protocol.wire import WireError
 
 from ..capabilities import pack_capabilities, unpack_capabilities
+from .case import describe_close_code
 from .fixtures import Kit
 from .frame_trace import FrameTrace, TracedConnection
 from .verdicts import Failed, Hung, Unclean, Unimplemented, WrongCode
@@ -219,6 +220,15 @@ class Wire:
     """True if the target closed the connection with the expected code."""
     reader: FrameReader = field(default_factory=FrameReader)
     trace: TracedConnection | None = None
+    payload_bytes: int = 0
+    """The size of all payloads that the kit has sent."""
+
+    def describe_close(self, code: int) -> str:
+        """Say why the tested peer has closed the connection."""
+        text = f"the target closed with {describe_close_code(code)}"
+        if code == CloseCode.LIMIT and self.payload_bytes:
+            text += f" after {self.payload_bytes:,} bytes in chunks; those of an agreed transfer do not count towards the limit of SPEC 5.6.6"
+        return text
 
     def send(self, data: bytes) -> None:
         """Send raw bytes to the tested peer. A lost connection is not raised here, but reported by
@@ -236,6 +246,7 @@ class Wire:
 
     def send_payload(self, xid: bytes, payload: bytes) -> None:
         """Send a payload in chunks for the transfer `xid`."""
+        self.payload_bytes += len(payload)
         for piece in chunks(xid, payload):
             self.send(encode_frame(CHUNK_TYPE, piece))
 
@@ -305,7 +316,7 @@ class Wire:
                 case _ if wanted(message):
                     return message
                 case Close(code):
-                    raise WrongCode(f"the target closed with code {code} instead of {what}")
+                    raise WrongCode(f"instead of {what}, {self.describe_close(code)}")
                 case Ping():
                     self.send_messages(Pong())
                 case Fetch(xid):
@@ -356,7 +367,7 @@ class Wire:
             if not isinstance(message, (*UNSOLICITED, Fetch)):
                 raise Failed(f"the target sent {type(message).__name__} instead of CLOSE")
         if message.code not in [int(c) for c in codes]:
-            raise WrongCode(f"the target closed with code {message.code}; expected {wanted}")
+            raise WrongCode(f"{self.describe_close(message.code)}; expected {wanted}")
         after = self.next(
             max(deadline - self.clock(), self.timeout_s), "the end of the connection after CLOSE"
         )
@@ -405,6 +416,6 @@ class Wire:
             if message is None:
                 raise Unclean("the target disconnected")
             if isinstance(message, Close):
-                raise WrongCode(f"the target closed with code {message.code}")
+                raise WrongCode(self.describe_close(message.code))
             if not kinds or isinstance(message, tuple(kinds)):
                 raise Failed(f"the target sent {type(message).__name__}")

@@ -37,11 +37,10 @@ DRAIN_S: Final = 1.0
 class Target(Protocol):
     """One peer of the implementation under test."""
 
-    @property
-    def port(self) -> int: ...
+    port: int
 
     def start(self) -> None:
-        """Start the peer, at its earlier port if it has run before, and wait until it listens."""
+        """Start the peer, at `port` if it has run before, and wait until it listens."""
 
     def kill(self) -> None:
         """Kill the peer without warning, if it is running."""
@@ -75,6 +74,13 @@ class Implementation(Protocol):
 def find_free_port() -> int:
     with socket.create_server((HOST, 0)) as probe:
         return int(probe.getsockname()[1])
+
+
+def move_target(target: Target, port: int) -> None:
+    """Kill a peer, and start it again at another port."""
+    target.kill()
+    target.port = port
+    target.start()
 
 
 def read_log_tail(path: Path) -> str:
@@ -129,9 +135,8 @@ class ProgramTarget:
         self.port = find_free_port()
         self._folder = folder
         self._log = folder / "target.log"
-        self._argv = [*command, str(folder), "--listen", f"{HOST}:{self.port}"]
-        for address in dial:
-            self._argv += ["--dial", address]
+        self._command = command
+        self._dial = dial
         self._process: subprocess.Popen[bytes] | None = None
         self._events: Queue[_Event | None] = Queue()
         self._reader: Thread | None = None
@@ -139,10 +144,13 @@ class ProgramTarget:
         self._lock = RLock()  # Cases that run in the background give commands too.
 
     def start(self) -> None:
+        argv = [*self._command, str(self._folder), "--listen", f"{HOST}:{self.port}"]
+        for address in self._dial:
+            argv += ["--dial", address]
         with self._log.open("ab") as log:
             try:
                 process = subprocess.Popen(
-                    self._argv,
+                    argv,
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=log,

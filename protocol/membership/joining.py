@@ -234,6 +234,10 @@ class Joiner:
                     return answer + self._connection.close(CloseCode.BAD_STATE)
         return answer
 
+    def time_out(self) -> bytes:
+        """Give up on a silent inviter, and return the bytes to send (SPEC 3.5.1)."""
+        return self._connection.close(CloseCode.TIMEOUT)
+
     def connection_lost(self) -> None:
         """Mark an unfinished attempt to join the network as failed because the inviter
         disconnected.

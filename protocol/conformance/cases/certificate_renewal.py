@@ -96,7 +96,7 @@ def _check_renewal_only(t: Trial, wire: Wire) -> None:
         case Renewed():
             wire.expect_close(CloseCode.NORMAL)
         case Close(code):
-            raise WrongCode(f"the target closed with code {code} instead of Renewed")
+            raise WrongCode(f"instead of Renewed, {wire.describe_close(code)}")
         case message:
             raise Failed(f"the target sent {type(message).__name__} instead of Renewed")
 

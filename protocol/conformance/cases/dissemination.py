@@ -129,7 +129,7 @@ def expect_not_forwarded(wire: Wire, card: bytes, kind: str = "record") -> None:
             case None:
                 raise Unclean("the target disconnected")
             case Close(code):
-                raise WrongCode(f"the target closed with code {code}")
+                raise WrongCode(wire.describe_close(code))
             case Pong():
                 is_alive = True
         if card in extract_cards(message):

@@ -162,6 +162,34 @@ def check_class_means(found: Floats, expected: Floats, what: str) -> None:
     check_statistics(means, {name: expected.mean(axis=1)}, what, TOLERANCES["f32"])
 
 
+def check_int8_scale(found: Floats, expected: Floats) -> None:
+    """Raise Failed if the range of an int8 array is too small for its largest weight.
+
+    Faulty training can shrink weights too, but does not move their mean over the classes.
+    """
+    for name, values in split_weights(expected).items():
+        sent = split_weights(found)[name]
+        peak = values.flat[np.abs(values).argmax()]
+        reach = np.abs(sent).max()
+        shift = np.abs((sent - values).mean(axis=-1)).max()
+        if reach < 0.8 * abs(peak) and shift > 0.05 * abs(peak) + TOLERANCES["int8"]:
+            raise Failed(
+                f"the int8 scale of {name} is too small: its values reach ±{reach:.3g}, but the "
+                f"largest weight is {peak:.3g}. The scale must cover the largest absolute value"
+            )
+
+
+@case("5.3.7", "the int8 scale covers large weights of either sign", profile=OWNER)
+def int8_scale(t: Trial) -> None:
+    probe = TrainingProbe(t, COMPLETE_COPIES, encoding="int8")
+    for value in (-40.0, 80.0):
+        exchange = probe.prepare(np.full_like(probe.expected.weights, value), N_ROWS)
+        offered, digest = exchange.swap()
+        exchange.commit(digest)
+        probe.follow_exchange(exchange, offered, offered)
+        check_int8_scale(probe.read_weights(), probe.expected.weights)
+
+
 @case("5.2.5", "the weight of `weights` is the number of rows", profile=OWNER)
 def weight_counts_rows(t: Trial) -> None:
     TrainingProbe(t).check_row_count(N_ROWS)

@@ -7,6 +7,7 @@ from typing import Any, Final
 import numpy as np
 
 from protocol.cards.tasks import Column
+from protocol.messages import Done, Propose
 
 from ..case import case
 from ..peer_test_harness import Trial
@@ -21,7 +22,10 @@ from ..sample_tables import (
     make_table,
 )
 from ..verdicts import Failed
+from .averaging_initiator import PATIENCE_S
 from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, request_result
+from .result_download import wait_for_message
+from .several_partners import await_proposal
 from .task_fixtures import OWNER, offer_task
 
 REQUIRED_MODELS: Final = ("ridge", "lda")
@@ -106,11 +110,30 @@ def long_table(t: Trial) -> None:
     check_offered_statistics(t, make_table(t.kit.fresh_name(), 4099), **describe_open_task("ridge"))
 
 
-@case("5.3.3", "a state of several chunks is sent and received", profile=OWNER)
-def several_chunks(t: Trial) -> None:
+def prepare_wide_exchange(t: Trial) -> ScriptedExchange:
+    """Return an exchange whose state exceeds one chunk, and the allowance for stray chunks."""
     columns = tuple(Column(f"x{index}", False) for index in range(WIDE_COLUMNS))
     table = make_numeric_table(t.kit.fresh_name(), 8, [1.0] * WIDE_COLUMNS)
-    check_averaging(check_offered_statistics(t, table, columns=columns))
+    return check_offered_statistics(t, table, columns=columns)
+
+
+@case("5.3.3", "a state of several chunks is sent and received", profile=OWNER)
+def several_chunks(t: Trial) -> None:
+    check_averaging(prepare_wide_exchange(t))
+
+
+@case("5.6.6", "the chunks of agreed exchanges are not stray, in either role", profile=OWNER)
+def agreed_chunks(t: Trial) -> None:
+    exchange = prepare_wide_exchange(t)
+    exchange.wire.expect_alive()
+    answer = await_proposal(exchange.connect_new_peer())
+    # The allowance of an unanswered FETCH could cover a single exchange.
+    for _ in range(3):
+        answer.run_until_commit()
+        answer.wire.send_messages(Done(answer.proposal.xid))
+        answer.proposal = wait_for_message(
+            answer.wire, lambda message: isinstance(message, Propose), "PROPOSE", PATIENCE_S
+        )
 
 
 @case("5.7.2", "statistics converge although one of their arrays is zero", profile=OWNER)

@@ -35,15 +35,16 @@ from ..peer_test_harness import Trial, Wire
 from ..reference_statistics import build_manifest
 from ..verdicts import Failed
 from . import weight_averaging
-from .exchange_fixtures import READY_S, check_arrays_close
+from .exchange_fixtures import READY_S, check_arrays_close, decode_payload
 from .exchange_fixtures import ROWS as OURS
+from .restarts.fixtures import restart_case, restart_target
 from .task_fixtures import OWNER, TaskFixture, accept_task
 
 
-def expect_index(wire: Wire, fixture: TaskFixture) -> StatisticsIndex:
+def expect_index(wire: Wire, fixture: TaskFixture, what: str = "an index") -> StatisticsIndex:
     """Return the tested peer's next index for this task, skipping those of earlier cases' tasks."""
     index: StatisticsIndex = wire.expect_matching(
-        lambda m: isinstance(m, StatisticsIndex) and m.task == fixture.id, "an index", READY_S
+        lambda m: isinstance(m, StatisticsIndex) and m.task == fixture.id, what, READY_S
     )
     return index
 
@@ -67,9 +68,11 @@ def sign_statistics(
     return StatisticsCard(sign_card(STATISTICS_CARD, content.encode(), signer.key))
 
 
-def offer_statistics(t: Trial, fixture: TaskFixture, wire: Wire, arrays: Arrays) -> Identity:
+def offer_statistics(
+    t: Trial, fixture: TaskFixture, wire: Wire, arrays: Arrays, signer: Identity | None = None
+) -> Identity:
     """Forward the card of a member that the tested peer has never met, and return that member."""
-    signer = t.kit.new_member()
+    signer = signer or t.kit.new_member()
     wire.send_messages(StatisticsIndex(fixture.id, (IndexEntry(signer.peer, 1, int(t.kit.now)),)))
     wire.expect(StatisticsRequest, task=fixture.id, peer=signer.peer)
     wire.send_messages(sign_statistics(t, fixture, signer, arrays))
@@ -83,9 +86,28 @@ def wait_for_index(
     number.
     """
     while True:
-        index = expect_index(wire, fixture)
+        index = expect_index(wire, fixture, f"an index with a card of number {number} or higher")
         if any(entry.peer == signer and entry.number >= number for entry in index.entries):
             return index
+
+
+def compute_merge_epoch(index: StatisticsIndex) -> Epoch:
+    """Return the epoch of the merge of the listed cards, all of which are shared."""
+    entries = sorted(index.entries, key=attrgetter("peer"))
+    names = b"".join(e.peer + struct.pack(">QQ", e.number, e.signed) for e in entries)
+    return Epoch(max(e.number for e in entries), PeerId(sha256(names).digest()))
+
+
+def check_merge_epoch(result: Result, index: StatisticsIndex) -> None:
+    epoch = compute_merge_epoch(index)
+    if result.epoch != epoch.number:
+        raise Failed(
+            f"the merge has the epoch {result.epoch}, not the highest card number {epoch.number}"
+        )
+    if result.starter != epoch.starter:
+        raise Failed(
+            "the starter of the merge's epoch is not the hash of its cards in ascending order of peer id"
+        )
 
 
 @case("19.1.3", "a peer that leaves replaces its statistics by a withdrawn card", profile=OWNER)
@@ -101,11 +123,29 @@ def withdrawal(t: Trial) -> None:
         raise Failed(f"the card of a peer that has left is {content.state}")
 
 
+@restart_case("19.1.3", "before and after a restart: rows that return get a new card")
+def earlier_rows_return(t: Trial) -> None:
+    fixture, wire = start_task(t)
+    number = 1
+    for step, rows in enumerate([ROWS + OURS, ROWS, ROWS + OURS]):
+        if step == 2:
+            restart_target(t)
+            wire = t.handshake(needs=(STORED_STATISTICS,))
+        fixture.accept(rows)
+        wait_for_index(wire, fixture, t.kit.target.peer, number + 1)
+        wire.send_messages(StatisticsRequest(fixture.id, t.kit.target.peer))
+        _, content = open_statistics(wire.expect(StatisticsCard).card)
+        number = content.number
+        values = decode_payload(STATISTICS, content.values or b"", "f64")
+        expected = Kit.statistics(rows, starter=float(values["starter"]))
+        check_arrays_close(values, expected, f"the card after change {step + 1} of the rows")
+
+
 @case("19.1.4", "the result is the mean of the stored statistics", profile=OWNER)
 def result_is_the_mean(t: Trial) -> None:
     fixture, wire = start_task(t)
     # One index offers several cards, which the target may request in any order.
-    signers = sorted((t.kit.new_member() for _ in range(3)), key=attrgetter("peer"))
+    lowest, *signers = sorted((t.kit.new_member() for _ in range(4)), key=attrgetter("peer"))
     entries = tuple(IndexEntry(signer.peer, 1, int(t.kit.now)) for signer in signers)
     cards: dict[bytes, StatisticsCard] = {
         signer.peer: sign_statistics(t, fixture, signer, Kit.statistics(OURS * n_copies))
@@ -118,15 +158,18 @@ def result_is_the_mean(t: Trial) -> None:
             "a request for each offered card",
         )
         wire.send_messages(cards.pop(request.peer))
-    wait_for_index(wire, fixture, request.peer)
+    # The order of arrival must differ from that of the ids.
+    offer_statistics(t, fixture, wire, Kit.statistics(OURS * 4), lowest)
+    index = wait_for_index(wire, fixture, lowest.peer)
     xid = t.kit.xid()
     wire.send_messages(Fetch(xid=xid, task=fixture.id, part="statistics"))
     result = wire.expect(Result, xid=xid)
-    pooled = Kit.statistics(ROWS + OURS * (1 + 2 + 3), starter=1.0)
-    expected = {name: values / (1 + len(signers)) for name, values in pooled.items()}
+    pooled = Kit.statistics(ROWS + OURS * (1 + 2 + 3 + 4), starter=1.0)
+    expected = {name: values / (2 + len(signers)) for name, values in pooled.items()}
     check_arrays_close(
         decode(STATISTICS, wire.receive_payload(xid, result.size), "f64"), expected, "the result"
     )
+    check_merge_epoch(result, index)
 
 
 @case("19.1.4", "the weights follow each new merge, also into a lower epoch", profile=OWNER)
@@ -149,9 +192,7 @@ def weights_follow_merges(t: Trial) -> None:
         highest = exchange.epoch
         statistics = weight_averaging.compute_statistics(weight_averaging.NEARBY)
         signer = offer_statistics(t, fixture, wire, statistics | {"starter": np.array(0.0)})
-        entries = sorted(wait_for_index(wire, fixture, signer.peer).entries, key=attrgetter("peer"))
-        names = b"".join(e.peer + struct.pack(">QQ", e.number, e.signed) for e in entries)
-        exchange.epoch = Epoch(max(e.number for e in entries), PeerId(sha256(names).digest()))
+        exchange.epoch = compute_merge_epoch(wait_for_index(wire, fixture, signer.peer))
         exchange.peek_state()
         exchange.wire.expect_alive()  # The next merge must not overtake the end of this exchange.
 

@@ -54,4 +54,24 @@ HISTORY_MISTAKES = (
         ),
         "20.1.3",
     ),
+    (
+        Mutant(
+            "remembers-only-its-last-release",
+            "tests/interop/js/ledger.js",
+            "for (const mark of snapshot.marks) this.released.add(mark);",
+            "this.released = new Set(snapshot.marks);",
+            ("10.6.1",),
+        ),
+        "20.1.3",
+    ),
+    (
+        Mutant(
+            "saves-only-two-contributions",
+            "tests/interop/js/contributions.js",
+            "sums: this.sums, rows",
+            "sums: this.sums.slice(-2), rows",
+            ("5.9.4",),
+        ),
+        "20.1.3",
+    ),
 )

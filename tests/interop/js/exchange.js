@@ -12,6 +12,7 @@ import { PayloadAssembler, fromBytes, pack, payloadSize, hashSchema, toBytes, un
 import { splitState } from "./state_vector.js";
 
 const RESPONSE_TIMEOUT_S = 3;
+const PIECE_TIMEOUT_S = 8;
 const TRANSFER_S = 30;
 export const SLOWEST_BYTES_PER_S = 65_536;
 const BUSY_MS = 100;
@@ -112,7 +113,8 @@ export class ExchangePart {
 
   #transfer(exchange, now, { size, digest }) {
     exchange.state = "TRANSFERRING";
-    exchange.until = now + TRANSFER_S + (2 * size) / SLOWEST_BYTES_PER_S;
+    exchange.endsAt = now + TRANSFER_S + (2 * size) / SLOWEST_BYTES_PER_S;
+    exchange.until = now + PIECE_TIMEOUT_S;
     exchange.assembler = new PayloadAssembler(size, digest);
     for (const bytes of encodeChunkFrames(exchange.xid, exchange.payload)) exchange.connection.link.write(bytes);
   }
@@ -129,6 +131,9 @@ export class ExchangePart {
   onChunk(exchange, data, now) {
     if (exchange.state !== "TRANSFERRING" && exchange.state !== "WHOLE") return;
     exchange.assembler.add(data);
+    // COMMIT cannot come before the partner has received this peer's state (5.6.3).
+    const sendingTime = exchange.assembler.isComplete ? this.size / SLOWEST_BYTES_PER_S : 0;
+    exchange.until = Math.min(exchange.endsAt, now + PIECE_TIMEOUT_S + sendingTime);
     if (exchange.assembler.isTooLong) return this.#abort(exchange);
     if (!exchange.assembler.isComplete) return;
     const payload = exchange.assembler.payload();

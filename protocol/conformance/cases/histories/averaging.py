@@ -19,6 +19,7 @@ from protocol.messages import Aborted, Commit, Done, Propose, Records, Refuse, R
 from ...live_network import wait_until
 from ...peer_test_harness import Wire
 from ...reference_statistics import build_manifest, compute_statistics
+from ...sample_tables import Table
 from ...verdicts import Failed
 from ..averaging_initiator import PATIENCE_S, AnsweredProposal
 from ..data_changes_and_leaving import check_not_contributing
@@ -61,6 +62,7 @@ class AveragingModel(Model):
             self.propose_unfit: 2,
             self.answer: 14,
             self.change_rows: 3,
+            self.restore_rows: 3,
             self.rejoin: 2,
             self.amend: 3,
         }
@@ -169,11 +171,19 @@ class AveragingModel(Model):
         return wire
 
     def change_rows(self, subject: Subject) -> None:
+        self._supply(subject, subject.draw_table(), "other rows")
+
+    def restore_rows(self, subject: Subject) -> None:
+        self.change_rows(subject)
+        self._supply(subject, self.random.choice(subject.earlier_tables), "rows that it had before")
+
+    def _supply(self, subject: Subject, table: Table, description: str) -> None:
         before = compute_statistics(subject.fixture.task, subject.table)
-        subject.table = subject.draw_table()
+        subject.earlier_tables.append(subject.table)
+        subject.table = table
         after = compute_statistics(subject.fixture.task, subject.table)
         subject.add({name: after[name] - before[name] for name in after})
-        subject.note("5.1.6", f"the owner supplies {len(subject.table)} other rows")
+        subject.note("5.1.6", f"the owner supplies {len(table)} {description}")
         subject.fixture.accept_table(subject.table)
         wait_until(partial(subject.check, self._initiators[0]), "the new rows to count", READY_S)
 

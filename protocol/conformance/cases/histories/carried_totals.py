@@ -7,6 +7,7 @@ must then hold every device's current snapshot exactly once, whatever the tested
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Final
 
 import numpy as np
 
@@ -31,6 +32,9 @@ from ..secagg.cohort_fixtures import MIN_ROWS, ScriptedCohort, connect_secagg
 from ..secagg.standardization import run_step
 from .history import History, Model
 
+N_ROLLING_ROWS: Final = 40
+"""The number of added rows with which the table also loses its oldest ones."""
+
 
 class CarriedTotalModel(Model):
     """The rows in the latest total, and those that the tested peer has not yet released."""
@@ -47,6 +51,8 @@ class CarriedTotalModel(Model):
             self.trial, lambda fixture: fixture.accept_table(self._table), **self._fields
         )
         history.steps[self.update] = 10
+        self._releases: list[Table] = []
+        history.after_restart.append(self.restore_rows)
 
     def _draw_rows(self, n_rows: int) -> Table:
         return make_table(str(self.random.random()), n_rows, self._fields["target"].classes)
@@ -54,19 +60,19 @@ class CarriedTotalModel(Model):
     def update(self) -> None:
         """Run a session in which the simulated members have fresh rows, and perhaps the target."""
         fleet = self._fleet
-        for member in fleet.members:
-            member.wire = connect_secagg(self.trial, member.me, LEDGER, ABSENT_DEVICES)
+        self._reconnect()
         # Before the first release, a fresh offer would not show that added rows have been read.
-        n_added = self.draw("rows", [0, 1, MIN_ROWS, 40, 300]) if self._released else 0
+        n_added = self.draw("rows", [0, 1, MIN_ROWS, N_ROLLING_ROWS, 300]) if self._released else 0
         self._table = self._table + self._draw_rows(n_added)
         n_new = len(self._table) - len(self._released)
+        if n_added == N_ROLLING_ROWS:
+            # The latest release then lacks rows that an earlier one had.
+            self._table = self._table[2 * MIN_ROWS :]
         is_fresh = n_new >= MIN_ROWS
         self.note("10.6.1", f"the target has {n_new} rows that it has never released")
-        fleet.fixture.accept_table(self._table)
-        fleet.expect_offer(
-            lambda offer: offer.status == Status.READY and bool(offer.is_fresh) == is_fresh,
-            f"an offer of rows that are {'fresh' if is_fresh else 'not fresh'}",
-        )
+        self._supply(self._table, is_fresh=is_fresh)
+        if is_fresh:
+            self._releases.append(self._table)
         carry = self._declare_offers()
         fresh = {*fleet.partners, fleet.target} if is_fresh else set(fleet.partners)
         stale = {fleet.target, *self._sleepers} - fresh
@@ -81,6 +87,32 @@ class CarriedTotalModel(Model):
         fleet.latest = cohort.roster.number
         fleet.account = replace(fleet.account, highest=version)
         self._check_result()
+
+    def restore_rows(self) -> None:
+        """Return to the rows of the first release, and then to the current ones."""
+        if len(self._releases) < 2:
+            return
+        self._reconnect()
+        for table, age in ((self._releases[0], "first"), (self._table, "latest")):
+            # A fresh offer in between shows that the next offer is one of the restored rows.
+            self.note("10.6.1", "the owner adds rows, which no session releases")
+            self._supply(self._table + self._draw_rows(MIN_ROWS), is_fresh=True)
+            self.note(
+                "10.6.1",
+                f"the owner restores the rows of the {age} of {len(self._releases)} releases",
+            )
+            self._supply(table, is_fresh=False)
+
+    def _reconnect(self) -> None:
+        for member in self._fleet.members:
+            member.wire = connect_secagg(self.trial, member.me, LEDGER, ABSENT_DEVICES)
+
+    def _supply(self, table: Table, *, is_fresh: bool) -> None:
+        self._fleet.fixture.accept_table(table)
+        self._fleet.expect_offer(
+            lambda offer: offer.status == Status.READY and bool(offer.is_fresh) == is_fresh,
+            f"an offer of rows that are {'fresh' if is_fresh else 'not fresh'}",
+        )
 
     def _declare_offers(self) -> Carry | None:
         """Let the members make their offers, and return what the next total must carry."""

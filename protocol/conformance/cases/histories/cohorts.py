@@ -32,6 +32,9 @@ class CohortModel(Model):
         self._rows = self._draw_rows(6)
         self._previous = start_new_task(self.trial, self._rows).abort()
         history.steps[self.aggregate] = 10
+        self._earlier: list[list[list[float]]] = []
+        history.steps[self.restore_rows] = 1
+        history.after_restart.append(self.restore_rows)
 
     def _draw_rows(self, n_rows: int) -> list[list[float]]:
         """Return rows of which some values lie outside their range."""
@@ -45,7 +48,9 @@ class CohortModel(Model):
         rows = self._rows + self._draw_rows(n_added)
         fixture.accept(rows)
         is_fresh = n_added >= MIN_ROWS
-        self._rows = rows if is_fresh else self._rows
+        if is_fresh:
+            self._earlier.append(self._rows)
+            self._rows = rows
         cohort = make_fresh_cohort(self.trial, fixture, n_members)
         cohort = wait_for_last(cohort, None if is_fresh else self._previous.last)
         self._obstruct(cohort, is_fresh)
@@ -65,6 +70,19 @@ class CohortModel(Model):
         check_statistics(wait_for_aggregate(self.trial, fixture, cohort.roster), expected, "result")
         self.note("5.9.8", "a late member asks for the target's input, which is unmasked")
         cohort.check_input(cohort.collect(cohort.members[0]), own)
+
+    def restore_rows(self) -> None:
+        """Return to the oldest and the newest of the replaced rows, and back to the latest."""
+        fixture = self._previous.fixture
+        for rows in self._earlier[:1] + self._earlier[1:][-1:]:
+            self.note(
+                "5.9.4", f"the owner restores the {len(rows)} rows of an earlier contribution"
+            )
+            fixture.accept(rows)
+            cohort = wait_for_last(make_fresh_cohort(self.trial, fixture, 3), bytes(64))
+            self.note("5.9.4", "the owner restores the rows of the latest contribution")
+            fixture.accept(self._rows)
+            wait_for_last(cohort, self._previous.last)
 
     def _obstruct(self, cohort: ScriptedCohort, is_fresh: bool) -> None:
         """Let the other members enter a cohort from which the target must withhold its input."""

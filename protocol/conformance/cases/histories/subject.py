@@ -38,6 +38,7 @@ class Subject(Model):
         self.labels: list[str] = []
         self._unit = unit
         self.table = self.draw_table()
+        self.earlier_tables: list[Table] = []
         self.original.accept_table(self.table)
         self.begin(self.original)
 

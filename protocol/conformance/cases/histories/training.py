@@ -13,7 +13,14 @@ import numpy as np
 from ...reference_training import stack_weights
 from ...sample_tables import CLASSES, make_table
 from ...verdicts import Failed
-from ..local_training import COMPLETE_COPIES, COPIES, N_ROWS, VARIED_TABLE, TrainingProbe
+from ..local_training import (
+    COMPLETE_COPIES,
+    COPIES,
+    N_ROWS,
+    VARIED_TABLE,
+    TrainingProbe,
+    check_int8_scale,
+)
 from .history import History, Model
 
 TOLERANCES: Final = {"f32": 1e-4, "int8": 0.05}
@@ -70,7 +77,12 @@ class TrainingModel(Model):
         probe.follow_exchange(exchange, offered, offered)
 
         self.note("7.5.4", f"{name}: the weights after the next local update are read")
-        difference = probe.read_weights() - probe.expected.weights
+        weights = probe.read_weights()
+        if probe.fixture.task.encoding == "int8":
+            self.note("5.3.7", f"{name}: their scale is checked")
+            check_int8_scale(weights, probe.expected.weights)
+            self.note("7.5.4", f"{name}: their values are checked")
+        difference = weights - probe.expected.weights
         error = np.linalg.norm(difference.mean(axis=1) if probe is self._probes[0] else difference)
         size = np.linalg.norm(stack_weights(offered)) + np.linalg.norm(probe.expected.weights)
         if not error <= TOLERANCES[probe.fixture.task.encoding] * (1.0 + size):

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from protocol.membership.identity import Identity
@@ -11,9 +12,12 @@ from protocol.messages import Revocation
 from protocol.signed_envelopes import card_id
 
 from ...case import Level
+from ...live_network import wait_until
 from ...peer_test_harness import Trial
-from ...verdicts import Failed, Verdict
+from ...targets import find_free_port
+from ...verdicts import Failed, Unimplemented, Verdict
 from ..data_changes_and_leaving import check_not_contributing, make_statistics_exchange
+from ..discovery import expect_reachable
 from ..dissemination import (
     check_card_forwarded,
     check_card_ignored,
@@ -25,9 +29,11 @@ from ..dissemination import (
     revoke_by_root,
     send_revocations,
 )
+from ..exchange_fixtures import READY_S
 from ..peer_records import receive_target_record
 from ..revocation import collect_revocations, expect_admitted, expect_revoked
 from ..task_fixtures import offer_task
+from ..tls import require_tcp
 from .fixtures import restart_case, restart_target
 
 N_REVOCATIONS: Final = 70
@@ -140,3 +146,31 @@ def offered_task_stays_unaccepted(t: Trial) -> None:
     fixture = offer_task(t)
     restart_target(t)
     check_not_contributing(fixture, make_statistics_exchange(fixture))
+
+
+@restart_case(
+    "6.5.6",
+    "after a restart at another port: a newer record gives the new address",
+    level=Level.SHOULD,
+)
+def record_follows_a_move(t: Trial) -> None:
+    if t.kit.move is None:
+        raise Unimplemented("only `conformance check` can restart the target at another port")
+    before = receive_target_record(t.handshake(), t)
+    home = require_tcp(t)
+    port = find_free_port()
+    moved = replace(t, connector=replace(home, port=port))
+
+    def check_record() -> None:
+        t.end()
+        after = receive_target_record(moved.handshake(), t)
+        if before.addresses:  # A peer that only dials lists none.
+            expect_reachable(moved, after.addresses, "the target's record")
+            if after.sequence <= before.sequence:
+                raise Failed(f"the sequence {after.sequence} does not exceed {before.sequence}")
+
+    try:
+        t.kit.move(port)
+        wait_until(check_record, "a record of the new address", READY_S)
+    finally:
+        t.kit.move(home.port)
