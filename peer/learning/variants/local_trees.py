@@ -47,6 +47,12 @@ CELLS_PER_SPLIT_ROW: Final = 6000
 make the model larger than a few megabytes.
 """
 
+N_STRATA: Final = 10
+"""Number of quantile ranges of a numeric target, within which sample weights are averaged."""
+
+MIN_SAMPLED_ROWS: Final = 100
+"""Size below which a tree's sample does not shrink, however heavy the rows of a rare class are."""
+
 MAX_TOTAL_WEIGHT: Final = 1.25
 """Limit on the sum of both weights. Averaging shrinks the trees' predictions, so it exceeds 1."""
 
@@ -137,21 +143,28 @@ def _fit_trees(base: Model, rows: Rows) -> LocalTrees | None:
         truth = (rows.y[:, None] == outputs).astype(np.float64)
         predicted = base.predict_proba(rows.X)[:, outputs] + TINY
         predicted /= predicted.sum(axis=1, keepdims=True)
+        strata = rows.y
     else:
         truth = rows.y[:, None]
         predicted = base.predict(rows.X)[:, None]
+        strata = np.sort(rows.y).searchsorted(rows.y) * N_STRATA // len(rows)
     errors = truth - predicted
 
     inputs = build_tree_inputs(base, rows.X)
     random = np.random.default_rng(0)
     n_trees = min(max(ROWS_TIMES_TREES // len(rows), MIN_TREES), MAX_TREES)
     min_split_rows = max(MIN_SPLIT_ROWS, truth.size // CELLS_PER_SPLIT_ROW)
+    inclusion = _compute_inclusion(rows, strata)
+    row_weights = rows.weights / inclusion
     changes = np.empty((2, *truth.shape))
     parts = []
     for (kind, target), fold in product(enumerate((errors, truth)), range(N_FOLDS)):
         is_out = blocks % N_FOLDS == fold
         X, Y = inputs[~is_out], target[~is_out]
-        parts.append(grow_trees(X, Y, n_trees, min_split_rows, random, rows.weights[~is_out]))
+        sample = inclusion[~is_out] if inclusion.min() < 1.0 else None
+        parts.append(
+            grow_trees(X, Y, n_trees, min_split_rows, random, row_weights[~is_out], sample)
+        )
         changes[kind, is_out] = parts[-1].predict(inputs[is_out])
     changes[1] -= predicted
 
@@ -161,6 +174,28 @@ def _fit_trees(base: Model, rows: Rows) -> LocalTrees | None:
         return None
     trees = combine_trees(parts, weights.repeat(N_FOLDS) / N_FOLDS)
     return LocalTrees(trees, 1.0 - float(weights[1]), outputs)
+
+
+def _compute_inclusion(rows: Rows, strata: NDArray[np.int64]) -> Floats:
+    """Return the probability of each row to enter a tree, in proportion to its stratum's weights.
+
+    Small leaves hold one class, so a weight cannot move their means. If the weights depend on the
+    target, the sample itself must therefore have the weighted shares of the classes.
+    """
+    inclusion = np.ones(len(rows))
+    if not np.ptp(rows.weights):
+        return inclusion
+    thinned = np.arange(len(rows))
+    if len(np.unique(hash_columns([*rows.X.T, rows.y], len(rows)))) == len(rows):
+        # In a table of counts, rows with equal inputs share a leaf, which reflects their weights.
+        inputs = hash_columns(list(rows.X.T), len(rows))
+        _, first, n_copies = np.unique(inputs, return_index=True, return_counts=True)
+        thinned = first[n_copies == 1]
+    strata = strata[thinned]
+    means = np.bincount(strata, rows.weights[thinned])[strata] / np.bincount(strata)[strata]
+    unit = min(means.max(initial=0.0), rows.weights.sum() / MIN_SAMPLED_ROWS)
+    inclusion[thinned] = np.minimum(means / unit, 1.0)
+    return inclusion
 
 
 def _choose_weights(errors: Floats, changes: Floats, blocks: NDArray[np.intp]) -> Floats | None:
