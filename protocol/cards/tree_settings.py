@@ -36,6 +36,9 @@ class TreeSettings(NamedTuple):
         traffic budget.
     patience
         Rounds without a better validation loss before training stops. Zero disables early stopping.
+    tail_bins
+        Number of bins whose resolution the ends of a column get, or 0 for that of `bins`. It is not
+        on the card: the devices agree on it under `auto_bins`.
     """
 
     size: int = 100
@@ -47,6 +50,7 @@ class TreeSettings(NamedTuple):
     column_fraction: float | None = None
     patience: int = 15
     class_weight: str | None = None
+    tail_bins: int = 0
 
 
 PRIVATE_DEFAULTS: Final = TreeSettings(size=200, learning_rate=0.25, depth=4)
@@ -60,9 +64,8 @@ def resolve_tree_settings(task: TaskRecord) -> TreeSettings:
     set.
     """
     defaults = TreeSettings() if task.epsilon is None else PRIVATE_DEFAULTS
-    return TreeSettings(
-        **{name: task.setting(name, default) for name, default in defaults._asdict().items()}
-    )
+    names = [name for name in defaults._fields if name != "tail_bins"]
+    return TreeSettings(**{name: task.setting(name, getattr(defaults, name)) for name in names})
 
 
 def count_outputs(task: TaskRecord) -> int:

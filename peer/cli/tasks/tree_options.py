@@ -42,21 +42,23 @@ def advise_finer_bins(
     """Return a note if a new task's trees need more bins for a rare class in the author's file."""
     if task.model != "boosted-classifier" or task.epsilon is not None or task.setting("bins", None):
         return []
+    if task.setting("auto_bins", False):
+        return []
 
     from ...learning.errors import DataError
-    from ...learning.trees.binning import AUTO_BINS, LONG_TABLE_ROWS
+    from ...learning.trees.binning import LONG_TABLE_ROWS
     from ...learning.trees.extreme_classes import find_extreme_class
     from ...tabular.loader import read_rows
 
     if n_rows >= LONG_TABLE_ROWS:
-        return []  # Such a table gets fine bins anyway.
+        return []  # Reading a long table again would delay the command.
     try:
         found = find_extreme_class(read_rows(task, source, mapping))
     except DataError:
         return []  # Accepting the task reports the problem, together with its remedy.
     if found is None:
         return []
-    command = out.settings.extend_command("--bins", str(AUTO_BINS[-1]))
+    command = out.settings.extend_command("--bins", "auto")
     return [
         f"The rows of {task.target.classes[found.label]} lie at one end of {task.columns[found.column].name}, "
         f"where the default bins may mix them with other rows. Finer bins send more, but can isolate them: {command}"

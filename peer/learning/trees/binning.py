@@ -57,6 +57,14 @@ CURRENT_RULE_MARK: Final = 1 << 24
 positive, and so ignores it.
 """
 
+TAIL_SHARE: Final = 1 / 16
+"""The share of the rows at each end of a column that can get finer bins. It is two of the coarsest
+bins, which cannot isolate a smaller group.
+"""
+
+TAIL_GROWTH: Final = 2
+"""The factor by which the rows beyond a cut grow from one cut of a tail to the next."""
+
 
 def choose_auto_settings(
     settings: TreeSettings, n_features: int, n_rows: int, limit: int | None
@@ -70,6 +78,10 @@ def choose_auto_settings(
     most = AUTO_BINS[-1]
     own_limit = np.arange(most + 1) == min(limit or most, most)
     own_entries = own_limit.astype(np.int64) * (1 + CURRENT_RULE_MARK)
+    # Entry 0 counts the devices that can refine the tails. Earlier releases read only the positive
+    # entries and the sum of all, which both stay as they are.
+    own_entries[0] -= 1
+    own_entries[own_limit] += 1
     total_rows, limits = yield from sum_arrays([np.array(n_rows, np.int64), own_entries])
     lowest_limit = int(np.flatnonzero(own_limit | (limits > 0))[0])
     if lowest_limit < 2:
@@ -86,6 +98,8 @@ def choose_auto_settings(
         if n_features <= NARROW_TABLE_FEATURES:
             wanted = most
             settings = settings._replace(column_fraction=settings.column_fraction or 1.0)
+    if -limits[0] == n_devices and wanted < lowest_limit:
+        settings = settings._replace(tail_bins=lowest_limit)
     return settings._replace(bins=min(wanted, lowest_limit))
 
 
@@ -111,17 +125,20 @@ def bin_rows(
     total_rows: int,
     bins: int,
     min_rows: int,
+    tail_bins: int = 0,
 ) -> Algorithm[BinnedRows]:
     """Find up to `bins` quantile bins per numeric feature by secure sums, and convert the local
     rows to bin indices.
 
-    A value range that holds at most `min_rows` rows over all devices is not subdivided.
+    A value range that holds at most `min_rows` rows over all devices is not subdivided. Both ends
+    of a feature get further bins, at the resolution of `tail_bins` bins and within that number.
     """
     numeric = {
         j: feature.columns[0] for j, feature in enumerate(features) if not feature.categories
     }
     sketches = {
-        j: _QuantileSketch(X[:, k], moments[:, k], bins, min_rows) for j, k in numeric.items()
+        j: _QuantileSketch(X[:, k], moments[:, k], bins, min_rows, tail_bins)
+        for j, k in numeric.items()
     }
     for shift in SHIFTS if sketches else ():
         totals = yield from sum_arrays([sketch.count(shift) for sketch in sketches.values()])
@@ -161,9 +178,12 @@ class _QuantileSketch:
     After each round of secure aggregation, the intervals that hold many rows are subdivided.
     """
 
-    def __init__(self, values: Floats, moments: Floats, bins: int, min_rows: int) -> None:
+    def __init__(
+        self, values: Floats, moments: Floats, bins: int, min_rows: int, tail_bins: int
+    ) -> None:
         count, mean, deviation = moments.tolist()
         self._bins, self._min_rows, self._rows = bins, min_rows, int(count)
+        self._tail_bins = tail_bins
         self._centre = (
             round_to_scale(mean, deviation) if abs(mean) > MAX_OFFSET * deviation else 0.0
         )
@@ -184,7 +204,11 @@ class _QuantileSketch:
             raise StepFailed("the summed counts are inconsistent")
         # The largest cell may be one frequent value, which must not make the other bins coarse.
         limit = max(self._min_rows, (self._rows - int(counts.max(initial=0))) // (2 * self._bins))
-        is_crowded = (counts > limit) & (shift > SHIFTS[-1])
+        is_crowded = counts > limit
+        if self._tail_bins:
+            tail_limit = max(self._min_rows, self._rows // (2 * self._tail_bins))
+            is_crowded |= (counts > tail_limit) & self._mark_tails(counts)
+        is_crowded &= shift > SHIFTS[-1]
         is_final = ~is_crowded & (counts > 0)
         starts = self._starts[is_final]
         self._cells += zip(
@@ -196,19 +220,46 @@ class _QuantileSketch:
         self._starts = (self._starts[is_crowded, None] + (np.arange(16) << shift - 4)).ravel()
         self._open_rows = int(counts[is_crowded].sum())
 
+    def _mark_tails(self, counts: Ints) -> NDArray[np.bool_]:
+        """Return the mask of the open cells, with these `counts`, that reach into a tail."""
+        first, _, final_counts = np.array(sorted(self._cells), np.int64).reshape(-1, 3).T
+        final_below = np.r_[0, final_counts.cumsum()][first.searchsorted(self._starts)]
+        below = final_below + counts.cumsum() - counts
+        above = self._rows - below - counts
+        return np.asarray(np.minimum(below, above) < TAIL_SHARE * self._rows)
+
+    def _choose_tail_cuts(self, rows_below: Ints, gaps: Floats) -> list[int]:
+        """Return the boundary between cells with the widest gap in each stretch of both tails.
+
+        A group of extreme values usually ends at a gap, which equal counts would miss.
+        """
+        cuts = []
+        n_rows = max(self._min_rows, self._rows // self._tail_bins)
+        while n_rows < TAIL_SHARE * self._rows:
+            for beyond in (rows_below, self._rows - rows_below):
+                stretch = np.flatnonzero((n_rows <= beyond) & (beyond < TAIL_GROWTH * n_rows))
+                if len(stretch):
+                    cuts.append(int(stretch[gaps[stretch].argmax()]))
+            n_rows *= TAIL_GROWTH
+        return cuts
+
     def compute_thresholds(self) -> Floats:
         """Return a feature's quantile bin edges, found by merging adjacent histogram intervals into
         bins with similar row counts.
         """
         first, last, counts = np.array(sorted(self._cells) or [(0, 0, 1)]).T
+        rows_below = counts.cumsum()[:-1]
         for _ in range(8):  # Cap the counts, so that a frequent value does not use up several bins.
             counts = np.minimum(
                 counts, width := max(self._min_rows, -(-int(counts.sum()) // self._bins))
             )
         is_cut = np.diff((counts.cumsum() - counts) // width) > 0
-        below = _order_bits(last[:-1][is_cut].astype(np.int32)).view(np.float32).astype(np.float64)
-        above = _order_bits(first[1:][is_cut].astype(np.int32)).view(np.float32).astype(np.float64)
-        return np.asarray((below + above) / 2.0 + self._centre)
+        below = _order_bits(last[:-1].astype(np.int32)).view(np.float32).astype(np.float64)
+        above = _order_bits(first[1:].astype(np.int32)).view(np.float32).astype(np.float64)
+        if self._tail_bins:
+            n_spare = self._tail_bins - self._bins
+            is_cut[self._choose_tail_cuts(rows_below, above - below)[:n_spare]] = True
+        return np.asarray((below + above)[is_cut] / 2.0 + self._centre)
 
 
 def _order_bits(bits: NDArray[np.int32]) -> NDArray[np.int32]:

@@ -100,7 +100,13 @@ def boost(
     if totals.rows < MIN_ROWS_TO_VALIDATE:
         settings = settings._replace(patience=0)
     binned = yield from bin_rows(
-        rows.X, features, totals.moments, totals.rows, settings.bins, max(settings.min_leaf // 2, 1)
+        rows.X,
+        features,
+        totals.moments,
+        totals.rows,
+        settings.bins,
+        max(settings.min_leaf // 2, 1),
+        settings.tail_bins,
     )
     objective = Objective(rows, totals, is_balanced=settings.class_weight == "balanced")
     booster = _Booster(

@@ -110,11 +110,13 @@ def grow_trees(
     min_split_rows: int,
     random: np.random.Generator,
     weights: Floats | None = None,
+    inclusion: Floats | None = None,
 ) -> ExtraTrees:
     """Fit `n_trees` trees whose sum predicts `Y` (n, outputs) from `X` (n, d).
 
     A node with fewer than `min_split_rows` rows becomes a leaf. The positive `weights` (n,) of the
-    rows count in the choice of splits and in the means of the leaves.
+    rows count in the choice of splits and in the means of the leaves. With the probabilities
+    `inclusion` (n,), each tree learns from a sample of its own.
     """
     weights = np.ones(len(X)) if weights is None else weights / weights.mean()
     weighted = Y * weights[:, None]
@@ -126,8 +128,11 @@ def grow_trees(
     standardized = ((Y - Y.mean(axis=0)) / (Y.std() or 1.0)).T * weights
 
     # The rows of each node of the current level are adjacent in `rows`.
-    rows = np.tile(np.arange(len(X)), n_trees)
-    sizes = np.full(n_trees, len(X))
+    is_included = np.ones((n_trees, len(X)), np.bool_)
+    if inclusion is not None:
+        is_included = random.random(is_included.shape) < inclusion / inclusion.max()
+    rows = np.nonzero(is_included)[1]
+    sizes = is_included.sum(axis=1)
     n_nodes = 0
     levels: list[tuple[Indices, Indices, Floats, Floats]] = []
     while len(sizes):

@@ -3,8 +3,12 @@
 import numpy as np
 import pytest
 
+from chinwag import GossipClassifier, GossipRegressor
 from peer.learning.secagg.multi_step_algorithm import run_locally, sum_arrays
-from peer.learning.trees.binning import choose_auto_settings
+from peer.learning.trees.binning import bin_rows, choose_auto_settings
+from peer.learning.trees.features import list_features
+from protocol.cards.task_drafts import draft_task
+from protocol.cards.tasks import Column, Target
 from protocol.cards.tree_settings import TreeSettings
 
 
@@ -21,7 +25,8 @@ def test_all_devices_choose_by_the_pooled_rows_within_the_lowest_limit(n_rows, l
     chosen = run_locally(
         [choose_auto_settings(TreeSettings(), 20, n_rows, limit) for limit in limits]
     )
-    assert chosen == [TreeSettings(bins=expected)] * 3
+    tail_bins = 255 if expected in (32, 128) else 0
+    assert chosen == [TreeSettings(bins=expected, tail_bins=tail_bins)] * 3
 
 
 @pytest.mark.parametrize(
@@ -60,3 +65,48 @@ def choose_as_released(n_rows):
 def test_current_devices_choose_like_a_released_one_that_takes_part(n_rows, limit, expected):
     current = [choose_auto_settings(TreeSettings(), 7, n_rows, limit) for _ in range(2)]
     assert run_locally([*current, choose_as_released(n_rows)]) == [TreeSettings(bins=expected)] * 3
+
+
+def read_limits_as_released(n_rows):
+    """Return the lowest limit, the marked devices and all devices, as 0.5.0 to 0.11.0 do."""
+    entries = (np.arange(256) == 255) * (1 + 2**24)
+    _, limits = yield from sum_arrays([np.array(n_rows, np.int64), entries])
+    return np.flatnonzero(limits > 0)[0], *divmod(limits.sum(), 2**24)
+
+
+def test_tails_stay_coarse_beside_a_released_device():
+    current = [choose_auto_settings(TreeSettings(), 20, 3000, 200) for _ in range(2)]
+    *chosen, released = run_locally([*current, read_limits_as_released(3000)])
+    assert chosen == [TreeSettings(bins=128)] * 2
+    assert released == (200, 3, 3)
+
+
+@pytest.mark.parametrize("limit", [33, 64, 255])
+def test_tail_bins_respect_the_limit_and_ignore_the_partition(limit):
+    X = np.sort(np.random.default_rng(0).normal(size=(4000, 1)), axis=0)
+    features = list_features(draft_task((Column("x", False),), Target("y", ()), "ridge", 0.1))
+    moments = np.array([[len(X)], [0.0], [1.0]])
+
+    def find_thresholds(parts):
+        runs = [bin_rows(part, features, moments, len(X), 32, 10, limit) for part in parts]
+        return [binned.thresholds[0].tolist() for binned in run_locally(runs)]
+
+    [pooled] = find_thresholds([X])
+    assert len(pooled) < limit
+    assert (pooled[0] > X).sum() <= 2 * len(X) / limit
+    assert find_thresholds(np.split(X, [10, 3000])) == [pooled] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shift", [7, -7])
+def test_trees_isolate_a_rare_group_at_either_end(shift):
+    random = np.random.default_rng(0)
+    is_fault = random.random(8000) < 0.012
+    X = random.normal(size=(8000, 3))
+    X[:, 0] += shift * is_fault
+    classifier = GossipClassifier("boosted-classifier", settings={"bins": "auto"})
+    flagged = classifier.fit(X[:4000], is_fault[:4000]).predict(X[4000:])
+    assert (flagged != is_fault[4000:]).sum() < 0.2 * is_fault[4000:].sum()
+    cost = 20 * is_fault + X[:, 1]
+    regressor = GossipRegressor("boosted-regressor", settings={"bins": "auto"})
+    assert regressor.fit(X[:4000], cost[:4000]).score(X[4000:], cost[4000:]) > 0.85
