@@ -219,7 +219,9 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         numbers = getattr(self, "_number_conventions", {})
         content = serialize_model(model, form, card, conventions._replace(numbers=numbers))
         writer = OutputWriter(getattr(self.network, "home", None))
-        writer.write({Path(path): content}, is_private=can_reveal_rows(model))
+        # A model from `load_model` comes from the home folder, which is private.
+        is_private = can_reveal_rows(model) and hasattr(self, "_raw_encoder")
+        writer.write({Path(path): content}, is_private=is_private)
         encoded = [
             *list_encoded_inputs(model.task, form),
             *(reader.number_forms or () if reader and form in FOREIGN_FORMATS else ()),

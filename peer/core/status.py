@@ -28,7 +28,12 @@ from .release_rule.legacy_task_status import find_legacy_shortage
 from .release_rule.task_adapter import NO_LEDGER_STATUS
 from .secagg.sessions import supports_secagg
 from .secagg.statistics import SecureStatistics
-from .tasks.cell_warnings import describe_suspect_cells, has_worsened, list_file_messages
+from .tasks.cell_warnings import (
+    describe_suspect_cells,
+    has_worsened,
+    list_file_messages,
+    list_ignored_columns,
+)
 from .tasks.consent_text import FROZEN_REMOVAL
 from .tasks.data_waits import find_file_wait, find_label_wait
 from .tasks.departure_advice import DepartureAdvisor
@@ -87,7 +92,8 @@ class StatusReporter:
             task_status |= describe_stored_coverage(p, former, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
             scales = list_scale_messages(p, self._view)
-            task_status |= add_messages(task_status, [*scales, *list_file_messages(p)])
+            ignored = list_ignored_columns(p, self._gate.get_restrictions(p.task_id))
+            task_status |= add_messages(task_status, [*scales, *list_file_messages(p), *ignored])
             task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
             served = find_serving_revision(list_live_revisions(self._lifecycle.context, p.task_id))
             if served.task_id != p.task_id:
@@ -195,6 +201,7 @@ class StatusReporter:
             find_label_wait(participation, shortage.name_maintainer()),
             shortage.find_alternative(wait, self._lifecycle.versions, now),
             open_revisions.find_alternative(participation, wait),
+            shortage.find_missing(wait, self._lifecycle.versions, now),
         ]
         return wait, list(filter(None, others))
 

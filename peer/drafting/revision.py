@@ -27,7 +27,8 @@ class Revision(RequestModel, frozen=True):
 
     `drop` names input columns to remove. `classes` and `categories` are added to the existing ones.
     `privacy` continues a secure task by gossip ("open"), or withdraws that proposal ("sums").
-    `auto_tune` switches the automatic tuning of a neural network on or off.
+    `auto_tune` switches the automatic tuning of a neural network on or off. `has_gaps` allows
+    missing values in every column.
     """
 
     about: str | None = None
@@ -44,6 +45,7 @@ class Revision(RequestModel, frozen=True):
     is_preview: bool = False
     privacy: Literal["open", "sums"] | None = None
     auto_tune: bool | None = None
+    has_gaps: bool = False
 
     def apply(
         self,
@@ -71,6 +73,12 @@ class Revision(RequestModel, frozen=True):
             ),
             "thresholds": replace(extended.thresholds, **self._select("min_rows", "min_peers")),
         }
+        if self.has_gaps:
+            # A one-hot column is never missing, because blanks form a category of their own.
+            changes["columns"] = tuple(
+                replace(column, is_gappy=not column.texts) for column in changes["columns"]
+            )
+            changes["optional_columns"] = task.optional_columns or None  # See `Task.refuses_gaps`.
         if self.model is not None and self.model != task.model:
             changes["alpha"] = KINDS[self.model].alpha
             changes["settings"] = None

@@ -36,6 +36,7 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.OWN_APPROVAL
             | WaitCause.CONSENT
             | WaitCause.STAYING_OUT
+            | WaitCause.NOT_JOINED
             | WaitCause.PARTY_CONSENT
             | WaitCause.OWN_REVIEW
             | WaitCause.SITE_REVIEW

@@ -15,7 +15,7 @@ from ..text.user_messages import join_messages
 MessageField = Literal["warning", "notice", "alarm"]
 MESSAGE_FIELDS: Final[tuple[MessageField, ...]] = ("warning", "notice", "alarm")
 
-DoubtKind = Literal["cell", "lines", "rows", "score", "unit"]
+DoubtKind = Literal["cell", "columns", "lines", "rows", "score", "unit"]
 
 
 class DoubtFields(TypedDict):

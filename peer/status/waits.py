@@ -82,6 +82,7 @@ class WaitCause(StrEnum):
     FEWER_DEVICES = "fewer-devices"
     NO_GOSSIP = "no-gossip"
     STAYING_OUT = "staying-out"
+    NOT_JOINED = "not-joined"
     UNKNOWN_LABELS = "unknown-labels"
     FILE_CHANGED = "file-changed"
     KEPT_ROWS = "kept-rows"

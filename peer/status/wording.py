@@ -176,6 +176,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
         "gossip waits for agreement on {devices}. An owner who does not want to take part can approve it instead, "
         "which exposes that device's totals for good. No owner has to: the last secure model, with all its rows, stays in use"
     ),
+    WaitCause.NOT_JOINED: "not taking part: {devices}[ (offline now: {offline})]",
     WaitCause.UNKNOWN_LABELS: "{detail}",
     WaitCause.FILE_CHANGED: "the data file is being read again, so this status may be about to change",
     WaitCause.KEPT_ROWS: (

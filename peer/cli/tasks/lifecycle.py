@@ -146,6 +146,9 @@ def take_over(names: tuple[str, ...]) -> None:
     multiple=True,
     help="Add categories to a column.",
 )
+@click.option(
+    "--gaps", "has_gaps", is_flag=True, default=None, help="Allow missing values in every column."
+)
 @click.option("--alpha", type=click.FloatRange(0), help="Regularization strength per row.")
 @click.option(
     "--min-rows",
@@ -186,7 +189,7 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
     has_defaults = changes["auto_tune"] is None and changes["alpha"] is None and not card.epsilon
     if is_new_network and has_defaults and out.is_terminal and not is_sure:
         changes["auto_tune"] = True
-    for field in ("privacy", "auto_tune"):
+    for field in ("privacy", "auto_tune", "has_gaps"):
         if changes[field] is None:
             del changes[field]  # The daemon of an earlier release rejects the field.
     preview = routes.REVISE_TASK.call(control, card.id, body=changes | {"is_preview": True})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ...consent.grants import Grant
 from ...learning.suspect_cells import (
     CONTRADICTING_ROWS,
     DAMAGED_LINES,
@@ -77,6 +78,16 @@ def list_file_messages(participation: Participation) -> list[MessageFields]:
         elif note.cause == LEGACY_READING:
             messages.append(make_message("warning", note))
     return messages
+
+
+def list_ignored_columns(participation: Participation, grant: Grant | None) -> list[MessageFields]:
+    """Return the note on ignored columns if standing consent has accepted the task. Any other owner
+    has read it when accepting.
+    """
+    note = participation.opened.ignored_columns if participation.opened else None
+    if note is None or grant is None or not grant.standing or not participation.may_share:
+        return []
+    return [make_doubt("notice", note, "columns", note)]
 
 
 def has_worsened(participation: Participation) -> bool:

@@ -1,5 +1,5 @@
-"""Advice for a secure task that has too few devices: who could join it, and how the present ones
-can go on by themselves.
+"""Advice for a task that lacks devices: who could join it, and how the present ones of a secure
+task can go on by themselves.
 """
 
 from __future__ import annotations
@@ -19,6 +19,11 @@ from .participation import Participation
 
 ANSWER_S: Final = 3600
 """Seconds for which an owner is expected to answer a request before others plan without it."""
+
+REMINDER_S: Final = 7 * 24 * 3600
+"""Seconds for which a running task names a member that has not joined. In an open task, a refusal
+is not announced, so it cannot end the reminder.
+"""
 
 _SHORTAGES: Final = (WaitCause.QUORUM, WaitCause.START, WaitCause.OFFLINE)
 
@@ -70,6 +75,39 @@ class ShortageAdvisor:
             *self._participation.excused,
             *participants,
         }
+
+    def find_missing(self, wait: Wait | None, versions: MemberVersions, now: float) -> Wait | None:
+        """Tell the maintainer which members have not joined, unless `wait` names them already."""
+        participation = self._participation
+        if self._maintainer != self._ledger.context.me or not participation.may_share:
+            return None
+        if wait is not None and wait.cause in (*_SHORTAGES, WaitCause.OPEN_REVISION):
+            return None
+        if participation.task.epsilon is not None:
+            return None  # It is trained once, so a later device would add nothing.
+        is_needed = wait is not None and wait.cause == WaitCause.FEW_PEERS
+        missing = []
+        for peer in self._list_undecided():
+            asked_at = max(participation.task.created, versions.get_first_meeting(peer))
+            if (is_needed or now < asked_at + REMINDER_S) and not self._has_taken_part(peer):
+                missing.append(peer)
+        if not missing:
+            return None
+        names = self._view.list_names(missing)
+        offline = self._view.list_names(peer for peer in missing if not self._view.is_linked(peer))
+        action = Remedy(RemedyKind.ACCEPT, names)
+        return Wait(WaitCause.NOT_JOINED, names, action=action, offline=offline)
+
+    def _has_taken_part(self, peer: PeerId) -> bool:
+        """Return True if a member has just left, is in another cluster, or has yet to hear of a
+        revision.
+        """
+        task_id = self._participation.task_id
+        neighbour = self._view.neighbours[peer]
+        if neighbour.former is not None and task_id in neighbour.former.tasks:
+            return True
+        former_ids = self._ledger.context.table.lineage.list_former(task_id)
+        return any(map(neighbour.takes_part_in, [*former_ids, *self._participation.other_clusters]))
 
     def find_alternative(
         self, wait: Wait | None, versions: MemberVersions, now: float

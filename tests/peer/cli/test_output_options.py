@@ -114,7 +114,7 @@ NEW_FOLDER_OPTIONS = {
 
 NEVER_REPLACING = {"study plan --output", "scenario new name", "release keygen file"}
 
-PRIVATE = {"release keygen file", "export"}
+PRIVATE = {"release keygen file"}
 
 INPUT_OPTIONS = {
     *("--home", "--data", "--test", "--model", "--encoder", "--flower", "--initial", "--plan"),

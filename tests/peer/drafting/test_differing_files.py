@@ -10,6 +10,7 @@ import pytest
 
 from peer.drafting.builder import build_task
 from peer.drafting.options import DraftError, TaskOptions
+from peer.drafting.revision import Revision
 from peer.drafting.task_request import NewTarget, NewTask
 from peer.learning.errors import DataError
 from peer.learning.suspect_cells import INCOMPLETE_ROWS
@@ -123,6 +124,14 @@ def test_constant_column_is_kept_or_reported(save, options, is_kept):
     assert find_proposal(task, other, {}).categories == ({"filter": ["carbon"]} if is_kept else {})
     note = load_split(task, {"source": other}).ignored_columns
     assert ("filter" in (note or "")) != is_kept
+
+
+@pytest.mark.parametrize("has_gaps", [None, False])
+def test_revision_allows_blanks(save, has_gaps):
+    frame = make_frame(WIDE, filter=["paper", "carbon"])
+    revised = Revision(has_gaps=True).apply(draft(save(frame), has_gaps=has_gaps), (), now=2)
+    assert not revised.refuses_gaps
+    assert len(read_rows(revised, save(frame.assign(x5=np.nan)), {})) == N_ROWS
 
 
 def test_unusable_and_mapped_columns_are_not_reported(save):

@@ -52,7 +52,7 @@ export function renderWait(task) {
 export const renderOtherWaits = (task) =>
 	(task.other_waits ?? [])
 		.filter(({ wait }) => wait.cause !== "file-changed")
-		.map(({ wait }) => h("div", { class: "trouble" }, h("p", {}, wait.text), wait.action && renderTaskAction(task, wait.action)));
+		.map(({ wait }) => h("div", { class: wait.cause !== "not-joined" && "trouble" }, h("p", {}, wait.text), wait.action && renderTaskAction(task, wait.action)));
 
 /** Offer the approval with which the others continue a secure task by gossip, without this device. */
 export function renderStayingOut(task) {

@@ -62,6 +62,7 @@ function createFields(card) {
 		about = h("input", { id: "about", maxlength: 200, value: card.about }),
 		model = createModelSelect(card),
 		boxes = [...new Set(card.columns.map((c) => c.source ?? c.name))].map((value) => h("input", { type: "checkbox", checked: true, value })),
+		gaps = h("input", { id: "gaps", type: "checkbox" }),
 		categorical = [...(card.classes.length ? [card.target] : []), ...card.columns.filter((c) => c.is_other).map((c) => c.source)],
 		lists = categorical.map((name, k) => [name, h("textarea", { id: `values-${k}`, rows: 2 })]),
 		numbers = createNumberFields("revise", NUMBER_LABELS, current),
@@ -73,11 +74,13 @@ function createFields(card) {
 			{ [card.target]: classes, ...categories } = Object.fromEntries(lists.map(([name, input]) => [name, splitLines(input.value)])),
 			changed = Object.fromEntries(Object.entries(values).filter(([name, value]) => value !== current[name]));
 		if (isNetwork(changed.model) && !("alpha" in changed) && !card.epsilon) changed.auto_tune = true;
+		if (gaps.checked) changed.has_gaps = true;
 		return { ...changed, classes, categories, ends: readEndOfDay(ends.value), drop: boxes.filter((b) => !b.checked).map((b) => b.value) };
 	}
 	const elements = [
 		renderField("Purpose, for the other owners", about),
 		h("fieldset", { class: "ticks" }, h("legend", {}, "Columns to learn from"), boxes.map((box) => h("label", { class: "tick" }, box, box.value))),
+		card.columns.some((c) => !c.is_gappy && !c.texts) && h("label", { class: "option" }, gaps, "Allow missing values in every column"),
 		renderField("Model", model),
 		renderFold(
 			"More options",

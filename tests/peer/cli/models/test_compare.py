@@ -110,7 +110,7 @@ def test_stored_threshold_gets_its_class_and_evaluate_offers_others(chinwag, hom
     run("task", "new", "risk", "--threshold", "0.1", "--min-peers", "1", "--yes")
     wait_for_status(run, lambda status: status["tasks"][0]["serving"].get("positive") == "ill")
     wait_for_status(run, lambda status: status["tasks"][0]["assessment"])
-    assert 'positive = "ill"' in (homes[0] / "config.toml").read_text()
+    assert "positive =" not in (homes[0] / "config.toml").read_text()
     assert "chinwag model use risk --threshold 0.1 --positive ill" in run("evaluate", str(file)).out
     assert "It predicts well if" in run("model", "use", "risk", "--positive", "well").out
     assert run("evaluate", str(file), "--json").json["thresholds"]["positive"] == "well"

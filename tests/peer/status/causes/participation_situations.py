@@ -86,6 +86,7 @@ def require_later_version(monkeypatch):
     return watch_task(world, card_id(card), b, update)
 
 
+@produces(WaitCause.NOT_JOINED, RemedyKind.ACCEPT, min_peers=2)
 @produces(WaitCause.ALONE, min_peers=1)
 @produces(WaitCause.FEW_PEERS, min_peers=2)
 def gossip_without_partner(min_peers):
