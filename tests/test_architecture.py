@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -134,3 +135,13 @@ def test_no_conditional_expression_or_parallel_assignment_spans_lines() -> None:
         if is_packed(node) and node.lineno != node.end_lineno
     ]
     assert not places, "write these as plain statements"
+
+
+def test_modules_of_the_page_have_no_import_cycle() -> None:
+    imports = {}
+    for path in (ROOT / "peer/web/page/js").resolve().rglob("*.js"):
+        names = re.findall(r'\b(?:from|import) "(\.[^"]+)"', path.read_text("utf-8"))
+        imports[path] = [(path.parent / name).resolve() for name in names]
+    assert any(imports.values())
+    # A cycle raises CycleError, which lists its files.
+    assert set(TopologicalSorter(imports).static_order()) == set(imports)

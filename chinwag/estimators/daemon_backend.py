@@ -58,8 +58,8 @@ if TYPE_CHECKING:
 DEFAULT_WEIGHT_EXCHANGES: Final = 80
 """Default number of weight exchanges to wait for.
 
-The model is then within one point of the pooled baseline. The daemon keeps training, so a later fit
-gets a better one.
+The model is then within one point of the pooled baseline. The daemon trains on until it has
+converged, so a later fit can get a better one.
 """
 
 POLL_INTERVAL_S: Final = 0.25

@@ -28,6 +28,7 @@ from ..terminal.output import (
 from ..text.formatting import escape_unprintable, format_bytes, format_duration, format_score
 from ..text.shell_quoting import adapt_commands
 from .root_command import Command
+from .tasks.status import describe_training
 from .vertical.handlers import watch_vertical_task
 from .vertical.selection import find_vertical_task
 
@@ -180,7 +181,7 @@ def _render_tasks(tasks: list[TaskStatus], columns: int) -> RenderableType:
     table = make_dashboard_table(
         "task", "state", "alone", "now", "history", "from", "exchanges", "sent"
     )
-    cells = max(8, min(24, columns - 66))
+    cells = max(8, min(24, columns - 72))
     for task in tasks:
         scores = [score for _, _, score in task.history if score is not None]
         history = sparkline(scores, cells, task.alone)
@@ -192,7 +193,7 @@ def _render_tasks(tasks: list[TaskStatus], columns: int) -> RenderableType:
             contributors = "–"
         row = [
             truncate_text(task.name, 16),
-            task.state,
+            describe_training(task) or task.state,
             format_score(task.alone, task.metric),
             format_score(task.now, task.metric),
             history,
@@ -228,6 +229,7 @@ def _render_cell(text: str) -> Text:
 
     colour = {
         "running": "green",
+        "converged": "green",
         "live": "green",
         "failed": "red",
         "lost": "red",

@@ -96,7 +96,7 @@ class Shell:
             return True
         if program == "chinwag":
             arguments = ["-m", "chinwag", *arguments]
-        if "task" in arguments:
+        if "task" in arguments and "wait" not in arguments:
             arguments.append("--yes")
         result = self._host.run(
             [sys.executable, *arguments],

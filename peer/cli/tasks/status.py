@@ -209,6 +209,19 @@ def _format_messages(out: CommandOutput, name: str, messages: Sequence[TaskMessa
     return faults + others
 
 
+def describe_training(task: TaskStatus) -> str | None:
+    """Return the progress of gossip training, or "converged" for a finished joint model."""
+    if task.state != "running":
+        return None
+    if isinstance(task.training_progress, float):
+        return f"training {100 * task.training_progress:.0f} %"
+    is_unfinished = task.coverage and task.coverage.is_unfinished
+    is_training = task.wait and task.wait.cause in ("training", "groups-training")
+    if is_unfinished or is_training or not task.is_settled or (task.peers or 0) < 2:
+        return None
+    return "converged"
+
+
 def _describe_rows(task: TaskStatus) -> str:
     facts = []
     count = task.peers
@@ -222,7 +235,7 @@ def _describe_rows(task: TaskStatus) -> str:
         )
     elif count:
         epoch = f"epoch {task.epoch}"
-        if not task.is_settled:
+        if not task.is_settled and describe_training(task) is None:
             epoch += ", still converging"
         peers = format_count(count, "peer", is_estimated=task.is_peers_estimated is True)
         is_rows_estimated = task.is_rows_estimated is True
@@ -230,6 +243,8 @@ def _describe_rows(task: TaskStatus) -> str:
         facts.append(f"made of {peers}, {rows} ({epoch})")
     if task.rows is not None:
         facts.append(f"own rows {task.rows:,}")
+    if task.model != "forecast" and (training := describe_training(task)):
+        facts.append(training)
     return "   ".join(facts)
 
 

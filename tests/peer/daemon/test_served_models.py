@@ -28,6 +28,7 @@ class Device:
         self.now = 0.0
         self.n_renewals = 0
         self.run = 0
+        self.final_round = None
         self.runner = jobs.JobRunner(str(home))
         self.models = ServedModels(home, self.get_inputs, self.run_job, lambda: self.now)
         self.file = self.models.get_file(TASK_ID)
@@ -50,7 +51,9 @@ class Device:
 
     def get_inputs(self, task):
         settings = {"source": str(self.path)}
-        return ServingInputs(b"", self.table, settings, self.arrays, False, True, self.run)
+        return ServingInputs(
+            b"", self.table, settings, self.arrays, False, True, self.run, self.final_round
+        )
 
     async def run_job(self, request):
         self.n_renewals += 1
@@ -178,3 +181,11 @@ def test_gain_of_auto_is_not_measured_for_every_update(device, monkeypatch):
     device.write(300)
     device.read()
     assert device.refresh().gain.n_rows == 240
+
+
+def test_outcome_of_a_training_is_stored_although_the_burst_is_spent(device):
+    device.gossip(int(BURST_S / MIN_PAUSE_S) + 5)
+    before = device.n_renewals
+    device.final_round = 320
+    device.gossip(3)
+    assert device.n_renewals == before + 1

@@ -23,10 +23,11 @@ from ...events import Train
 from ...jobs import UpdateWeights
 from ...model_state.base import Snapshot
 from ...persisted_records import HoldState, KeepResult
+from .data_changes import has_data_changed
 from .sgd_replica import add_prefix, select_prefix
 from .training_pace import RETRAIN_EXCHANGES
 from .training_run import TrainingRun
-from .weights import WeightsPart, has_data_changed
+from .weights import WeightsPart
 
 
 class CompatibleWeights(WeightsPart):

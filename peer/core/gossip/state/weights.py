@@ -6,7 +6,8 @@ which `training_run_sync.py` supplies. Weights are sent as int8, and both sides 
 update from the transmitted bytes. A new run starts from the initial weights, and the previous model
 is served until it has caught up.
 
-`epoch_bound_weights.py` has the exceptions for tasks that cannot use training runs.
+`data_changes.py` measures what there is to learn, and `absence_anchor.py` keeps sleeping devices in
+the model. `epoch_bound_weights.py` has the exceptions for tasks that cannot use training runs.
 """
 
 from __future__ import annotations
@@ -28,13 +29,14 @@ from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 from ....learning.local_statistics import MAX_ROWS
 from ....learning.models import learner_of
 from ....learning.stats.sufficient_statistics import pooled_rows
-from ....learning.training import gossip_sgd, shared_scaling
+from ....learning.training import gossip_sgd
 from ....learning.training.revised_weights import ScaledWeights
 from ...events import Train
 from ...jobs import UpdateWeights
 from ...model_state.base import ModelInUse, Part, Snapshot, TaskContext
 from ...persisted_records import HoldState, KeepResult
 from .absence_anchor import ANCHOR_STORAGE_NAME, AbsenceAnchors
+from .data_changes import DataChanges
 from .device_sketch import DeviceSketch
 from .run_handover import HANDOVER_EXCHANGES, RunHandover
 from .sgd_replica import SgdReplica, add_prefix, select_prefix
@@ -68,9 +70,6 @@ NO_STARTER: Final = PeerId(bytes(32))
 """The starter in the epoch of a run's device sketch."""
 
 RUN_STORAGE_NAME: Final = "training run"
-
-SAME_DATA_TOLERANCE: Final = 1e-6
-"""Relative tolerance within which two epochs' averages count as the same data."""
 
 MAX_SOLO_UPDATES: Final = 40
 """Local updates before meeting any peer: enough for a usable model, but few enough to limit
@@ -122,9 +121,7 @@ class WeightsPart(Part):
         """The averaging weight with which this peer took part in its last exchange."""
         self.handover = RunHandover()
         self._anchors = AbsenceAnchors(context)
-        self._changed_devices: set[PeerId] = set()
-        """The devices whose stored statistics have changed since this peer's last exchange."""
-        self._known_statistics = context.results.get("statistics")
+        self._changes = DataChanges(self._task, context.results.get("statistics"))
         self._reset_training()
         if self.name in context.states:
             self._restore(context.states[self.name])
@@ -286,7 +283,7 @@ class WeightsPart(Part):
         self._statistics.rounds.slow_down(self._choose_slowdown())
         records = self._follow_statistics(now)
         # A device that has missed the new rows of a sleeper can learn them only from its partner.
-        is_behind = self.age < FULL_RATE_EXCHANGES or bool(self._changed_devices & self.absent)
+        is_behind = self.age < FULL_RATE_EXCHANGES or bool(self._changes.devices & self.absent)
         self.pace.is_stale = is_behind and self.pace.has_paused(now)
         self._is_awaiting_news = now < self.pace.not_before
         if self.rest_at is not None and now >= self.rest_at:
@@ -306,22 +303,8 @@ class WeightsPart(Part):
             return []
         if self.scale is None and not is_shared(settled):
             return self.prepare(settled, now)
-        known = self._known_statistics
-        if known is settled or not shared_scaling.is_usable(settled.arrays):
-            return []
-        self._known_statistics = settled
-        # An average that has merely lost a sleeping device holds nothing new.
-        if known is None or round(settled.facts["peers"]) < round(known.facts["peers"]):
-            return []
-        for name, version in settled.facts.get("devices", {}).items():
-            if known.facts.get("devices", {}).get(name) != version:
-                self._changed_devices.add(PeerId(bytes.fromhex(name)))
-        if not has_data_changed(known.arrays, settled.arrays):
-            return []
-        change = RETRAIN_CHANGE
-        if shared_scaling.is_usable(known.arrays):
-            change = shared_scaling.measure_change(self._task, known.arrays, settled.arrays)
-        return self.resume_training(change, now)
+        change = self._changes.observe(settled)
+        return [] if change is None else self.resume_training(change, now)
 
     def _choose_slowdown(self) -> float:
         """Return the minimum period of the statistics, as a multiple of that of the weights. A run
@@ -492,8 +475,8 @@ class WeightsPart(Part):
         """Give each absent contributor an anchor, and renew those that lack its newest rows."""
         assert self.preparation is not None
         absent = self.absent.intersection(self.run.contributors)
-        self._anchors.keep_only(absent - self._changed_devices)
-        self._changed_devices.clear()
+        self._anchors.keep_only(absent - self._changes.devices)
+        self._changes.devices.clear()
         if self._learner.has_hidden and self.age >= MIN_ANCHORED_EXCHANGES:
             self._anchors.add(absent, self.replica.average, self.preparation.arrays)
 
@@ -563,7 +546,7 @@ class WeightsPart(Part):
 
     def _get_counted_statistics(self) -> KeepResult | None:
         """Return the statistics that count all rows, or None. A run starts before they converge."""
-        known = self._known_statistics
+        known = self._changes.latest
         if known is not None and is_shared(known) and known.facts["is_settled"]:
             return known
         return None
@@ -786,19 +769,3 @@ class WeightsPart(Part):
 def is_shared(statistics: KeepResult) -> bool:
     """Return True if the averaged statistics include data from more than one peer."""
     return bool(statistics.facts["peers"] > 1.5)
-
-
-def has_data_changed(before: Arrays, after: Arrays) -> bool:
-    """Return True if two network averages of the data statistics differ beyond averaging error,
-    ignoring the peer count.
-    """
-    return any(
-        not np.allclose(
-            before[n],
-            after[n],
-            rtol=SAME_DATA_TOLERANCE,
-            atol=SAME_DATA_TOLERANCE * float(np.abs(before[n]).max()),
-        )
-        for n in before
-        if n != "starter"
-    )

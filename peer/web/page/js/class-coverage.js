@@ -2,18 +2,11 @@
 
 import { actionButton } from "./action-button.js";
 import { h } from "./dom.js";
-import { formatList, formatNumber, pluralize } from "./format.js";
+import { formatNumber, nameClasses, pluralize } from "./format.js";
 import { setServing } from "./model-api.js";
 import { renderShareNow } from "./share-now.js";
 
-const MAX_NAMED_CLASSES = 12;
-
 const servesShared = (task) => (task.serving?.use ?? "shared") === "shared";
-
-export function nameClasses(labels) {
-	const others = labels.length - MAX_NAMED_CLASSES;
-	return formatList(others > 1 ? [...labels.slice(0, MAX_NAMED_CLASSES), `${formatNumber(others)} more`] : labels);
-}
 
 /** Return the numbers of classes that the device knows alone and now, or null if it has learned none from others. */
 export function countGain(task) {

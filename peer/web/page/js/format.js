@@ -53,3 +53,10 @@ export function formatAgo(seconds) {
 	if (elapsed < 3600) return `${Math.round(elapsed / 60)} minutes ago`;
 	return `${formatDay(seconds).replace(/^(Today|Yes)/, (w) => w.toLowerCase())} at ${formatTime(seconds)}`;
 }
+
+const MAX_NAMED_CLASSES = 12;
+
+export function nameClasses(labels) {
+	const others = labels.length - MAX_NAMED_CLASSES;
+	return formatList(others > 1 ? [...labels.slice(0, MAX_NAMED_CLASSES), `${formatNumber(others)} more`] : labels);
+}

@@ -17,8 +17,13 @@ export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
 /** Return true if a task's file cannot be used, or its model may not match the files for another reason. */
 export const needsAttention = (task) => [task, ...(task.other_waits ?? [])].some(({ wait }) => ["error", "replaced", "unknown-labels"].includes(wait?.cause));
 
-/** Render a bar for a task whose status reports the current boosting round. */
-export function renderProgressBar({ wait }) {
+/** Render the progress of gossip training or of boosting, or say that training has ended. */
+export function renderProgressBar(task) {
+	const { wait, training_progress: share } = task;
+	if (task.state === "running" && share !== undefined) {
+		return [h("p", {}, `Training: ${Math.round(100 * share)} % done.`), h("progress", { max: 1, value: share, "aria-label": "Training progress" })];
+	}
+	if (task.state === "running" && task.is_settled && task.peers > 1 && !wait && !task.coverage?.is_unfinished) return h("p", { class: "soft" }, "Training has ended: the model has converged.");
 	if (wait?.cause !== "training" || wait.progress.total === null) return null;
 	return h("progress", { max: wait.progress.total, value: wait.progress.done, "aria-label": "Training progress" });
 }

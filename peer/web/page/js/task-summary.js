@@ -1,8 +1,7 @@
 // Plain-language descriptions of a task's score and state, for every model family.
 
-import { nameClasses } from "./class-coverage.js";
 import { describeForecast } from "./forecast-view.js";
-import { spellCount, formatList, formatNumber, toPercent, pluralize } from "./format.js";
+import { spellCount, formatList, formatNumber, nameClasses, toPercent, pluralize } from "./format.js";
 import { getMedium } from "./media-files.js";
 import { getReport } from "./model-api.js";
 import { getCard } from "./state.js";

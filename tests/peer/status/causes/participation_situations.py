@@ -12,6 +12,7 @@ from scenarios.upkeep.secagg_test_network import (
     MIN_ROWS,
     Consortium,
 )
+from tests.peer.core.gossip.test_earlier_model import add_class_beside_sleeper
 from tests.peer.core.release_rule.test_lifecycle import start
 from tests.peer.core.secagg import test_absent_devices as fleet
 from tests.peer.core.tasks import test_removal_wait as removal
@@ -132,6 +133,11 @@ def delete_row_while_a_device_sleeps():
     removal.delete_a_row(network)
     network.run()
     return watch_removal(network)
+
+
+@produces(WaitCause.EARLIER_MODEL, RemedyKind.START_WITHOUT)
+def add_class_while_a_device_sleeps():
+    return watch_removal(add_class_beside_sleeper())
 
 
 @produces(WaitCause.ROLLING_LOG, RemedyKind.START_WITHOUT)

@@ -7,7 +7,7 @@ from random import Random
 import numpy as np
 import pytest
 
-from peer.core.gossip.state.absence_anchor import PULL
+from peer.core.gossip.state.absence_anchor import ANCHOR_STORAGE_NAME, PULL
 from peer.core.gossip.state.training_pace import FULL_RATE_EXCHANGES
 from peer.core.gossip.state.weights import MIN_ANCHORED_EXCHANGES
 from peer.core.model_state import TaskContext
@@ -22,25 +22,36 @@ from .test_weights import TASK, TASK_ID, make_statistics
 UPDATES = 200
 
 
-def make_parts(model="mlp-classifier", age=FULL_RATE_EXCHANGES):
+PEERS = [PeerId(bytes([number]) * 32) for number in range(5)]
+
+
+def make_parts(model="mlp-classifier", age=FULL_RATE_EXCHANGES, states=None):
     """Return the parts of one of four contributors to a training run."""
-    context = TaskContext(PeerId(bytes(32)), TASK_ID, card(TASK.columns, TASK.target, model, 1e-3))
+    task = card(TASK.columns, TASK.target, model, 1e-3)
+    context = TaskContext(PEERS[0], TASK_ID, task, states or {})
     create_parts(context, 1.0, Random(1))
     weights = context.parts["weights"]
     weights.on_data_loaded({}, 10, 0.0)
     weights.round = age
+    weights.run.add_contributors(Contributor(peer, 1, False) for peer in PEERS[:4])
     weights.prepare(make_statistics(1, 4.0), 0.0)
-    for _ in range(3):
-        context.parts["statistics"].rounds.committed(0.01, True, 0.0)
     return context.parts
 
 
-def measure_travel(parts, present, step=1.0):
+def exchange(weights, absent):
+    """Apply an exchange with an equal partner, and return the stored states by their names."""
+    weights.absent = frozenset(PEERS[number] for number in absent)
+    delta = {name: np.zeros_like(value) for name, value in weights.replica.weights.items()}
+    records = [*weights.apply_exchange(delta, 0.01, 0.0), weights.make_run_record()]
+    return {record.part: record for record in records}
+
+
+def measure_travel(parts, absent=(2, 3), step=1.0):
     """Add `step` to every weight in each local update, as a constant gradient does, and return how
     far an intercept moves.
     """
-    parts["statistics"].mixed = make_statistics(2, present).arrays
     weights = parts["weights"]
+    exchange(weights, absent)
     start = weights.replica.weights["intercept"][0]
     for _ in range(UPDATES):
         weights.is_trained = False
@@ -50,43 +61,51 @@ def measure_travel(parts, present, step=1.0):
 
 
 def test_network_is_held_until_the_absent_devices_return():
-    parts = make_parts()
-    assert measure_travel(parts, present=2) < 2 / PULL
-    assert measure_travel(parts, present=4) == pytest.approx(UPDATES)
-
-
-def test_network_is_held_before_the_statistics_drop_an_unreachable_device():
     parts = make_parts(age=MIN_ANCHORED_EXCHANGES)
-    parts["weights"].n_unreachable = 2
-    assert measure_travel(parts, present=4) < 2 / PULL
+    assert measure_travel(parts) < 2 / PULL
+    assert measure_travel(parts, absent=()) == pytest.approx(UPDATES)
 
 
 def test_network_is_not_held_for_a_device_that_is_not_in_the_run():
+    assert measure_travel(make_parts(), absent=[4]) == pytest.approx(UPDATES)
+
+
+def test_anchor_outlasts_a_restart_and_another_absence():
     parts = make_parts()
-    contributors = [Contributor(bytes([number]) * 32, 1, False) for number in range(3)]
-    parts["weights"].run.add_contributors(contributors)
-    assert measure_travel(parts, present=3) == pytest.approx(UPDATES)
+    states = exchange(parts["weights"], (2, 3))
+    measure_travel(parts)
+    for absent in ((1, 2, 3), (2, 3)):
+        states |= exchange(parts["weights"], absent)
+    assert measure_travel(make_parts(states=states)) == pytest.approx(0.0, abs=0.1)
+
+
+def test_new_run_deletes_the_anchor():
+    weights = make_parts()["weights"]
+    assert exchange(weights, [2])[ANCHOR_STORAGE_NAME].arrays
+    weights.begin_run(1)
+    records = weights.prepare(make_statistics(2, 3.0), 0.0)
+    assert [each.arrays for each in records if each.part == ANCHOR_STORAGE_NAME] == [{}]
 
 
 @pytest.mark.parametrize(
-    ("age", "n_unreachable", "steps"), [(0, 0, 10), (60, 0, 20), (320, 0, 25), (60, 1, 10)]
+    ("age", "n_absent", "steps"), [(0, 0, 10), (60, 0, 20), (320, 0, 25), (60, 1, 10)]
 )
-def test_steps_grow_as_the_rate_decays_unless_a_device_is_absent(age, n_unreachable, steps):
+def test_steps_grow_as_the_rate_decays_unless_a_device_is_absent(age, n_absent, steps):
     weights = make_parts(age=age)["weights"]
-    weights.n_unreachable = n_unreachable
+    weights.absent = frozenset(PEERS[1 : 1 + n_absent])
     assert weights.next_job().job.steps == steps
 
 
 @pytest.mark.parametrize("settings", [{"model": "logistic"}, {"age": 10}])
 def test_linear_and_young_models_move_freely(settings):
-    assert measure_travel(make_parts(**settings), present=2) == pytest.approx(UPDATES)
+    assert measure_travel(make_parts(**settings)) == pytest.approx(UPDATES)
 
 
 def test_anchor_is_converted_to_a_new_scaling():
     parts = make_parts()
-    measure_travel(parts, present=2, step=0.0)
+    measure_travel(parts, step=0.0)
     parts["weights"].prepare(make_statistics(3, 4.0, sums=[5.0, -2.0], squares=[40.0, 11.0]), 0.0)
-    assert measure_travel(parts, present=2, step=0.0) == pytest.approx(0.0)
+    assert measure_travel(parts, step=0.0) == pytest.approx(0.0)
 
 
 @pytest.mark.parametrize(("follows_epochs", "steps"), [(False, 10), (True, 40)])
