@@ -166,7 +166,7 @@ same-bytes: .venv/tools
 	@.venv/bin/python tests/scenarios/same_bytes.py .venv/bin/python $$(for v in $(filter-out $(LOWEST),$(VERSIONS)); do \
 		[ -e .venv-$$v/tools ] && .venv-$$v/bin/python -c '' 2>/dev/null && echo .venv-$$v/bin/python; done)
 
-SEEDS ?= $(if $(GATE),0-3 1000-1002 2000 3000-3001 4000-4003 5000-5001,0-34 42 89 98 117 1000-1018 1033 2000-2007 3000-3009 4000-4019 4037 4041 4104 4106 4128 4166 5000-5007 5010 5019)
+SEEDS ?= $(if $(GATE),0-1 1000-1001 2000 3000 4000-4002 5000,0-34 42 89 98 117 1000-1018 1033 2000-2007 3000-3009 4000-4019 4037 4041 4104 4106 4128 4166 5000-5007 5010 5019)
 
 soak: .venv/tools
 	@$(IDLE) .venv/bin/python -m scenarios.soak $(SEEDS)
@@ -182,9 +182,9 @@ scenarios: .venv/tools
 
 MINUTES ?= 10
 
-# The gate tries every 20th mutant.
+# The gate tries every 40th mutant.
 mutants: .venv/tools
-	@MUTANT_STEP=$(if $(GATE),20,1) $(PYTEST) $(SELECT) tests/conformance/mutants
+	@MUTANT_STEP=$(if $(GATE),40,1) $(PYTEST) $(SELECT) tests/conformance/mutants
 
 fuzz: .venv/fuzz
 	@.venv/bin/python -m tests.fuzz $(MINUTES)

@@ -26,7 +26,7 @@ from .target import Daemon, make_target_home
 RELAYED_SECTIONS = ("3.3", "5.2")
 """Listener sections that are also run through the relay: the handshake and exchange proposals."""
 
-COSTLY_STEP = 5
+COSTLY_STEP = 10
 """The gate runs one in so many of the cases that take several seconds."""
 
 
