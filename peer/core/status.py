@@ -372,7 +372,8 @@ def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId,
     # Stored statistics only set the scaling of a trained model. A device is in it once it has
     # exchanged weights.
     contributors = weights.served_contributors
-    is_known = participation.is_in_training_run or bool(weights.handover.scaling)
+    is_left_alone = weights.is_local and weights.run.number > 0
+    is_known = participation.is_in_training_run or weights.handover.scaling or is_left_alone
     if not is_known or len(contributors) > MAX_LISTED_CONTRIBUTORS:
         return {}
     return {peer: stored.get(peer) for peer in (me, *contributors)}

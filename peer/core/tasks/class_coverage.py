@@ -144,6 +144,8 @@ def _find_trained_total(weights: WeightsPart, stored: Mapping[PeerId, Arrays]) -
         return None
     counts = model["statistics"]["counts"]
     contributors = weights.served_contributors
-    if contributors and not weights.run.follows_epochs and stored.keys() >= set(contributors):
-        counts = counts * (sum(stored[peer]["counts"] for peer in contributors) > 0.0)
+    if contributors and not weights.run.follows_epochs:
+        taught = sum(stored[peer]["counts"] for peer in stored if peer in contributors)
+        untaught = sum(stored[peer]["counts"] for peer in stored if peer not in contributors)
+        counts = counts * ((taught > 0.0) | (untaught <= 0.0))
     return Total({**model["statistics"], "counts": counts}, None)

@@ -153,7 +153,8 @@ def _describe_result(participation: Participation) -> TaskStatus:
     if count.is_rows_estimated:
         status["is_rows_estimated"] = True
     progress = None if weights is None else weights.progress
-    status["is_settled"] = bool(result.facts["is_settled"]) and progress is None
+    is_final = progress is None and not (weights and weights.awaited)
+    status["is_settled"] = bool(result.facts["is_settled"]) and is_final
     if progress is not None:
         status["training_progress"] = min(round(progress, 2), 0.99)
     status["notice"] = kind_of(participation.task).notice(participation.task, result.arrays)

@@ -41,6 +41,11 @@ hinders it more in following drift.
 MAX_ANCHORS: Final = 4
 """The number of stored models. Further sleepers share the newest, which then moves."""
 
+REHEARSAL_FACTOR: Final = 3.0
+"""The weight of drawn rows, as a multiple of that of the rows for which they stand. Fewer of them
+lie near the boundaries between classes.
+"""
+
 MAX_REHEARSAL_WEIGHT: Final = 2.0
 """Limit on the weight of drawn rows beside real ones. It multiplies the learning rate."""
 
@@ -102,7 +107,7 @@ class AbsenceAnchors:
         absent_rows = [rows.pop(peer) for peer in absent]
         [chosen] = random.choices(absent, absent_rows)
         teacher = next(each.weights for each in self._convert(scaling) if chosen in each.devices)
-        weight = sum(absent_rows) / max(sum(rows.values()), 1.0)
+        weight = REHEARSAL_FACTOR * sum(absent_rows) / max(sum(rows.values()), 1.0)
         return Rehearsal(teacher, stored[chosen], min(weight, MAX_REHEARSAL_WEIGHT))
 
     def _convert(self, scaling: Arrays) -> list[Anchor]:

@@ -91,6 +91,11 @@ class TrainingPace:
         self.is_resting = True
         self._n_done = 0
 
+    def is_behind(self, age: int) -> bool:
+        """Return True if the others are likely to have trained on while this peer was away."""
+        has_restarted = self._exchanged_at == 0.0
+        return age < FULL_RATE_EXCHANGES or (has_restarted and self.eager >= RETRAIN_EXCHANGES)
+
     def has_paused(self, now: float) -> bool:
         # Long pauses in a row are this device's usual pace, for example under a rate limit.
         return now - self._exchanged_at > STALE_AFTER_S and not self._was_stale

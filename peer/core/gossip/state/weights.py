@@ -282,13 +282,17 @@ class WeightsPart(Part):
         """
         self._statistics.rounds.slow_down(self._choose_slowdown())
         records = self._follow_statistics(now)
-        # A device that has missed the new rows of a sleeper can learn them only from its partner.
-        is_behind = self.age < FULL_RATE_EXCHANGES or bool(self._changes.devices & self.absent)
+        is_behind = self.pace.is_behind(self.age) or self._has_missed_a_sleeper
         self.pace.is_stale = is_behind and self.pace.has_paused(now)
         self._is_awaiting_news = now < self.pace.not_before
         if self.rest_at is not None and now >= self.rest_at:
             records += self._begin_rest()
         return records + self._anchors.take_records(self.run.number)
+
+    @property
+    def _has_missed_a_sleeper(self) -> bool:
+        """True if an absent device has new rows, which only a partner's weights can now teach."""
+        return not self.absent.isdisjoint(self._changes.devices)
 
     def _begin_rest(self) -> list[Any]:
         """Publish the outcome of the training, and return the records to persist."""
@@ -518,7 +522,9 @@ class WeightsPart(Part):
             return Refusal("busy", BUSY_MS)
         weight = self._averaging_weight
         if self.pace.is_stale:
-            weight = max(round(STALE_SHARE * weight), 1)
+            # The partner may be stale too, and must then still prevail.
+            share = STALE_SHARE**2 if self._has_missed_a_sleeper else STALE_SHARE
+            weight = max(round(share * weight), 1)
         # An exchange in doubt may be resolved after the rows or the scaling have changed, and must
         # still cancel the partner's update.
         terms = {
@@ -729,7 +735,8 @@ class WeightsPart(Part):
     def progress(self) -> float | None:
         """The completed share of the present joint training, or None if there is none."""
         is_joint = not self.is_local or self._statistics.is_shared
-        if self.rows == 0 or not is_joint or self.is_resting:
+        is_idle = self.is_resting or (self.pace.is_resting and bool(self.awaited))
+        if self.rows == 0 or not is_joint or is_idle:
             return None
         return self.pace.measure_progress(self.age)
 
