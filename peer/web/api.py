@@ -339,10 +339,9 @@ class Api:
             )
         report = await self._daemon.try_rows(task, table)
         is_author = summary["author"] == self._daemon.identity.peer.hex()
-        is_first = not self._daemon.sources.has_table(task, summary["name"])
-        if report.ignored_columns and is_first and not is_author:
-            notes = [*report.notes, report.ignored_columns]
-            report = msgspec.structs.replace(report, notes=notes)
+        ignored = None if is_author else report.ignored_columns
+        if ignored and not self._daemon.sources.has_table(task, summary["name"]):
+            report = msgspec.structs.replace(report, notes=[*report.notes, ignored])
         if params.cluster not in (None, summary.get("cluster", "")):
             await task_lifecycle.send_notice(
                 self._daemon, "declare", task, cluster=params.cluster or None

@@ -643,10 +643,8 @@ TASK_CARDS = (
     Mutant(
         "accepts-single-class",
         TASKS,
-        "        if self.is_classification and len(self.target.classes) < (\n"
-        "            1 if self.is_extensible and self.uses_ledger else 2\n"
-        "        ):\n",
-        "        if self.is_classification and len(self.target.classes) < 1:\n",
+        "(1 if may_have_one else 2)",
+        "1",
         ("7.1.2",),
     ),
     Mutant(

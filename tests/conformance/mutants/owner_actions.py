@@ -84,7 +84,7 @@ ROWS = (
     Mutant(
         "accepts-missing-values",
         DATASET,
-        "if column.is_gappy or self._allow_missing:",
+        "if column.is_gappy or self._allow_missing or self.first_blank is not None:",
         "if True:",
         ("7.3.5",),
     ),

@@ -27,10 +27,10 @@ SUBMODEL_MUTANTS = (
         ("7.5.12",),
     ),
     Mutant(
-        "one-class-always-suffices",
+        "one-class-needs-no-proposals",
         "protocol/cards/tasks.py",
-        "(1 if may_have_one else 2)",
-        "1",
+        " and self.is_extensible is not False",
+        "",
         ("12.2.4",),
     ),
     Mutant(

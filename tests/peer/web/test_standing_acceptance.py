@@ -319,6 +319,19 @@ def test_estimator_adds_its_class_to_an_open_task_with_one_class():
         assert model.predict(pd.DataFrame({"temp": [37, 40]})).tolist() == ["cold", "flu"]
 
 
+def test_ignored_column_is_mentioned_once_and_not_to_the_author(capsys):
+    with start_sites(2, 60) as (network, controls, sources):
+
+        def count_mentions(index, *words):
+            home = str(network.peers[index].home)
+            assert main(["--home", home, *words, "--data", str(sources[index]), "--yes"]) == 0
+            return capsys.readouterr().out.count("ignores age")
+
+        assert count_mentions(0, "task", "new", "dx", "--target", "death", "--drop", "age") == 0
+        _wait_until(lambda: controls[1].get("/tasks")["tasks"])
+        assert [count_mentions(1, "task", "accept", "dx") for _ in range(2)] == [1, 0]
+
+
 def test_task_with_several_targets_asks_a_device_whose_rows_are_partly_labelled(capsys):
     with start_sites(3, 10) as (network, controls, sources):
         for index, source in enumerate(sources):
