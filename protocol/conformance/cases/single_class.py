@@ -12,6 +12,7 @@ from .card_rules import CardRules
 VALID: Final[TaskFields] = {
     "model": "lda",
     "target": {"name": "state", "classes": ["normal"]},
+    "is_extensible": True,
     "needs": [SINGLE_CLASS],
 }
 
