@@ -64,8 +64,12 @@ class Journey:
             self._expect("the task has not arrived", site.fetch_task)
             if not table.has_empty_column or self._world.width <= 32:
                 continue
-            screen = site.terminal.type(f"task accept {TASK} --no-propose --yes")
-            advice = re.search(r"chinwag (task revise \S+ --gaps)", screen.text)
+            try:
+                site.post(f"/tasks/{TASK}/compare")
+                step = site.post(f"/tasks/{TASK}/preview")["next"]
+            except ControlError as error:
+                step = error.next
+            advice = re.search(r"chinwag (task revise \S+ --gaps)", step or "")
             if advice is not None:
                 self._author.type(f"{advice[1]} {self._flag}")
                 self._expect("the revision has not arrived", self._have_one_task)
@@ -74,7 +78,7 @@ class Journey:
         return len({site.fetch_task().get("id") for site in self._sites}) == 1
 
     def accept(self) -> None:
-        for site in () if self._world.is_mine else self._sites[1:]:
+        for site in () if self._world.has_standing_consent else self._sites[1:]:
             if self._world.interface != "page":
                 site.type(f"task accept {TASK} {self._flag}")
                 continue
@@ -109,7 +113,7 @@ class Journey:
             return predicted is not None and score(test[TARGET], predicted) >= MIN_SCORE
 
         self._expect("the author does not learn from the others", is_accurate)
-        if self._world.is_mine and not self._world.tables[0].n_rare:
+        if self._world.has_standing_consent and not self._world.tables[0].n_rare:
             card = self._author.terminal.read(f"task show {TASK}").text
             assert RARE_CLASS not in card, "a rare label has left its device"
 

@@ -37,6 +37,11 @@ class World:
     interface: str
     model: str | None
 
+    @property
+    def has_standing_consent(self) -> bool:
+        """True if nobody accepts by hand. The consent of `--mine` does not cover trees."""
+        return self.is_mine and not (self.model or "").startswith("boosted")
+
     def draw_file(self, table: Table, generator: np.random.Generator) -> pd.DataFrame:
         frame = self.draw_rows(table, generator)
         frame.loc[frame.index < table.n_blanks, "x4"] = np.nan
