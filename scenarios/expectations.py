@@ -132,6 +132,10 @@ def _evaluate(
         result, measurements = _omit_sleepers(cell, result, measurements)
 
     def compute(measure: str) -> float:
+        if measure == "constant":
+            if result.constant_score is None:
+                raise NotMeasurable("This cell has no score of a constant answer.")
+            return result.constant_score
         if _get_release(cell) >= NAMED_PEERS_RELEASE:
             return _measure_named_peers(measure, samples, expectation, result, measurements)
         if _get_release(cell) < MOMENTS_RELEASE and measure in ("devices", "rows"):

@@ -105,6 +105,8 @@ def _explain_idle_fault(
     """Return the reason why a fault acted on none of its peers, or None if it acted on one."""
     if fault.kind in ONLINE_FAULTS and not _has_running_peer(fault, result):
         return "its peers were offline"
+    if fault.kind in ("partition", "one_way") and len(set(fault.peers)) == len(world.peers):
+        return "it named all peers, and so separated none"
     if _needs_trigger(cell, fault) and not _was_triggered(fault, world, outcome):
         return TRIGGERS[fault.kind].explanation
     return None

@@ -153,8 +153,9 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
         for key, value in finding.when.items():
             values = axes.get(key, [])
             if value not in (values if isinstance(values, list) else [values]):
+                hint = "" if key in axes else toml.suggest_spelling(key, list(axes))
                 raise toml.SettingError(
-                    ("[finding]",), None, f"[[finding]] when: no cell has {key} = {value!r}."
+                    ("[finding]",), None, f"[[finding]] when: no cell has {key} = {value!r}.{hint}"
                 )
     if len(set(head.seeds)) < len(head.seeds):
         raise toml.SettingError(

@@ -525,7 +525,9 @@ class ScheduledFault(Table, frozen=True):
         if (self.peers is None) == (self.share is None):
             raise ValueError("needs either peers or share")
         if self.until_s is not None and self.until_s < self.at_s:
-            raise ValueError("ends before it starts")
+            raise ValueError(
+                f"ends before it starts: {self.kind} from {self.at_s:g} to {self.until_s:g} s"
+            )
         if self.until_s is not None and self.kind in ("join", "append", "correct", "approve"):
             raise ValueError(f"{self.kind} takes no until_s")
         minimum, maximum, is_required = FAULT_VALUE_BOUNDS.get(self.kind, (0.0, 0.0, False))
@@ -566,7 +568,8 @@ class Expectation(Table, frozen=True):
     says: Annotated[str, Meta(description="description of the expectation")]
     measure: Measure
     minus: Annotated[
-        Literal["mean", "worst", "median", "pooled", "alone", "fedavg", "scaffold"] | None,
+        Literal["mean", "worst", "median", "pooled", "alone", "fedavg", "scaffold", "constant"]
+        | None,
         Meta(description="measure to subtract"),
     ] = None
     at_least: float | None = None

@@ -130,3 +130,14 @@ def test_example_of_the_manual_passes_only_if_the_partition_heals(tmp_path, monk
     Path("heal.toml").write_text(re.sub("until_s.*", "", settings))
     with pytest.raises(AssertionError, match="spread is"):
         example["test_partition_heals"](tmp_path / "split")
+
+
+def test_expectation_can_subtract_the_constant_score(tmp_path):
+    run = define(finding=[LEARNS | {"minus": "constant", "at_least": 1}]).run(tmp_path)
+    [cell] = run.results.cells
+    assert f"{cell.score - cell.constant_score:.4g}" in cell.findings["They learn"]
+
+
+def test_partition_of_all_peers_is_reported(tmp_path):
+    run = define(fault=[{"kind": "partition", "at_s": 1, "share": 1}]).run(tmp_path)
+    assert list(run.results.cells[0].missed_events) == ["[[fault]] partition at 1 s"]
