@@ -17,6 +17,8 @@ from functools import cache
 from importlib.resources import files
 from typing import TYPE_CHECKING, Final
 
+from .specification_text import read_specification
+
 if TYPE_CHECKING:
     from .peer_test_harness import Trial
 
@@ -233,18 +235,3 @@ def load_clauses() -> dict[str, str]:
     """Return the text of each clause as a single line, keyed by clause number."""
     text = read_specification()
     return {number: " ".join(words.split()) for number, words in CLAUSE.findall(text)}
-
-
-@cache
-def read_specification() -> str:
-    """Return all chapters as one Markdown document, in the order of their numbers."""
-    folder = files("protocol").joinpath("spec")
-    names = sorted(entry.name for entry in folder.iterdir() if entry.name.endswith(".md"))
-    return "\n".join(folder.joinpath(name).read_text(encoding="utf-8") for name in names)
-
-
-def describe_close_code(code: int) -> str:
-    """Return a close code with its name and its meaning in SPEC 3.8."""
-    section = read_specification().partition("### 3.8")[2].partition("### 3.9")[0]
-    row = re.search(rf"^\| {code} \| (\w+) \| (.+) \|$", section, re.M)
-    return f"code {code} ({row[1]}: {row[2]})" if row else f"the unknown code {code}"

@@ -52,9 +52,9 @@ from protocol.training_runs import TrainingState
 from protocol.wire import WireError
 
 from ..capabilities import pack_capabilities, unpack_capabilities
-from .case import describe_close_code
 from .fixtures import Kit
 from .frame_trace import FrameTrace, TracedConnection
+from .specification_text import describe_close_code
 from .verdicts import Failed, Hung, Unclean, Unimplemented, WrongCode
 
 UNSOLICITED: Final = (

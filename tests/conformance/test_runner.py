@@ -12,8 +12,10 @@ from protocol.conformance.fixtures import Kit
 from protocol.conformance.peer_test_harness import Trial
 from protocol.conformance.report import format_junit
 from protocol.conformance.runner import run
+from protocol.conformance.specification_text import describe_close_code
 from protocol.conformance.transports import TcpConnector
 from protocol.conformance.verdicts import Behaviour, Failed, Hung, Unclean
+from protocol.messages import CloseCode
 
 KIT, NOWHERE = Kit(1_800_000_000, b""), TcpConnector("127.0.0.1", 1)
 
@@ -80,3 +82,9 @@ def test_only_a_timeout_under_load_is_inconclusive(script, level, load, behaviou
     assert not outcome.is_passed
     assert find_exit_code([outcome]) == (1 if behaviour is Behaviour.FAILED else 2)
     assert ("<error" in format_junit([outcome], "peer")) == (behaviour is Behaviour.INCONCLUSIVE)
+
+
+def test_every_close_code_is_explained():
+    for code in CloseCode:
+        assert f"{code.name}: " in describe_close_code(int(code))
+    assert "unknown" in describe_close_code(200)

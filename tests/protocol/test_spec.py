@@ -36,7 +36,7 @@ from protocol.cards.forecasts import Forecast
 from protocol.cards.task_definitions import TaskDefinitions
 from protocol.cards.task_record import TaskRecord
 from protocol.cards.task_requirements import ABILITIES
-from protocol.conformance.case import read_specification
+from protocol.conformance.specification_text import read_specification
 from protocol.connection import MAY_SEND, MEMBER_MESSAGES, TRANSITIONS, ConnectionState
 from protocol.custom_models import app_steps, gossip_messages
 from protocol.custom_models import messages as custom_messages

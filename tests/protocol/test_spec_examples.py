@@ -29,7 +29,7 @@ from peer.tabular.dates.date_formats import DateFormatDetector
 from peer.tabular.encoding.encoders import CategoryEncoder, DateEncoder
 from protocol import exchange, merge_rules, messages, signed_envelopes, tensors, wire
 from protocol.cards import tasks
-from protocol.conformance.case import read_specification
+from protocol.conformance.specification_text import read_specification
 from protocol.connection import Closed, Connection
 from protocol.frames import FrameReader, encode_frame, message_frame
 from protocol.membership import identity, joining, peer_records, revocations

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from protocol.conformance.case import read_specification
+from protocol.conformance.specification_text import read_specification
 from protocol.exchange import (
     Effect,
     Epoch,
