@@ -85,6 +85,8 @@ class ShortageAdvisor:
             return None
         if participation.task.epsilon is not None:
             return None  # It is trained once, so a later device would add nothing.
+        if self._ledger.context.table.find_secure_predecessor(participation.task_id):
+            return None  # The task goes on by gossip because devices have left.
         is_needed = wait is not None and wait.cause == WaitCause.FEW_PEERS
         missing = []
         for peer in self._list_undecided():

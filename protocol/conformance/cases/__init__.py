@@ -47,6 +47,7 @@ from . import (  # noqa: F401
     revocation,
     row_statistics,
     several_partners,
+    silent_partners,
     single_class,
     site_validation,
     software_releases,

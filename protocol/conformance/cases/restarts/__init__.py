@@ -5,5 +5,4 @@ later write could save the change by accident. Afterwards the kit does not tell 
 what it should remember.
 """
 
-from .. import silent_partners  # noqa: F401
 from . import exchanges, extensions, membership, notices, releases, statistics  # noqa: F401
