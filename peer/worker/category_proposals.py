@@ -4,11 +4,14 @@ task's definition.
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 from protocol.cards.task_revisions import extend_task
 from protocol.cards.tasks import open_built_in_task
 
+from ..home.config import Home
+from ..home.own_devices import owns_all_devices
 from ..tabular.mapping.category_proposals import find_proposal
 from ..tabular.preview import preview
 from .remembered_headers import restore_header
@@ -22,7 +25,12 @@ def propose_categories(job: ProposeCategories, home: str) -> CategoriesProposed:
     task = open_built_in_task(job.card)
     source = restore_header(home, job.source)
     proposal = find_proposal(
-        task, source, job.mapping, is_forced=job.is_forced, with_rare=job.with_rare
+        task,
+        source,
+        job.mapping,
+        is_forced=job.is_forced,
+        with_rare=job.with_rare,
+        has_one_owner=owns_all_devices(Home(Path(home))),
     )
     extended = extend_task(task, proposal.classes, proposal.categories)
     rows: dict[str, Any] | None = None

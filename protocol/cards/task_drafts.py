@@ -59,7 +59,7 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
         ABSENT_DEVICES: fields.get("wait_for_absent") is not None,
         AUTO_BINS: settings.get("auto_bins"),
         AUTO_TUNE: settings.get("auto_tune"),
-        SINGLE_CLASS: fields["privacy"] == "open" and len(fields["target"].classes) == 1,
+        SINGLE_CLASS: fields.get("privacy") == "open" and len(fields["target"].classes) == 1,
         DEFINITIONS: fields.get("definitions") is not None,
         SITE_VALIDATION: fields.get("is_validated"),
         FORECASTS: fields.get("forecast") is not None,

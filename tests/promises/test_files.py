@@ -69,9 +69,9 @@ def test_old_scenario_file_loads(kept: Path, name: str) -> None:
 
 
 def test_old_run_results_load_unchanged(kept: Path, told: dict[str, Any]) -> None:
-    assert [record | {"run": "run"} for record in chinwag.Run.load(kept / "run").records()] == told[
-        "run"
-    ]
+    records = [record | {"run": "run"} for record in chinwag.Run.load(kept / "run").records()]
+    # The score of a constant answer was not stored yet.
+    assert records == [{"constant": None} | record for record in told["run"]]
 
 
 def test_archived_code_matches_git_history() -> None:

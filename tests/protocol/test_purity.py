@@ -108,7 +108,7 @@ def test_conformance_io_is_confined_to_listed_modules() -> None:
         if find_violations(path.read_text(encoding="utf-8"))
     }
     connections = {"broker.py", "transports.py", "runner.py", "cases/dialing.py", "cases/tls.py"}
-    connections |= {"forwarded_streams.py", "cases/discovery.py"}
+    connections |= {"forwarded_streams.py", "cases/discovery.py", "cases/silent_partners.py"}
     processes = {
         "managed_runs.py",
         "supervision.py",
@@ -118,6 +118,7 @@ def test_conformance_io_is_confined_to_listed_modules() -> None:
         "cases/training_outcome.py",
     }
     inputs = {"case.py", "sample_tables.py", "vectors.py", "cases/forwarding.py"}
+    inputs |= {"specification_text.py"}
     inputs |= {"cases/histories/history.py", "cases/histories/training.py"}  # Seeded generators.
     assert found == connections | processes | inputs
 

@@ -76,6 +76,10 @@ def wait(name: str, devices: int, timeout_s: int) -> None:
         unwrap_response(task),
         f"{task.name} has converged, with the rows of {plural(task.peers or 0, 'device')}.",
     )
+    if task.why:
+        out.note(task.why)
+    if task.coverage and task.coverage.summary:
+        out.note(task.coverage.summary)
 
 
 def _fetch_status(control: Control, name: str) -> TaskStatus:

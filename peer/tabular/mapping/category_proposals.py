@@ -63,12 +63,13 @@ def find_proposal(
     *,
     is_forced: bool = False,
     with_rare: bool = True,
+    has_one_owner: bool = False,
 ) -> Proposal:
     """Find the class labels and frequent categories in a local data file that the task does not
     define yet, and return them as proposed additions.
 
-    Without `with_rare`, the rare classes are not proposed. Raises DataError if the file would not
-    fit the task even with the additions.
+    Without `with_rare`, the rare classes are not proposed. `has_one_owner` says that one person
+    owns all devices. Raises DataError if the file would not fit the task even with the additions.
     """
     target = task.target.name
     known = list_categories(task) if task.is_extensible else {}
@@ -92,10 +93,14 @@ def find_proposal(
         if not with_rare:
             added[name] = frequent
         if not is_forced:
-            if frequent and _are_doubtful(frequent, labels, classes):
+            if frequent and _are_doubtful(frequent, labels, classes, has_one_owner):
                 return Proposal(doubtful=added[name])
             # A slip in a few rows does not hold back the other classes.
-            slips = [label for label in added[name] if _are_doubtful([label], labels, classes)]
+            slips = [
+                label
+                for label in added[name]
+                if _are_doubtful([label], labels, classes, has_one_owner)
+            ]
             added[name] = [label for label in added[name] if label not in slips]
             doubtful += slips
         rare += [label for label in added[name] if label not in frequent]
@@ -209,7 +214,7 @@ def _list_unknown(counts: Mapping[str, int], known: Sequence[str], min_rows: int
 
 
 def _are_doubtful(
-    unknown: Sequence[str], counts: Mapping[str, int], classes: Sequence[str]
+    unknown: Sequence[str], counts: Mapping[str, int], classes: Sequence[str], has_one_owner: bool
 ) -> bool:
     """Return True if `unknown` labels are probably not new classes, but variants of the existing
     `classes` or numeric measurements.
@@ -219,16 +224,19 @@ def _are_doubtful(
     is_respelled = any(_is_respelled(card_key(label), local, listed) for label in unknown)
     labels = {*local, *listed}
     is_quantity = len(labels) > MAX_INTEGER_CLASSES and None not in map(parse_float, labels)
-    return is_respelled or _is_recoded(local.keys(), listed) or is_quantity
+    return is_respelled or _is_recoded(local.keys(), listed, has_one_owner) or is_quantity
 
 
-def _is_recoded(local: Collection[str], listed: Collection[str]) -> bool:
+def _is_recoded(local: Collection[str], listed: Collection[str], has_one_owner: bool) -> bool:
     """Return True if the `local` labels look like the task's classes (`listed`) under another
     coding, such as a translation or 1/2 instead of 0/1.
+
+    One owner is unlikely to translate three or more names, but may have replaced them by numbers.
     """
-    if 2 <= len(local) == len(listed) and set(local).isdisjoint(listed):
-        return True
     ours, theirs = ({parse_float(text) for text in texts} for texts in (local, listed))
+    if 2 <= len(local) == len(listed) and set(local).isdisjoint(listed):
+        mixes_names_and_numbers = (None in ours) != (None in theirs)
+        return not has_one_owner or len(local) == 2 or mixes_names_and_numbers
     shifted = ({value + step for value in ours if value is not None} for step in (-1, 1))
     return (
         len(ours) > 1

@@ -262,7 +262,7 @@ def test_unsupported_task_is_listed_but_cannot_be_accepted(peer: MixedVersionPee
         ["model forest"],
     )
     ordinary, shown = peer.node.status(Seconds(peer.now))["tasks"]
-    assert set(shown) == set(ordinary)
+    assert set(shown) == set(ordinary) - {"other_waits"}  # This key is omitted when empty.
     assert (shown["state"], shown["why"]) == ("offered", NEEDS_UPDATE)
     peer.dispatch(ev.AcceptTask(number))
     [refused] = peer.get_events("command.refused")

@@ -76,6 +76,22 @@ def test_other_codings_are_held_back_unless_forced(propose, classes, labels):
     assert propose(labels=labels, classes=classes, is_forced=True).classes == held_back.doubtful
 
 
+@pytest.mark.parametrize(
+    ("classes", "labels", "is_proposed"),
+    [
+        ("cat dog owl", "bee fox hen", True),
+        ("0 1 2", "3 4 5", True),
+        ("cat dog owl", "0 1 2", False),
+        ("0 1 2", "1 2 3", False),
+        ("cat dog", "Hund Katze", False),
+    ],
+)
+def test_one_owner_may_have_equally_many_other_classes(propose, classes, labels, is_proposed):
+    assert not propose(labels=labels, classes=classes).classes
+    proposal = propose(labels=labels, classes=classes, has_one_owner=True)
+    assert proposal.classes == (labels.split() if is_proposed else [])
+
+
 def test_table_that_does_not_fit_proposes_nothing(propose):
     with pytest.raises(DataError, match="age"):
         propose(labels="no maybe", age="old")

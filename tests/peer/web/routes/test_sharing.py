@@ -48,7 +48,7 @@ class OffersStub(Stub):
 def _card(
     id: str, name: str, author: str, author_name: str, decision: str = "offered"
 ) -> dict[str, Any]:
-    lifecycle = {"original_id": id, "expected": []}
+    lifecycle = {"original_id": id, "expected": [], "former_ids": []}
     return lifecycle | {
         "id": id,
         "name": name,
