@@ -54,7 +54,7 @@ def wait(name: str, devices: int, timeout_s: int) -> None:
     """
     out = get_output()
     control = Control.of(out.home)
-    if resolve_activity(out, control, name).kind != "task":
+    if not resolve_activity(out, control, name).reports_convergence:
         sentence = "Only a task with a built-in model that every device holds can be awaited."
         raise ControlError(sentence, "chinwag watch", Exit.USAGE)
     deadline = time.monotonic() + timeout_s

@@ -87,6 +87,10 @@ class Activity(Protocol):
         """The key under which JSON responses list the activities of this kind."""
 
     @property
+    def reports_convergence(self) -> bool:
+        """Whether the status tells when a model that every device holds has converged."""
+
+    @property
     def id(self) -> str: ...
 
     @property

@@ -50,6 +50,7 @@ class TaskActivity(_Described):
     """
 
     kind: ClassVar[ActivityKind] = "task"
+    reports_convergence: ClassVar[bool] = True
     collection: ClassVar[str] = "tasks"
 
     status: Json = field(default_factory=dict)
@@ -109,6 +110,7 @@ class CustomActivity(TaskActivity):
     """A task whose model the owner's own script trains."""
 
     kind: ClassVar[ActivityKind] = "custom"
+    reports_convergence: ClassVar[bool] = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +118,7 @@ class VerticalActivity(_Described):
     """A vertical task. `description` is its entry under "vertical" in `GET /status`."""
 
     kind: ClassVar[ActivityKind] = "vertical"
+    reports_convergence: ClassVar[bool] = False
     collection: ClassVar[str] = "vertical"
 
     @property
@@ -168,6 +171,7 @@ class StudyActivity(_Described):
     """A study. `description` is its entry in `GET /studies`."""
 
     kind: ClassVar[ActivityKind] = "study"
+    reports_convergence: ClassVar[bool] = False
     collection: ClassVar[str] = "studies"
     model: ClassVar[str] = "study"
 
