@@ -116,7 +116,7 @@ class Reader:
         environment = {**subprocesses.environment(), "CHINWAG_HOME": os.fspath(device.home)}
         result = device.host.run(words, cwd=self._folder, env=environment, timeout=PATIENCE_S)
         self._last_output = result.stderr + result.stdout
-        if step.command == "chinwag invite" or "--devices" in words:
+        if step.command == "chinwag invite" or ("--devices" in words and "wait" not in words):
             [self._invite_link] = INVITE_LINK.findall(self._last_output)
         lines = step.excerpt.splitlines()
         return result.returncode == 0 and all(self._has_line(line) for line in lines)
