@@ -43,9 +43,10 @@ def test_released_home_loads_without_loss(
 
 
 def correct_legacy_output(told: dict[str, Any]) -> dict[str, Any]:
-    """Correct the recorded output for a bug in 0.1.0, which reported revoked members as quiet after
-    a restart.
+    """Correct the recorded output for two bugs in 0.1.0. It reported revoked members as quiet after
+    a restart, and a model as settled after fewer than half of its exchanges.
     """
+    told["status"]["tasks"]["mould-steps"]["is_settled"] = False
     peers = told["peers"]["peers"]
     if revoked := peers.pop("east", None):
         peers[revoked["short"]] = revoked | {
