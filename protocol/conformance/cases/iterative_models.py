@@ -9,7 +9,7 @@ import numpy as np
 from protocol.cards.tasks import Settings, Target
 from protocol.exchange import Epoch
 from protocol.membership.identity import Identity
-from protocol.messages import Accept, Fetch, Message, Records, Refuse, Result
+from protocol.messages import Accept, Fetch, Message, Ping, Pong, Records, Refuse, Result
 from protocol.tensors import Array, Arrays, decode, encode
 
 from ..case import case
@@ -166,7 +166,9 @@ def refit_after_departure(t: Trial) -> None:
 
     send_record(staying, 1, fixture.id)
     send_record(leaving, 1, fixture.id)
-    wires[leaving.peer].expect_alive()
+    # The target may propose an exchange to the new participant before it answers.
+    wires[leaving.peer].send_messages(Ping())
+    wait_for_message(wires[leaving.peer], lambda m: isinstance(m, Pong), "PONG", t.timeout_s)
     send_record(leaving, 2)
     deadline = t.clock() + PATIENCE_S
     while t.clock() < deadline:
