@@ -109,7 +109,9 @@ class Learner:
         """
         if task.setting("solver", "sgd") == "adam":
             return Adam(ADAM_RATE / decay)
-        return Sgd({name: rate / decay for name, rate in self.rates(task).items()})
+        sizes = [math.prod(shape) for shape in self.shapes(task).values()]
+        rates = [rate / decay for rate in self.rates(task).values()]
+        return Sgd(np.repeat(rates, sizes))
 
     # Loss and gradient
 
@@ -175,7 +177,9 @@ class Learner:
             result[coef] = activations[k].T @ error + task.alpha * weights[coef]
             result[intercept] = error.sum(0)
             if k:
-                error = (error @ weights[coef].T) * (activations[k] > 0.0)
+                # With a single output, `dot` is several times faster than the operator.
+                error = error.dot(weights[coef].T)
+                error *= activations[k] > 0.0
         return {name: result[name] for name in weights}
 
     def _forward(self, weights: Arrays, x: Floats) -> list[Floats]:
@@ -184,10 +188,11 @@ class Learner:
         """
         activations, layers = [x], layer_names(len(weights) // 2)
         for coef, intercept in layers:
-            result = activations[-1] @ weights[coef] + weights[intercept]
-            activations.append(
-                result if len(activations) == len(layers) else np.maximum(result, 0.0)
-            )
+            result = activations[-1] @ weights[coef]
+            result += weights[intercept]
+            if len(activations) < len(layers):
+                np.maximum(result, 0.0, out=result)
+            activations.append(result)
         return activations
 
     # Rescaling
@@ -263,7 +268,7 @@ def expand_seed(seed: bytes, count: int) -> Floats:
 
 def flatten_weights(arrays: Arrays) -> Floats:
     """Concatenate all arrays into one vector."""
-    return np.concatenate([np.ravel(a) for a in arrays.values()])
+    return np.concatenate(list(arrays.values()), axis=None)
 
 
 def unflatten_weights(values: Floats, shapes: Shapes) -> dict[str, Floats]:

@@ -1,5 +1,5 @@
 """The SGD and Adam optimizers. Neither keeps state between local updates, so there is nothing to
-persist. Their `step` takes a gradient and returns the amount to subtract from each weight array.
+persist. Their `step` takes a flat gradient and returns the amount to subtract from the weights.
 
 Adam (Kingma 2015) normalizes by gradient moments, so its displacement is not the gradient times a
 learning rate. It still uses a control variate, with the same gain as SGD. That gain depends on no
@@ -12,7 +12,6 @@ because it is steadier with very few rows per peer.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Final
 
 import numpy as np
@@ -33,35 +32,28 @@ EPSILON: Final = 1e-8
 
 
 class Sgd:
-    """Plain stochastic gradient descent with one learning rate per array."""
+    """Plain stochastic gradient descent with one learning rate per weight."""
 
-    def __init__(self, rates: Mapping[str, float]) -> None:
+    def __init__(self, rates: Floats) -> None:
         self._rates = rates
 
-    def step(self, gradient: Mapping[str, Floats]) -> dict[str, Floats]:
-        return {name: self._rates[name] * grad for name, grad in gradient.items()}
+    def step(self, gradient: Floats) -> Floats:
+        return self._rates * gradient
 
 
 class Adam:
     """The Adam optimizer with bias-corrected moment estimates."""
 
     def __init__(self, rate: float) -> None:
-        self._rate, self._steps = rate, 0
-        self._first: dict[str, Floats] = {}
-        self._second: dict[str, Floats] = {}
+        self._rate = rate
+        self._steps = 0
+        self._first: Floats = np.zeros(())
+        self._second: Floats = np.zeros(())
 
-    def step(self, gradient: Mapping[str, Floats]) -> dict[str, Floats]:
+    def step(self, gradient: Floats) -> Floats:
         self._steps += 1
-        first_correction, second_correction = 1.0 - BETA_1**self._steps, 1.0 - BETA_2**self._steps
-        steps = {}
-        for name, grad in gradient.items():
-            first = self._first[name] = BETA_1 * self._first.get(name, 0.0) + (1.0 - BETA_1) * grad
-            second = self._second[name] = (
-                BETA_2 * self._second.get(name, 0.0) + (1.0 - BETA_2) * grad**2
-            )
-            steps[name] = (
-                self._rate
-                * (first / first_correction)
-                / (np.sqrt(second / second_correction) + EPSILON)
-            )
-        return steps
+        self._first = BETA_1 * self._first + (1.0 - BETA_1) * gradient
+        self._second = BETA_2 * self._second + (1.0 - BETA_2) * gradient**2
+        first = self._first / (1.0 - BETA_1**self._steps)
+        second = self._second / (1.0 - BETA_2**self._steps)
+        return self._rate * first / (np.sqrt(second) + EPSILON)

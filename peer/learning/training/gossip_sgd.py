@@ -36,7 +36,7 @@ from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
 from ..learners.auto_tuning import GOSSIP_BATCH, compute_penalty, count_rows
-from ..learners.layers import standardize
+from ..learners.layers import flatten_weights, standardize, unflatten_weights
 from ..models import LEARNERS, learner_of
 from ..stats.pooled_moments import ROW_NORM, compute_scaling
 from ..stats.sufficient_statistics import Floats
@@ -135,7 +135,11 @@ def train(
     scaling = compute_scaling(task, statistics)
     x = standardize(scaling, rows.X)
     target = learner.loss.target(task, statistics, rows.y)
-    weights = {name: np.array(value) for name, value in weights.items()}
+    # A step on small arrays costs mostly calls, so it changes one vector, of which they are views.
+    shapes = learner.shapes(task)
+    flat_weights = flatten_weights({name: weights[name] for name in shapes})
+    flat_control = flatten_weights({name: control[name] for name in shapes})
+    weights = unflatten_weights(flat_weights, shapes)
     decay = compute_decay(round)
     excess = float(np.vdot(x, x)) / (len(x) * MAX_SQUARED_ROW_NORM)
     solver = learner.solver(task, decay * max(excess, 1.0) / rate_factor)
@@ -149,11 +153,8 @@ def train(
         shares = np.repeat([1.0, rehearsal.weight], batch_size) / batch_size
     for batch, batch_targets in zip(batches, targets, strict=True):
         gradient = learner.gradient(task, weights, batch, batch_targets, shares)
-        gradient = clip_gradient(gradient)
-        for name in gradient:
-            gradient[name] -= control[name]
-        for name, step in solver.step(gradient).items():
-            weights[name] -= step
+        clipped = clip_gradient(flatten_weights(gradient))
+        flat_weights -= solver.step(clipped - flat_control)
     return weights
 
 
@@ -171,12 +172,12 @@ def compensate_decay(steps: int, n_updates: int) -> int:
     return round(steps * min(compute_decay(n_updates), MAX_STEP_GROWTH))
 
 
-def clip_gradient(gradient: dict[str, Floats]) -> dict[str, Floats]:
+def clip_gradient(gradient: Floats) -> Floats:
     """Scale a gradient down to `MAX_GRADIENT_NORM` if its norm is larger."""
-    norm = compute_norm(gradient)
+    norm = math.sqrt(gradient.dot(gradient))
     if norm <= MAX_GRADIENT_NORM:
         return gradient
-    return {name: value * (MAX_GRADIENT_NORM / norm) for name, value in gradient.items()}
+    return gradient * (MAX_GRADIENT_NORM / norm)
 
 
 def compute_norm(arrays: Arrays) -> float:
