@@ -83,6 +83,16 @@ SQLite writes a blob twice (log, then table). Above a megabyte, that costs more 
 flushes of a separate file.
 """
 
+UPSERT_PART: Final = """
+INSERT INTO {} VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT (task, part) DO UPDATE
+SET (number, starter, arrays, file, facts)
+= (excluded.number, excluded.starter, excluded.arrays, excluded.file, excluded.facts)
+"""
+FACTS_BLOCK_BYTES: Final = 256
+"""The JSON of a state or result is padded to a multiple of this size. SQLite updates a row of
+unchanged length in place, and writes only the pages that differ.
+"""
+
 PER_KEY_TABLES: Final = ("states", "prepared", "applied", "invites")
 """Tables that are cleared when the peer's key changes. A cloned device gets a new key, and the
 averaging state stays with the original.
@@ -257,14 +267,10 @@ class Store:
         match record:
             case s.HoldState() | s.KeepResult():
                 table = "states" if isinstance(record, s.HoldState) else "results"
-                row = (
-                    record.task,
-                    record.part,
-                    *record.epoch,
-                    *location,
-                    json.dumps(dict(record.facts)),
-                )
-                run(f"INSERT OR REPLACE INTO {table} VALUES (?, ?, ?, ?, ?, ?, ?)", row)
+                facts = json.dumps(dict(record.facts))
+                facts += " " * (-len(facts) % FACTS_BLOCK_BYTES)
+                row = (record.task, record.part, *record.epoch, *location, facts)
+                run(UPSERT_PART.format(table), row)
             case s.Prepare():
                 update = (
                     record.xid,
@@ -279,7 +285,8 @@ class Store:
                 run("DELETE FROM prepared WHERE xid = ?", (record.xid,))
             case s.Apply():
                 run(
-                    "INSERT OR REPLACE INTO applied VALUES (?, ?, ?, ?)",
+                    "INSERT INTO applied VALUES (?, ?, ?, ?) "
+                    "ON CONFLICT (partner, task, part) DO UPDATE SET xid = excluded.xid",
                     (record.partner, record.task, record.part, record.xid),
                 )
             case s.KeepTask():
