@@ -78,6 +78,7 @@ class _TaskState:
         self.read: _Read | None = None
         self.next_renewal = -math.inf
         self.has_failed = False
+        self.is_interim = False
         self.run = 0
         self.final_round: int | None = None
         self._arrays: Arrays = {}
@@ -147,7 +148,9 @@ class ServedModels:
                 return None
             job = await asyncio.to_thread(_plan_renewal, state, inputs)
             if self._is_due(state, job, inputs, is_asked=is_asked):
+                job = msgspec.structs.replace(job, is_interim=inputs.is_training)
                 await self._renew(state, Train(task, job, inputs.arrays))
+                state.is_interim = inputs.is_training
                 state.run = inputs.run
                 state.final_round = inputs.final_round
             index = state.file.read_index()
@@ -176,6 +179,8 @@ class ServedModels:
         if inputs.is_learning and not follows_read and growth_bytes > 0 and not index.problem:
             # The task is about to read its file. A log must not be read twice.
             return False
+        if state.is_interim and not inputs.is_training:
+            return True
         is_outcome = inputs.final_round not in (None, state.final_round)
         is_urgent = inputs.is_media or growth_bytes < 0 or inputs.run != state.run or is_outcome
         is_passing = inputs.is_training and not is_asked and index.basis.rows == job.basis.rows

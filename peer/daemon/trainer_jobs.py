@@ -294,7 +294,8 @@ class TrainerJobs:
         if weights is None or weights.result is None:
             return inputs
         final_round = weights.result.facts["exchanges"] if weights.is_resting else None
-        is_training = weights.progress is not None
+        is_starting = weights.is_local and not participation.is_alone
+        is_training = is_starting or weights.progress is not None
         return inputs._replace(
             run=weights.served_run, final_round=final_round, is_training=is_training
         )

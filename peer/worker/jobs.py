@@ -537,7 +537,7 @@ def renew_model(
         served = predictor.serve(shared, job.basis.serving)
         before = file.read_index()
         known = before.gain if before and before.basis.has_settings_of(job.basis) else None
-        gain = predictor.measure_gain(shared, job.basis.serving, known)
+        gain = known if job.is_interim else predictor.measure_gain(shared, job.basis.serving, known)
         if gain is not None and gain is not known and gain.favours_network:
             is_log = examine_file(task, job.basis.rows.source, {}, with_gain=False).time_axis
             gain = msgspec.structs.replace(

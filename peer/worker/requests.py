@@ -99,13 +99,15 @@ class RenewModel(Job[ModelRenewed], frozen=True):
     """Store the served variant of the model in the arrays `statistics/…` and `weights/…`.
 
     The rows are read with `settings`, or are the task's opened ones if that is None. `problem` says
-    why those are an earlier snapshot.
+    why those are an earlier snapshot. A model that `is_interim` is not compared with `auto`, which
+    would delay its training by seconds.
     """
 
     card: bytes
     basis: Basis
     settings: ReadSettings | None
     problem: str | None = None
+    is_interim: bool = False
 
 
 class MappedTask(Struct, frozen=True):

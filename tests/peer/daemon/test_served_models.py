@@ -29,6 +29,7 @@ class Device:
         self.n_renewals = 0
         self.run = 0
         self.final_round = None
+        self.is_training = False
         self.runner = jobs.JobRunner(str(home))
         self.models = ServedModels(home, self.get_inputs, self.run_job, lambda: self.now)
         self.file = self.models.get_file(TASK_ID)
@@ -51,9 +52,8 @@ class Device:
 
     def get_inputs(self, task):
         settings = {"source": str(self.path)}
-        return ServingInputs(
-            b"", self.table, settings, self.arrays, False, True, self.run, self.final_round
-        )
+        inputs = ServingInputs(b"", self.table, settings, self.arrays, False, True, self.run)
+        return inputs._replace(final_round=self.final_round, is_training=self.is_training)
 
     async def run_job(self, request):
         self.n_renewals += 1
@@ -75,6 +75,17 @@ class Device:
 def device(tmp_path, monkeypatch):
     monkeypatch.setattr(jobs, "open_built_in_task", lambda card: TASK)
     return Device(tmp_path)
+
+
+def test_model_is_compared_with_auto_only_after_its_training(device):
+    device.is_training = True
+    device.choose(use="shared")
+    assert device.refresh().gain is None
+    device.is_training = False
+    assert device.refresh().gain.is_clear
+    n_renewals = device.n_renewals
+    device.refresh()
+    assert device.n_renewals == n_renewals
 
 
 def test_rows_that_the_trainer_has_not_read_cause_no_renewal(device):
