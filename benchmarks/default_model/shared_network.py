@@ -20,8 +20,8 @@ from scenarios.sim.trainer import SimulatedTrainer
 
 from .joining_trials import JoiningTrial, train_securely
 
-GOSSIP_S: Final = 15.0
-"""Virtual seconds of gossip, in which a device makes about a third of its 320 fast exchanges."""
+GOSSIP_S: Final = 120.0
+"""Virtual seconds of gossip. Training usually ends within 30, and a resting model costs little."""
 
 
 def train_by_secure_aggregation(trial: JoiningTrial) -> list[Model]:
@@ -59,6 +59,7 @@ def train_by_gossip(trial: JoiningTrial) -> list[Model]:
     for host in simulation.hosts[: len(trial.tests)]:
         published = simulation.get_published_model(host)
         assert published is not None
+        assert host.node.status(host.now())["tasks"][0]["is_settled"], trial.name
         models.append(fit(task, *published))
     return models
 

@@ -1,4 +1,4 @@
-"""What the default neural network keeps of sleeping devices, while the others learn something new.
+"""Benchmark of the default neural network on sleeping devices' rows, while the others train on.
 
 The devices hold different classes or ranges. After the first training, one or two fall asleep. On
 each of five days, the other two restart and gain rows, and one gains a class or a range that nobody
