@@ -16,7 +16,13 @@ ROOT = Path(__file__).parents[1]
 
 PAGES = ("*.md", "docs/**/*.md", "benchmarks/*.md", "protocol/**/*.md")
 ASSETS = ("docs/**/*.png", "docs/site.css")
-LISTINGS = ("docs/**/*.ipynb", "examples/**/*.py", "examples/**/*.sql", "examples/**/*.yml")
+LISTINGS = (
+    "docs/**/*.ipynb",
+    "examples/**/*.py",
+    "examples/**/*.sql",
+    "examples/**/*.yml",
+    "examples/*.toml",
+)
 
 INDEX_ENTRY = re.compile(r"\| \[(?P<title>[^]]+)\]\((?P<target>[^)#]+)\)")
 """Matches a table row that starts with a link to a page."""
@@ -88,7 +94,7 @@ def render_listing(path: str) -> str:
     file = ROOT / path
     text = file.read_text("utf-8")
     if file.suffix != ".ipynb":
-        language = {".py": "python", ".sql": "sql", ".yml": "yaml"}[file.suffix]
+        language = {".py": "python", ".sql": "sql", ".toml": "toml", ".yml": "yaml"}[file.suffix]
         return f"# {path}\n\n```{language}\n{text}```\n"
 
     blocks = []

@@ -156,15 +156,14 @@ def test_tutorial_teaches_each_device_the_classes_of_the_others(tmp_path, monkey
             _, *arguments = shlex.split(command, comments=True)
             if arguments[0] == "open":
                 continue
-            if arguments[0] == "predict":
-                wait_for_task(homes[site], arguments[-1], lambda task: task["peers"] == 3)
-            elif arguments[1] == "accept":
+            if arguments[1] == "accept":
                 wait_for_task(homes[site], arguments[2], lambda task: True)
             elif arguments[1] == "classes":
                 teach_hearts(homes[site], "hart")
                 wait_for_class(homes["south"], "hart")
             program = [sys.executable, "-m", "chinwag", "--home", str(homes[site])]
-            consent = ["--yes"] if arguments[0] in ("task", "approve") else []
+            asks = arguments[0] in ("task", "approve") and arguments[1] != "wait"
+            consent = ["--yes"] if asks else []
             result = subprocess.run(
                 [*program, *arguments, *consent], cwd=tmp_path, capture_output=True, text=True
             )

@@ -54,6 +54,15 @@ def start_network(devices):
     )
 
 
+def test_gossip(lan, tmp_path):
+    tutorial = Tutorial("gossip.md")
+    tutorial.run_script(0, tmp_path)
+    devices = create_devices(lan, tmp_path, tutorial)
+    Reader(devices, tmp_path).follow(tutorial.steps)
+    serving = [task for task in devices["dream"].status()["tasks"] if task["state"] == "running"]
+    assert [task["is_settled"] for task in serving] == [True]
+
+
 def test_three_devices(lan, tmp_path):
     tutorial = Tutorial("three-devices.md")
     tutorial.run_script(0, tmp_path)

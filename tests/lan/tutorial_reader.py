@@ -111,7 +111,7 @@ class Reader:
         words = shlex.split(INVITE_LINK.sub(self._invite_link, step.command))
         if words[0] == "chinwag":
             words = [sys.executable, "-m", "chinwag", *words[1:]]
-        if step.is_one_of(ASKING_COMMANDS):
+        if step.is_one_of(ASKING_COMMANDS) or "--mine" in words:
             words.append("--yes")
         environment = {**subprocesses.environment(), "CHINWAG_HOME": os.fspath(device.home)}
         result = device.host.run(words, cwd=self._folder, env=environment, timeout=PATIENCE_S)

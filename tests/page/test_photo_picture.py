@@ -1,4 +1,4 @@
-"""The README's quick start with drawn birds, and the screenshot that `make picture` copies."""
+"""The photo tutorial with drawn birds, and the screenshot that `make picture` copies."""
 
 from __future__ import annotations
 

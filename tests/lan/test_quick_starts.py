@@ -1,4 +1,4 @@
-"""Type the commands of the README's quick starts on real daemons."""
+"""Type the commands of the README and of the manual's quick starts on real daemons."""
 
 import csv
 import re
@@ -19,11 +19,20 @@ from tests.lan.tutorial_reader import CODE_BLOCK, INVITE_LINK, PATIENCE_S, conta
 from tests.page.tiny_encoder import COLOURS, paint, write_tiny_encoder
 
 ROOT = Path(__file__).parents[2]
-README = (ROOT / "README.md").read_text("utf-8")
-QUICK_START = README.partition("## Quick start")[2].partition("\n## ")[0]
-GOSSIP, GOSSIP_OUTPUT, PHOTOS, METERS, PYTHON = (
-    code for _, code in CODE_BLOCK.findall(QUICK_START)
-)
+
+
+def find_block(page, text):
+    """Return the one code block of a page that contains `text`."""
+    blocks = CODE_BLOCK.findall((ROOT / page).read_text("utf-8"))
+    [found] = [code for _, code in blocks if text in code]
+    return found
+
+
+GOSSIP = find_block("README.md", "task new digits")
+GOSSIP_OUTPUT = find_block("README.md", "task wait digits")
+PHOTOS = find_block("docs/tutorials/photos.md", "task new birds")
+METERS = find_block("docs/tutorials/forecast.md", "meter.csv")
+PYTHON = find_block("docs/guides/install.md", "GossipClassifier")
 ACCURACY = re.compile(r"^accuracy (\d+) %", re.MULTILINE)
 
 
@@ -55,9 +64,8 @@ class Owners:
         device = self.devices[number]
         if words[1:3] == ["task", "accept"]:
             until(lambda: words[3] in self._list_tasks(device), device.read_log_tail)
-        if words[1] == "predict":
-            self.wait_for_joint_model(number, words[-1])
-        consent = ["--yes"] if words[1] == "task" or "--mine" in words else []
+        asks = (words[1] == "task" and words[2] != "wait") or "--mine" in words
+        consent = ["--yes"] if asks else []
         return self.run_python(number, "-m", *words, *consent)
 
     def run_python(self, number, *arguments):
@@ -70,10 +78,6 @@ class Owners:
         )
         assert result.returncode == 0, result.stderr
         return result.stdout or result.stderr
-
-    def wait_for_joint_model(self, number, name):
-        device = self.devices[number]
-        until(lambda: self._list_tasks(device)[name]["peers"] == 3, device.status, PATIENCE_S)
 
     def _list_tasks(self, device):
         return {task["name"]: task for task in device.status()["tasks"]}
@@ -122,14 +126,21 @@ class Shell:
 def test_two_daemons_learn_all_digits_by_gossip(lan, tmp_path):
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     shell = Shell(lan(1).hosts[0], tmp_path)
-    activation, *commands, acceptance = GOSSIP.splitlines()
-    assert activation == ". .venv/bin/activate"
+    *commands, acceptance = GOSSIP.splitlines()
     for command in commands:
         assert shell.type(command), shell.output
     until(partial(shell.type, acceptance), lambda: shell.output, PATIENCE_S)
     for step in GOSSIP_OUTPUT.split("$ ")[1:]:
         command, _, excerpt = step.partition("\n")
         until(partial(shell.shows, command, excerpt), lambda: shell.output, PATIENCE_S, every_s=1)
+
+
+@pytest.mark.parametrize("use", ["scenario run", "conformance check"])
+def test_command_prints_the_output_shown(lan, tmp_path, use):
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    shell = Shell(lan(1).hosts[0], tmp_path)
+    command, _, excerpt = find_block("README.md", use).removeprefix("$ ").partition("\n")
+    assert shell.shows(command, excerpt), shell.output
 
 
 def cache_tiny_encoder(cache):
@@ -162,7 +173,7 @@ def test_photos_table_and_estimators(lan, tmp_path, monkeypatch):
     assert len(rows) == 6
     assert f"https://{owners.devices[2].host.address}" in phone
 
-    table = [line for line in PHOTOS.splitlines() if line.startswith("chinwag task")]
+    table = [line for line in PHOTOS.splitlines() if "--data" in line]
     table = "\n".join(table).replace("birds --data photos/", "faults --data pumps.csv")
     owners.follow(table.replace("pumps.csv", "pumps.csv --target fault", 1))
     script = re.sub(r"^(GossipClassifier.*\))\s+#.*", r"print(\1.score(X, y))", PYTHON, flags=re.M)
@@ -181,5 +192,5 @@ def test_forecast_of_own_meters(lan, tmp_path):
 
     *_, created = owners.follow(METERS)
     assert "Next 24 hours: about 12 kWh" in created
-    owners.wait_for_joint_model(2, "load")
+    owners.follow("chinwag task wait load --devices 3  # any device")
     owners.follow("chinwag doctor  # any device")
