@@ -22,6 +22,13 @@ no meaningful protection.
 MAX_CAP: Final = 1000.0
 """The largest total epsilon that an owner can allow for a dataset."""
 
+MIN_PERCENT_LEFT: Final = 25
+"""The smallest part of the budget with which training restarts after an interruption. It doubles
+the noise.
+"""
+
+BUDGET_USED_UP: Final = "interrupted attempts have used up the task's privacy budget"
+
 
 def rho_to_epsilon(rho: float) -> float:
     """Return the epsilon at which a rho-zCDP mechanism is (epsilon, DELTA)-differentially

@@ -29,6 +29,16 @@ ROUND_TIMEOUT_S: Final = 120.0
 process.
 """
 
+NOISY_ROUND_TIMEOUT_S: Final = 600.0
+"""Seconds that replace both timeouts in a differentially private session, whose privacy cost an
+abort would waste. They outlast the restart of a router or broker.
+"""
+
+DECISIVE_ROUND_TIMEOUT_S: Final = 86_400.0
+"""The same for the last round of a private model of one sum, which leaves neither a model nor any
+budget if it is aborted. They outlast a laptop's night.
+"""
+
 MAX_DIRECT_BYTES: Final = 256 * 1024
 """Maximum total bytes to request from members individually, about 0.1 s on slow Wi-Fi.
 
@@ -132,6 +142,7 @@ class MaskedInputCollector:
     """The two most recent rounds. Another member may be one round behind."""
     _requests: dict[bytes, _Request] = field(default_factory=dict)
     _unreachable_since: dict[MemberBlock, float] = field(default_factory=dict)
+    member_timeout_s: float = MEMBER_TIMEOUT_S
 
     def start_round(
         self,
@@ -337,11 +348,11 @@ class MaskedInputCollector:
         """Return an abort reason if a member is unreachable or the round has stalled for too long,
         otherwise None.
         """
-        if any(now - since >= MEMBER_TIMEOUT_S for since in self._unreachable_since.values()):
+        if any(now - since >= self.member_timeout_s for since in self._unreachable_since.values()):
             return "member lost"
         return "too slow" if now - self.last_progress_at >= self.timeout_s else None
 
     @property
     def deadline(self) -> float:
-        lost_at = [since + MEMBER_TIMEOUT_S for since in self._unreachable_since.values()]
+        lost_at = [since + self.member_timeout_s for since in self._unreachable_since.values()]
         return min([self.last_progress_at + self.timeout_s, *lost_at])

@@ -15,7 +15,8 @@ the two sides of step 3. Iterative models repeat steps 3 and 4 for many rounds w
 
 A cohort has at least three members. The session aborts if a member whose input is missing stays
 disconnected for 5 s, or nothing progresses for 120 s. Other members may have the sum by then. A new
-session without that member must therefore pass the release rule like any later sum.
+session without that member must therefore pass the release rule like any later sum. A session
+that costs privacy budget waits longer (SPEC 16.1.5).
 
 Keys and masks exist only in memory. A restarted peer therefore never resumes a session. It starts a
 new one, in which rows that it has already contributed are declared as such.
@@ -169,6 +170,16 @@ class SecureAggregation:
         )
         answered = state.responder.answer_deferred(state.collector, self._context.check_egress)
         return [*answered, *self._collect(task, state.collector)]
+
+    def set_timeout(self, task: bytes, timeout_s: float) -> None:
+        """Let a task's running session wait this long for progress, and for a disconnected member.
+
+        A member that returns is sent the same masked input again, which discloses nothing more.
+        """
+        collector = self._tasks[task].collector
+        assert collector is not None
+        collector.timeout_s = timeout_s
+        collector.member_timeout_s = timeout_s
 
     def finish(self, task: bytes, now: float) -> list[Effect]:
         """End a task's secure aggregation session after its last round has succeeded, and return

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from protocol.model_registry import KINDS
+from protocol.secagg.input_collection import DECISIVE_ROUND_TIMEOUT_S, NOISY_ROUND_TIMEOUT_S
+
 from ...learning.secagg.multi_step_algorithm import Step
-from ...privacy.accounting import epsilon_to_rho
+from ...privacy.accounting import BUDGET_USED_UP, MIN_PERCENT_LEFT, epsilon_to_rho
 from ...privacy.mechanism import GaussianMechanism
 from ...privacy.sampler import RandomBytes
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
@@ -38,16 +41,30 @@ class NoisyTasks:
         if len(run.transcript) >= len(self.furthest_runs.get(task, run).transcript):
             self.furthest_runs[task] = run
 
-    def find_block(self, participation: Participation) -> Wait | None:
+    def choose_timeout(self, participation: Participation, run: TaskRun) -> float:
+        """Return the seconds for which a run's current sum, once charged, waits for its members."""
+        is_spent = self._get_remaining(participation) < _compute_restart_cost(participation)
+        if is_spent and run.has_total and KINDS[participation.task.model].is_one_sum:
+            return DECISIVE_ROUND_TIMEOUT_S
+        return NOISY_ROUND_TIMEOUT_S
+
+    def find_block(self, participation: Participation, *, is_idle: bool = False) -> Wait | None:
         """Return the wait of a differentially private task that lacks budget or has failed, or else
         None.
+
+        If the task `is_idle`, with neither a session nor a finished model, it has also failed once
+        its stored charges rule out another attempt. Only the status uses that, because the other
+        members learn of those charges in a further session.
         """
         task = participation.task
         dataset = participation.origin
         if task.epsilon is None or dataset is None or participation.decision != "accepted":
             return None
 
-        if (reason := self.failures.get(participation.task_id)) is not None:
+        reason = self.failures.get(participation.task_id)
+        if is_idle and self._get_remaining(participation) < _compute_restart_cost(participation):
+            reason = reason or BUDGET_USED_UP
+        if reason is not None:
             return Wait(
                 WaitCause.NOISY_RUN_FAILED,
                 action=Remedy(RemedyKind.CLOSE),
@@ -106,3 +123,8 @@ class NoisyTasks:
         return epsilon_to_rho(participation.task.epsilon) - self._budgets.get_spent(
             participation.task_id
         )
+
+
+def _compute_restart_cost(participation: Participation) -> float:
+    """Return the smallest budget (zCDP rho) with which a task's training starts again."""
+    return epsilon_to_rho(participation.task.epsilon) * MIN_PERCENT_LEFT / 100

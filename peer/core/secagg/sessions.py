@@ -251,6 +251,9 @@ class SecAggCoordinator:
         charges: tuple[Any, ...] = ()
         if participation.task.epsilon is not None and isinstance(output, Step):
             output, charges = self._noisy_tasks.add_noise(participation, run, output)
+            if not run.is_grouped:
+                # Another member may have this total, and may have paid for the next sum already.
+                self._sums.set_timeout(task, self._noisy_tasks.choose_timeout(participation, run))
         elif participation.task.epsilon is not None and isinstance(output, Failed):
             self._noisy_tasks.failures[task] = output.reason
         if isinstance(output, Failed):
@@ -382,7 +385,12 @@ class SecAggCoordinator:
         elif schedule is not None and is_running:
             block = refine_group_wait(block, self.ledger, schedule, now)
         if not participation.has_ended(now):
-            waits.append(self._noisy_tasks.find_block(participation))
+            has_session = self.get_run(participation.task_id) is not None
+            is_idle = not has_session and _lacks_finished_model(participation)
+            waits.append(self._noisy_tasks.find_block(participation, is_idle=is_idle))
+        if offline := self._view.list_names(self._list_awaited(participation)):
+            action = Remedy(RemedyKind.START_DAEMON, offline)
+            block = Wait(WaitCause.OFFLINE, offline, action=action, offline=offline)
         return [*waits, block, *self._ledger_tasks.list_routine_waits(participation, now)]
 
     # Callbacks for protocol.secagg.session.AggregationContext
@@ -425,6 +433,11 @@ class SecAggCoordinator:
         tracker = self._ledger_tasks.get_tracker(participation)
         may_continue = status == Status.READY or tracker.subtraction is not None
         actions = [] if may_continue else self.abort(task, "this device withdrew", now)
+        if not _lacks_finished_model(participation):
+            # A member that completed the last sum may have passed the model on.
+            self._noisy_tasks.failures.pop(task, None)
+            if self._list_awaited(participation):
+                actions += self.abort(task, "member lost", now)
         actions += self.ledger.advance(now)
         if records := tracker.update_wait(now):
             actions.append(Persist(tuple(records)))
@@ -448,6 +461,14 @@ class SecAggCoordinator:
             # A run over groups has its own deadline for a group that does not form.
             self.ledger.note_holdouts(task, self._sums.find_holdouts(task), now)
         return actions + self._submit_scores(participation, part, now)
+
+    def _list_awaited(self, participation: Participation) -> list[PeerId]:
+        """Return the disconnected members for which a private task's session stays open."""
+        run = self.get_run(participation.task_id)
+        if run is None or run.is_grouped or participation.task.epsilon is None:
+            return []
+        others = [member for member in run.cohort.members if member != self._me]
+        return [member for member in others if self.link_to(member) is None]
 
     def _get_schedule(self, participation: Participation) -> RunSchedule | None:
         """Return the state of a task's runs over groups, or None unless the task is large enough to

@@ -20,7 +20,7 @@ import numpy as np
 from protocol.cards.tasks import Task
 from protocol.model_registry import KINDS
 
-from ...privacy.accounting import epsilon_to_rho
+from ...privacy.accounting import BUDGET_USED_UP, MIN_PERCENT_LEFT, epsilon_to_rho
 from ...privacy.mechanism import GaussianMechanism
 from ...privacy.sampler import RandomBytes
 from ..encoded_dataset import Rows
@@ -39,11 +39,6 @@ from .noisy_sums import Allowance
 RANGES_FRACTION: Final = 0.25
 SCALES_FRACTION: Final = 0.15
 """The fractions of the remaining budget that the preparatory sums spend."""
-
-MIN_PERCENT_LEFT: Final = 25
-"""The smallest part of the budget with which training restarts after an interruption. It doubles
-the noise.
-"""
 
 
 def train_privately(
@@ -116,7 +111,7 @@ def _agree_on_allowance(task: Task, cohort: CohortInfo, spent: float) -> Algorit
     own = percentages[cohort.position] = math.ceil(100 * spent / rho)
     left = 100 - max(own, int((yield Step(percentages)).max()))
     if left < MIN_PERCENT_LEFT:
-        raise StepFailed("interrupted attempts have used up the task's privacy budget")
+        raise StepFailed(BUDGET_USED_UP)
     return Allowance(
         rho * left / 100, cohort.size, min(task.colluders, cohort.size - 1), cohort.groups
     )
