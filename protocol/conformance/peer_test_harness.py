@@ -33,6 +33,7 @@ from protocol.messages import (
     Message,
     Ping,
     Pong,
+    Propose,
     Records,
     Refuse,
     Renew,
@@ -387,9 +388,16 @@ class Wire:
             raise Failed(f"the target sent {type(message).__name__}")
 
     def expect_alive(self) -> None:
-        """Check that the connection is alive by sending PING and expecting PONG."""
+        """Check that the connection is alive by sending PING and expecting PONG.
+
+        The tested peer may propose an exchange first, but only one per connection (SPEC 5.1.1).
+        That PROPOSE stays in the inbox, so a case judges it as if it had followed the PONG.
+        """
         self.send_messages(Ping())
-        self.expect(Pong)
+        answer = self.expect_any(Pong | Propose, "Pong")
+        if isinstance(answer, Propose):
+            self.expect(Pong)
+            self.inbox.insert(0, answer)
 
     def deliver(self, *messages: Message) -> None:
         """Send messages, and check that the tested peer has read them and stays connected."""
