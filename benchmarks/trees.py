@@ -2,7 +2,7 @@
 
 python -m benchmarks.trees quality [TABLE …]    scores and CPU time on pooled rows, which give the
                                                 same trees as any partition
-python -m benchmarks.trees bins [TABLE …]       scores with 32 bins and with --bins auto, on at most
+python -m benchmarks.trees bins [TABLE …]       scores with 32 bins and --bins tails, on at most
                                                 9,000 pooled rows
 python -m benchmarks.trees daemons [TABLE …]    score, sums, traffic and time on eight real daemons
                                                 with Dirichlet(0.1) label skew
@@ -71,10 +71,10 @@ def measure_quality(names: Sequence[str], splits: int) -> Lines:
 
 
 def measure_bins(names: Sequence[str], splits: int) -> Lines:
-    yield "table", "rows", "32 bins", "auto", "pooled HGB"
+    yield "table", "rows", "32 bins", "tails", "pooled HGB"
     for name in names or (*EXTRA_TABLES, *TABLES):
         table = TreeTable(name)
-        automatic = replace_task(table.task, settings=Settings(auto_bins=True))
+        automatic = replace_task(table.task, settings=Settings(auto_bins=True, refine_tails=True))
         results = []
         for seed in range(splits):
             shares, test = table.split(seed, DEVICES)

@@ -62,6 +62,7 @@ FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = (
     "adaptive-clipping",
     "auto-tune",
     "single-class",
+    "tail-bins",
 )
 """The later capabilities. The position of each is its bit, so new ones are appended and none is
 removed.

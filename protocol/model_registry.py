@@ -25,6 +25,7 @@ TREE_SETTINGS: Final = (
     "column_fraction",
     "patience",
     "auto_bins",
+    "refine_tails",
 )
 TREE_GAPS: Final = ", and each split learns where they go"
 

@@ -286,7 +286,7 @@ SETTING_NAMES: Final = {
     "secure": 'privacy = "sums"',
     "wait": "wait_for_absent",
     "robust": 'rounds = "robust"',
-    "auto_bins": 'bins = "auto"',
+    "auto_bins": 'bins = "auto" or "tails"',
     **{name: name for name in ("epsilon", "updates", "min_rows", "clusters", "auto_tune")},
 }
 """The names in `[protocol]` of the features that the rules on task options refer to."""
@@ -321,7 +321,7 @@ class Protocol(Table, frozen=True):
         Meta(description="the model's size, as in `task new --size`; its default if not set"),
     ] = None
     bins: Annotated[
-        Annotated[int, Meta(ge=2, le=255)] | Literal["auto"] | None,
+        Annotated[int, Meta(ge=2, le=255)] | Literal["auto", "tails"] | None,
         Meta(description="histogram bins of boosted trees; 32 if not set"),
     ] = None
     auto_tune: Annotated[

@@ -20,6 +20,7 @@ from protocol.cards.task_requirements import (
     SINGLE_CLASS,
     SITE_VALIDATION,
     SUBMODEL_OPTIONS,
+    TAIL_BINS,
 )
 from protocol.cards.tasks import TASK
 from protocol.connection import Closed, Connection
@@ -462,6 +463,7 @@ class ConnectionManager:
             ADAPTIVE_CLIPPING,
             AUTO_TUNE,
             SINGLE_CLASS,
+            TAIL_BINS,
             *self.extension_capabilities,
         )
         return Hello(

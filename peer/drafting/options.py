@@ -152,10 +152,13 @@ def normalize_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Convert hyperparameters as a user writes them to the fields of
     `protocol.cards.tasks.Settings`.
 
-    `bins="auto"` becomes `auto_bins`, and an integer is accepted wherever a real number is.
+    `bins="auto"` becomes `auto_bins`, and `bins="tails"` also sets `refine_tails`. An integer is
+    accepted wherever a real number is.
     """
     fields = dict(settings)
-    if fields.get("bins") == "auto":
+    if fields.get("bins") == "tails":
+        fields["refine_tails"] = True
+    if fields.get("bins") in ("auto", "tails"):
         del fields["bins"]
         fields["auto_bins"] = True
     for name in REAL_SETTINGS:

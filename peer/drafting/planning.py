@@ -23,6 +23,7 @@ from protocol.cards.task_requirements import (
     SINGLE_CLASS,
     STORED_STATISTICS,
     SUBMODELS,
+    TAIL_BINS,
 )
 from protocol.model_registry import KINDS
 from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S
@@ -400,8 +401,8 @@ def warn_of_fixed_settings(members: Sequence[Member]) -> list[str]:
 
 
 def _propose_auto_bins(request: NewTask, members: Sequence[Member]) -> NewTask:
-    """Let boosted trees choose their number of bins, unless the author has chosen it or a member
-    could then not take part.
+    """Let boosted trees choose their number of bins and refine the tails, unless the author has
+    chosen the bins or a member could then not take part.
     """
     settings = request.settings or NewSettings()
     if (
@@ -414,6 +415,8 @@ def _propose_auto_bins(request: NewTask, members: Sequence[Member]) -> NewTask:
         AUTO_BINS in member.capabilities for member in members
     ):
         return request
+    if settings.refine_tails is None and all(member.supports(TAIL_BINS) for member in members):
+        settings = replace(settings, refine_tails=True)
     return replace(request, settings=replace(settings, auto_bins=True))
 
 

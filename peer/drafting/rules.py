@@ -104,7 +104,7 @@ FEATURES: Final[Mapping[str, Feature]] = {
         lambda options: options.settings.get("class_weight"),
     ),
     "auto_bins": Feature(
-        "automatic bins", "--bins auto", lambda options: options.settings.get("auto_bins")
+        "automatic bins", "--bins auto or tails", lambda options: options.settings.get("auto_bins")
     ),
     "auto_tune": Feature(
         "automatic tuning", "--auto-tune", lambda options: options.settings.get("auto_tune")

@@ -98,6 +98,7 @@ class NewSettings(RequestModel, frozen=True):
     class_weight: str | None = None
     auto_bins: bool | None = None
     auto_tune: bool | None = None
+    refine_tails: bool | None = None
 
 
 class NewForecast(RequestModel, frozen=True):

@@ -28,6 +28,7 @@ from .task_requirements import (
     STORED_STATISTICS,
     SUBMODEL_OPTIONS,
     SUBMODELS,
+    TAIL_BINS,
 )
 from .tasks import Column, Target, Task, Thresholds
 
@@ -47,7 +48,9 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
     has_extensible_targets = fields.get("extra_targets") and fields.get("is_extensible")
     settings = fields.get("settings") or {}
     if not isinstance(settings, Mapping):
-        settings = {name: getattr(settings, name) for name in ("auto_bins", "auto_tune")}
+        settings = {
+            name: getattr(settings, name) for name in ("auto_bins", "auto_tune", "refine_tails")
+        }
     is_required = {
         DERIVED_COLUMNS: any(column.source is not None for column in fields["columns"]),
         LEDGER: fields.get("updates") is not None,
@@ -58,6 +61,7 @@ def derive_needs(fields: Mapping[str, Any]) -> tuple[str, ...] | None:
         SUBMODEL_OPTIONS: has_submodels and (fields.get("is_evaluated") or has_extensible_targets),
         ABSENT_DEVICES: fields.get("wait_for_absent") is not None,
         AUTO_BINS: settings.get("auto_bins"),
+        TAIL_BINS: settings.get("refine_tails"),
         AUTO_TUNE: settings.get("auto_tune"),
         SINGLE_CLASS: fields.get("privacy") == "open" and len(fields["target"].classes) == 1,
         DEFINITIONS: fields.get("definitions") is not None,

@@ -149,3 +149,4 @@ class Settings(Structure):
     class_weight: str | None = optional(Choice(("balanced",)))
     auto_bins: bool | None = optional(Bool())
     auto_tune: bool | None = optional(Bool())
+    refine_tails: bool | None = optional(Bool())

@@ -26,6 +26,10 @@ AUTO_BINS: Final = "auto-bins"
 """The capability to choose the number of histogram bins during training."""
 
 
+TAIL_BINS: Final = "tail-bins"
+"""The capability to add finer bins at both ends of a column (SPEC 11.4.2)."""
+
+
 AUTO_TUNE: Final = "auto-tune"
 """The capability to train a neural network whose penalty follows the pooled rows (SPEC 7.5.12)."""
 
@@ -82,6 +86,7 @@ ABILITIES: Final[tuple[str, ...]] = (
     ADAPTIVE_CLIPPING,
     AUTO_TUNE,
     SINGLE_CLASS,
+    TAIL_BINS,
 )
 """Optional capabilities that a task can require.
 

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from ..wire import OutOfBounds
 from .task_record import TaskRecord
-from .task_requirements import AUTO_BINS
+from .task_requirements import AUTO_BINS, TAIL_BINS
 
 SPLITS_PER_LEVEL: Final = 4
 """Maximum number of nodes that a tree splits on one level. It bounds the size of the next level's
@@ -38,7 +38,7 @@ class TreeSettings(NamedTuple):
         Rounds without a better validation loss before training stops. Zero disables early stopping.
     tail_bins
         Number of bins whose resolution the ends of a column get, or 0 for that of `bins`. It is not
-        on the card: the devices agree on it under `auto_bins`.
+        on the card: the devices agree on it under `refine_tails`.
     """
 
     size: int = 100
@@ -120,6 +120,9 @@ def check_tree_task(task: TaskRecord) -> None:
     ]
     if task.setting("auto_bins", False):
         _check_auto_bins(task)
+    may_refine_tails = task.setting("auto_bins", False) and TAIL_BINS in (task.needs or ())
+    if task.setting("refine_tails", False) and not may_refine_tails:
+        raise OutOfBounds(f"finer tails need automatic bins, and must require {TAIL_BINS}")
     if task.epsilon is not None and ignored:
         raise OutOfBounds(
             f"differentially private trees have random splits and no setting {ignored[0]}"

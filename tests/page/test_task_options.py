@@ -184,6 +184,7 @@ def test_trees_need_consent_and_respect_the_owners_limits(clinics):
         "depth": 2,
         "column_fraction": 1,
         "auto_bins": True,
+        "refine_tails": True,
     }
 
     clinics.controls[1].post("/tree-limits", {"min_leaf": 50})

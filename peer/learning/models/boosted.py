@@ -258,7 +258,11 @@ class BoostedTrees(Kind):
             )
         if task.setting("auto_bins", False):
             settings = yield from choose_auto_settings(
-                settings, len(list_features(task)), len(rows), rows.max_bins
+                settings,
+                len(list_features(task)),
+                len(rows),
+                rows.max_bins,
+                refine_tails=task.setting("refine_tails", False),
             )
         return pack_ensemble(task, (yield from boost(task, rows, settings)), cohort.size)
 

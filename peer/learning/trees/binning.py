@@ -67,21 +67,22 @@ TAIL_GROWTH: Final = 2
 
 
 def choose_auto_settings(
-    settings: TreeSettings, n_features: int, n_rows: int, limit: int | None
+    settings: TreeSettings,
+    n_features: int,
+    n_rows: int,
+    limit: int | None,
+    *,
+    refine_tails: bool = False,
 ) -> Algorithm[TreeSettings]:
     """Agree on the number of bins and the sampling of features in one secure sum, given this
     device's row count and its owner's limit.
 
     The bins grow with the pooled row count and never exceed the lowest limit. The sum shows which
-    limits occur, but not whose.
+    limits occur, but not whose. With `refine_tails`, the ends of a column get finer bins.
     """
     most = AUTO_BINS[-1]
     own_limit = np.arange(most + 1) == min(limit or most, most)
     own_entries = own_limit.astype(np.int64) * (1 + CURRENT_RULE_MARK)
-    # Entry 0 counts the devices that can refine the tails. Earlier releases read only the positive
-    # entries and the sum of all, which both stay as they are.
-    own_entries[0] -= 1
-    own_entries[own_limit] += 1
     total_rows, limits = yield from sum_arrays([np.array(n_rows, np.int64), own_entries])
     lowest_limit = int(np.flatnonzero(own_limit | (limits > 0))[0])
     if lowest_limit < 2:
@@ -98,7 +99,7 @@ def choose_auto_settings(
         if n_features <= NARROW_TABLE_FEATURES:
             wanted = most
             settings = settings._replace(column_fraction=settings.column_fraction or 1.0)
-    if -limits[0] == n_devices and wanted < lowest_limit:
+    if refine_tails and wanted < lowest_limit:
         settings = settings._replace(tail_bins=lowest_limit)
     return settings._replace(bins=min(wanted, lowest_limit))
 

@@ -14,18 +14,18 @@ from peer.drafting.options import DraftError, TaskOptions, normalize_settings, p
 from peer.drafting.rules import FLAGS, apply_rules
 from peer.drafting.task_request import NewColumn, NewTarget, NewTask
 from peer.learning.embeddings import Embedding
-from protocol.cards.task_requirements import ABILITIES, ADAPTIVE_CLIPPING
+from protocol.cards.task_requirements import ABILITIES, ADAPTIVE_CLIPPING, TAIL_BINS
 from protocol.model_registry import TABLE_KINDS
 
 
-def build(model="lda", devices=6, **options):
+def build(model="lda", devices=6, capabilities=ABILITIES, **options):
     kind = TABLE_KINDS[model]
     target = {"classifies": NewTarget("y", ("no", "yes")), "estimates": NewTarget("y")}.get(
         kind.does, NewTarget()
     )
     columns = tuple(NewColumn(name, is_category=kind.has_texts or None) for name in "ab")
     members = tuple(
-        Member(f"{k:02}" * 32, f"site {k}", capabilities=ABILITIES) for k in range(1, devices)
+        Member(f"{k:02}" * 32, f"site {k}", capabilities=capabilities) for k in range(1, devices)
     )
     options = TaskOptions(classes=target.classes, **options)
     return build_task(
@@ -81,6 +81,27 @@ def test_automatic_bins_are_proposed_only_to_an_author_who_reviews_the_task():
         "auto-bins"
         not in build("boosted-classifier", is_interactive=True, settings={"bins": 16}).task.needs
     )
+
+
+@pytest.mark.parametrize(
+    ("options", "is_refined"),
+    [
+        ({"settings": normalize_settings({"bins": "tails"})}, True),
+        ({"settings": normalize_settings({"bins": "auto"})}, False),
+        ({"settings": normalize_settings({"bins": "auto"}), "is_interactive": True}, False),
+        ({"is_interactive": True}, True),
+        ({"is_interactive": True, "capabilities": tuple(set(ABILITIES) - {TAIL_BINS})}, False),
+    ],
+)
+def test_tails_are_refined_on_request_or_proposed_if_all_members_can(options, is_refined):
+    task = build("boosted-regressor", **options).task
+    assert task.settings.auto_bins
+    assert bool(task.settings.refine_tails) == (TAIL_BINS in task.needs) == is_refined
+
+
+def test_finer_tails_need_automatic_bins():
+    with pytest.raises(DraftError, match="need automatic bins"):
+        build("boosted-regressor", settings={"refine_tails": True})
 
 
 def test_settings_are_accepted_as_users_write_them():

@@ -25,8 +25,7 @@ def test_all_devices_choose_by_the_pooled_rows_within_the_lowest_limit(n_rows, l
     chosen = run_locally(
         [choose_auto_settings(TreeSettings(), 20, n_rows, limit) for limit in limits]
     )
-    tail_bins = 255 if expected in (32, 128) else 0
-    assert chosen == [TreeSettings(bins=expected, tail_bins=tail_bins)] * 3
+    assert chosen == [TreeSettings(bins=expected)] * 3
 
 
 @pytest.mark.parametrize(
@@ -67,18 +66,22 @@ def test_current_devices_choose_like_a_released_one_that_takes_part(n_rows, limi
     assert run_locally([*current, choose_as_released(n_rows)]) == [TreeSettings(bins=expected)] * 3
 
 
-def read_limits_as_released(n_rows):
-    """Return the lowest limit, the marked devices and all devices, as 0.5.0 to 0.11.0 do."""
-    entries = (np.arange(256) == 255) * (1 + 2**24)
-    _, limits = yield from sum_arrays([np.array(n_rows, np.int64), entries])
-    return np.flatnonzero(limits > 0)[0], *divmod(limits.sum(), 2**24)
+@pytest.mark.parametrize(("limit", "bins", "tail_bins"), [(200, 128, 200), (100, 100, 0)])
+def test_tails_are_refined_within_the_lowest_limit(limit, bins, tail_bins):
+    runs = [
+        choose_auto_settings(TreeSettings(), 20, 3000, own, refine_tails=True)
+        for own in (None, limit, 255)
+    ]
+    assert run_locally(runs) == [TreeSettings(bins=bins, tail_bins=tail_bins)] * 3
 
 
-def test_tails_stay_coarse_beside_a_released_device():
-    current = [choose_auto_settings(TreeSettings(), 20, 3000, 200) for _ in range(2)]
-    *chosen, released = run_locally([*current, read_limits_as_released(3000)])
-    assert chosen == [TreeSettings(bins=128)] * 2
-    assert released == (200, 3, 3)
+def test_auto_gives_the_default_trees_on_a_short_table():
+    X = np.random.default_rng(0).normal(size=(1000, 1))
+    predictions = {}
+    for bins in (32, "auto", "tails"):
+        regressor = GossipRegressor("boosted-regressor", settings={"bins": bins, "size": 3})
+        predictions[bins] = regressor.fit(X, X[:, 0] ** 3).predict(X).tolist()
+    assert predictions[32] == predictions["auto"] != predictions["tails"]
 
 
 @pytest.mark.parametrize("limit", [33, 64, 255])
@@ -104,9 +107,9 @@ def test_trees_isolate_a_rare_group_at_either_end(shift):
     is_fault = random.random(8000) < 0.012
     X = random.normal(size=(8000, 3))
     X[:, 0] += shift * is_fault
-    classifier = GossipClassifier("boosted-classifier", settings={"bins": "auto"})
+    classifier = GossipClassifier("boosted-classifier", settings={"bins": "tails"})
     flagged = classifier.fit(X[:4000], is_fault[:4000]).predict(X[4000:])
     assert (flagged != is_fault[4000:]).sum() < 0.2 * is_fault[4000:].sum()
     cost = 20 * is_fault + X[:, 1]
-    regressor = GossipRegressor("boosted-regressor", settings={"bins": "auto"})
+    regressor = GossipRegressor("boosted-regressor", settings={"bins": "tails"})
     assert regressor.fit(X[:4000], cost[:4000]).score(X[4000:], cost[4000:]) > 0.85
