@@ -433,11 +433,7 @@ class SecAggCoordinator:
         tracker = self._ledger_tasks.get_tracker(participation)
         may_continue = status == Status.READY or tracker.subtraction is not None
         actions = [] if may_continue else self.abort(task, "this device withdrew", now)
-        if not _lacks_finished_model(participation):
-            # A member that completed the last sum may have passed the model on.
-            self._noisy_tasks.failures.pop(task, None)
-            if self._list_awaited(participation):
-                actions += self.abort(task, "member lost", now)
+        actions += self._end_needless_wait(participation, now)
         actions += self.ledger.advance(now)
         if records := tracker.update_wait(now):
             actions.append(Persist(tuple(records)))
@@ -461,6 +457,18 @@ class SecAggCoordinator:
             # A run over groups has its own deadline for a group that does not form.
             self.ledger.note_holdouts(task, self._sums.find_holdouts(task), now)
         return actions + self._submit_scores(participation, part, now)
+
+    def _end_needless_wait(self, participation: Participation, now: Seconds) -> list[Action]:
+        """Abort a private session that waits for a revoked member, or whose model has arrived from
+        a member that completed the last sum.
+        """
+        has_model = not _lacks_finished_model(participation)
+        if has_model:
+            self._noisy_tasks.failures.pop(participation.task_id, None)
+        for member in self._list_awaited(participation):
+            if has_model or self.ledger.context.membership.is_barred(member):
+                return self.abort(participation.task_id, "member lost", now)
+        return []
 
     def _list_awaited(self, participation: Participation) -> list[PeerId]:
         """Return the disconnected members for which a private task's session stays open."""

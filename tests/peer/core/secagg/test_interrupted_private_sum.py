@@ -144,3 +144,13 @@ def test_device_that_misses_an_input_takes_the_model_from_a_neighbour(training):
     training.world.run(20)
     assert training.list_outcomes() == [TRAINED] * 3
     assert len(training.arrivals) == 6 * N_SUMS - 1
+
+
+def test_revocation_ends_the_wait(training):
+    a, _, c = training.world.devices
+    training.run_until(LAST_SUM[0])
+    c.power_off(is_silent=False)
+    training.world.run(1)
+    a.feed(ev.RevokePeer(c.peer))
+    training.world.run()
+    assert training.list_outcomes() == [FAILED] * 2
