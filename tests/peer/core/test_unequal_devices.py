@@ -10,6 +10,7 @@ from peer.core.gossip.state.training_pace import FULL_RATE_EXCHANGES
 from peer.core.jobs import ComputeStatistics
 from peer.learning.encoded_dataset import Rows
 from peer.learning.training import gossip_sgd
+from protocol.cards.tasks import Settings
 from scenarios.sim.simulator import START, NetworkConditions, PeerPlan, Simulation, World
 
 from .gossip.test_training_run_sync import CLASSES, draw_rows
@@ -20,9 +21,11 @@ def draw_regression(count, seed):
     return Rows(X, X @ [3.0, -1.0])
 
 
-def start_regression(seconds=1.0):
+def start_regression(seconds=1.0, model="linear-sgd", **fields):
     plans = tuple(PeerPlan(f"p{number}", draw_regression(20, number)) for number in range(3))
-    world = World(plans, draw_regression(50, 9), "linear-sgd", seconds=seconds, sample_every_s=0.0)
+    world = World(
+        plans, draw_regression(50, 9), model, seconds=seconds, sample_every_s=0.0, **fields
+    )
     simulation = Simulation(world, 1)
     simulation.run()
     return simulation
@@ -136,6 +139,27 @@ def test_only_a_lasting_pull_counts_as_disagreement():
     for _ in range(MAX_EXTRA_EXCHANGES):
         pulled.update({"coef": np.full(20, 0.03)}, weights, is_overtime=True)
     assert not pulled.needs_full_rate
+
+
+@pytest.mark.slow
+def test_tuned_network_shortens_its_updates_until_the_devices_agree():
+    simulation = start_regression(model="mlp-regressor", settings=Settings(auto_tune=True))
+    weights = get_weights(simulation)
+    weights.round += FULL_RATE_EXCHANGES
+    weights.pace.eager = 0
+    weights.pace.disagreement = Disagreement(squares=20.0)
+    pull = {name: np.full_like(value, 0.05) for name, value in weights.replica.weights.items()}
+
+    def count_steps_after(n_exchanges):
+        for _ in range(n_exchanges):
+            weights.apply_exchange(pull, 0.01, START + 1.0)
+        weights.is_training = False
+        return weights.next_job().job.steps
+
+    assert count_steps_after(1) == 40
+    assert count_steps_after(130) == 1
+    weights.resume_training(0.01, START + 1.0)
+    assert count_steps_after(1) == 40
 
 
 def test_run_does_not_slow_down_while_devices_disagree():

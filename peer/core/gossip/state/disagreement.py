@@ -10,6 +10,7 @@ over many exchanges, whereas disagreement keeps pulling the weights in the same 
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -38,6 +39,9 @@ MAX_EXTRA_EXCHANGES: Final = 3000
 """Exchanges by which disagreement can prolong the full rate, about six minutes. This bounds the
 traffic of a run that never agrees.
 """
+
+HALVING_EXCHANGES: Final = 20
+"""Extra exchanges after which a tuned neural network halves the steps of a local update."""
 
 
 @dataclass(slots=True)
@@ -68,6 +72,14 @@ class Disagreement:
         pull = compute_norm(self.total)
         is_coherent = pull**2 > MIN_COHERENCE * self.squares
         self.is_evident = is_coherent and pull > MIN_RELATIVE_PULL * compute_norm(weights)
+
+    def reduce_steps(self, steps: int) -> int:
+        """Return the steps of a local update, which shrink while disagreement prolongs the run.
+
+        With few noisy rows, long updates reach different local minima. The control variates then
+        oscillate, and the devices never agree.
+        """
+        return math.ceil(steps * math.pow(0.5, self.extra_exchanges / HALVING_EXCHANGES))
 
     @property
     def needs_full_rate(self) -> bool:
