@@ -63,6 +63,8 @@ class DeviceCountSync(Extension):
         sketches = self._sketches.get(link.id)
         if part is None or part.sketch_epoch is None or sketches is None:
             return []
+        if subject.part == "evaluation":
+            return []  # The protocol has no sketch of this part, so it lists direct partners only.
         message = DeviceHashes(
             subject.task,
             subject.part,

@@ -23,6 +23,7 @@ from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
 from ..events import Action, Notify, Persist, TaskId, Train, Trained
 from ..gossip.state.epoch_bound_weights import CompatibleWeights
+from ..gossip.state.evaluation import EvaluationPart
 from ..gossip.state.gossip_average import EPOCH_S
 from ..gossip.state.iterative_statistics import IterativeStatistics
 from ..jobs import JobFailed, LoadRows, RowsOpened, ScoreModel
@@ -556,8 +557,9 @@ class Participation:
     def _score(self, now: float) -> list[Action]:
         """Request a scoring job if the current model has changed since it was last scored."""
         weights = self.gossip_weights
-        if weights is not None and weights.is_resting and "evaluation" not in self.parts:
+        if weights is not None and weights.is_resting and self.statistics.has_new_model:
             self.statistics.has_new_model = False  # The hourly epoch must not start the trainer.
+            self._reuse_scores()
         for part in self.parts.values():
             if part.has_new_model:
                 part.has_new_model, self.scoring.is_due = False, True
@@ -577,6 +579,16 @@ class Participation:
         job = ScoreModel(is_evaluated, is_explained=is_explained)
         published: list[Action] = [Persist(model.records)] if model.records else []
         return [*published, Train(self.task_id, job, arrays)]
+
+    def _reuse_scores(self) -> None:
+        """Carry the shared scores of a resting model into the epoch of the new statistics."""
+        evaluation = self.parts.get("evaluation")
+        model = self.statistics.get_current_model()
+        if not isinstance(evaluation, EvaluationPart) or model is None or model.epoch is None:
+            return
+        evaluation.reuse_scores(model.epoch)
+        # A job that is under way reports for the old epoch.
+        self.scoring.is_due |= self.scoring.is_under_way or evaluation.own is None
 
     def due_part(self, now: float) -> Part | None:
         """Return the highest-priority component of the task's state (such as statistics or weights)

@@ -87,13 +87,13 @@ class ScoreTracker:
         self.is_due = True
         """True if the model or the held-out data has changed since the last score."""
         self.not_before = 0.0
-        self._is_under_way = False
+        self.is_under_way = False
         self._epoch: Epoch | None = None
         self._pending_evaluation: tuple[Epoch, Arrays] | None = None
 
     @property
     def is_wanted(self) -> bool:
-        return self.is_due and not self._is_under_way and self._task.metric is not None
+        return self.is_due and not self.is_under_way and self._task.metric is not None
 
     def defer(self, now: float) -> None:
         """Cancel the pending model evaluation, and allow the next one no sooner than
@@ -106,7 +106,7 @@ class ScoreTracker:
         the score will not be shared.
         """
         self.defer(now)
-        self._is_under_way, self._epoch = True, epoch
+        self.is_under_way, self._epoch = True, epoch
 
     def may_explain(self, now: float) -> bool:
         """Return True if the rate limit allows computing feature importances now, and count that
@@ -123,7 +123,7 @@ class ScoreTracker:
 
     def end(self) -> None:
         """Mark the scoring job as finished without recording a score."""
-        self._is_under_way = False
+        self.is_under_way = False
 
     def on_scored(
         self, event: Trained, exchanges: int, opened: RowsOpened | None, now: float
@@ -134,7 +134,7 @@ class ScoreTracker:
         `exchanges` counts the averaging steps so far. `opened` holds the number of test rows and
         the score of the local-only model.
         """
-        self._is_under_way = False
+        self.is_under_way = False
         scored = event.result
         if isinstance(scored, JobFailed):
             self._pending_evaluation = None

@@ -4,23 +4,52 @@ data.
 Scores belong to one model, so the part uses the epoch of that model's statistics and restarts from
 local scores when the model is replaced. A score that changes within an epoch is applied as a
 difference.
+
+An epoch that is derived from stored statistics has no starter, from whose share the number of
+devices would follow. The part therefore also keeps a sketch of its partners, which is never sent.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
+from random import Random
 from typing import Any, Final
+
+import numpy as np
 
 from protocol.exchange import Epoch
 from protocol.tensors import Arrays
 
 from ....learning import evaluation
 from ....learning.evaluation import PooledEvaluation
+from ....learning.stats.sufficient_statistics import Floats, estimate_peer_count
+from ...model_state.base import TaskContext
+from ...persisted_records import HoldState
+from .device_sketch import DeviceSketch
 from .gossip_average import AveragedPart
+from .weights import WeightsPart
 
 ENOUGH_EXCHANGES: Final = 6
 """Exchanges after which the average is reported. By then it covers about sixty devices, or all of
 them.
 """
+
+TRAINING_SLOWDOWN: Final = 8.0
+"""The usual periods between exchanges during training. Scores then change every second, and
+averaging each to convergence would take more exchanges than the training itself.
+"""
+
+
+def count_devices(shares: Floats, n_met: int, n_participants: int) -> int:
+    """Return a lower bound on the devices in an averaged histogram, of which `n_met` are known.
+
+    Once the average over n devices has converged, every share is a multiple of 1 / n.
+    """
+    for n_devices in range(n_met, n_participants + 1):
+        counts = n_devices * shares
+        if np.allclose(counts, counts.round(), rtol=0.0, atol=1e-6):
+            return n_devices
+    return n_met
 
 
 class EvaluationPart(AveragedPart):
@@ -31,6 +60,33 @@ class EvaluationPart(AveragedPart):
     precedence = 3
 
     _ready: tuple[Epoch, Arrays] | None = None
+
+    def __init__(self, context: TaskContext, period_s: float | None, random: Random) -> None:
+        super().__init__(context, period_s, random)
+        if self.exchanges_in_epoch > 0:
+            self.devices = DeviceSketch.from_facts(context.states[self.name].facts, self._me)
+
+    @property
+    def sketch_epoch(self) -> Epoch | None:
+        return self.epoch
+
+    @property
+    def wants_exchange(self) -> bool:
+        """False once the scores of a resting model have converged. Partners are still answered."""
+        weights = self._context.parts.get("weights")
+        is_resting = isinstance(weights, WeightsPart) and weights.is_resting
+        return self.is_taking_part and not (is_resting and self.rounds.is_settled)
+
+    def synchronize(self, now: float) -> list[Any]:
+        weights = self._context.parts.get("weights")
+        is_training = isinstance(weights, WeightsPart) and weights.progress is not None
+        self.rounds.slow_down(TRAINING_SLOWDOWN if is_training else 0.0)
+        return []
+
+    def reuse_scores(self, epoch: Epoch) -> None:
+        """Contribute the last scores to a new epoch, because the model has not changed."""
+        if self.own is not None:
+            self._ready = epoch, self._ready[1] if self._ready else self.own
 
     def on_scored(self, epoch: Epoch, sums: Arrays) -> None:
         self._ready = epoch, sums
@@ -43,6 +99,7 @@ class EvaluationPart(AveragedPart):
         if epoch == self._epoch and self.own is not None:
             return self.set_local_input(own, now)
         self.own = dict(own)
+        self.devices = DeviceSketch.from_peer(self._me)
         return [*self.enter(epoch, now), self._make_input_record()]
 
     def withdraw(self) -> None:
@@ -55,4 +112,17 @@ class EvaluationPart(AveragedPart):
             self.rounds.is_settled or self.exchanges_in_epoch >= ENOUGH_EXCHANGES
         ):
             return None
-        return evaluation.summarize_evaluation(self._task, self.mixed)
+        mean = dict(self.mixed)
+        if estimate_peer_count(mean) is None:
+            mean["starter"] = np.array(1.0 / self._count_devices(mean))
+        return evaluation.summarize_evaluation(self._task, mean)
+
+    def _count_devices(self, mean: Arrays) -> int:
+        statistics = self._context.parts["statistics"].result
+        if statistics is None or not self.rounds.is_settled:
+            return self.devices.count
+        return count_devices(mean["devices"], self.devices.count, round(statistics.facts["peers"]))
+
+    def _make_state_record(self) -> HoldState:
+        record = super()._make_state_record()
+        return replace(record, facts={**record.facts, **self.devices.to_facts()})
