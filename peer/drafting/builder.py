@@ -107,12 +107,25 @@ def build_task(
             request = _set_observed_bounds(request, bounds)
         request, range_warnings = _set_target_range(request, options)
         task = _validate(request, now)
+        if options.is_interactive and network.is_mine and _is_evaluation_free(task):
+            request = replace(request, is_evaluated=True)
+            task = _validate(request, now)
     except (WireError, StudyError, msgspec.ValidationError) as error:
         # The class in "Settings.depth" means nothing to the author.
         problem = re.sub(r"^[A-Z]\w+\.(?=\w+:)", "", str(error))
         raise DraftError(f"The task cannot be created: {problem.rstrip('.')}.") from None
     warnings = (*resolved.warnings, *range_warnings, *plan.warnings)
     return Draft(request, task, (*warnings, *_warn_of_submodels(task, network)), plan.open_reason)
+
+
+def _is_evaluation_free(task: Task) -> bool:
+    """Return True if a task can share its test scores without giving up anything else.
+
+    A secure model of one sum would no longer keep the rows of sleeping devices.
+    """
+    if not task.has_target or task.forecast or task.has_submodels or task.is_validated:
+        return False
+    return task.epsilon is None and not (task.has_private_sums and KINDS[task.model].is_one_sum)
 
 
 def _warn_of_submodels(task: Task, network: NetworkView) -> list[str]:

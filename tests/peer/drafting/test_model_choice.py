@@ -134,3 +134,22 @@ def test_wide_table_is_not_promised_updates_while_devices_sleep():
     ask = partial(build_question, is_mine=False, time_axis=None, gain=None)
     assert ask(tasks["ridge"], tasks["mlp-regressor"]).linear == LINEAR_PRICE
     assert ask(tasks["linear-sgd"], tasks["mlp-regressor"]).linear == ITERATIVE_PRICE
+
+
+@pytest.mark.parametrize(
+    ("model", "privacy", "is_mine", "is_interactive", "is_evaluated"),
+    [
+        ("mlp-regressor", "open", True, True, True),
+        ("mlp-regressor", "sums", True, True, True),
+        ("ridge", "open", True, True, True),
+        ("ridge", "sums", True, True, False),
+        ("mlp-regressor", "open", False, True, False),
+        ("mlp-regressor", "open", True, False, False),
+    ],
+)
+def test_own_devices_share_scores_at_the_prompt(
+    model, privacy, is_mine, is_interactive, is_evaluated
+):
+    options = TaskOptions(is_interactive=is_interactive, privacy=privacy)
+    result = build_task(make_schema(model), options, make_network(is_mine=is_mine), now=1)
+    assert bool(result.task.is_evaluated) == result.request.is_evaluated == is_evaluated
