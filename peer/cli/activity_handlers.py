@@ -37,10 +37,16 @@ from ..terminal.vertical_tasks import (
 from .consent.grant_display import format_study_grant
 from .consent.own_columns import fetch_mappings
 from .studies.display import format_budget
-from .tasks.display import describe_at_once, format_custom_card, format_task_card, require_consent
+from .tasks.display import (
+    describe_at_once,
+    format_custom_card,
+    format_task_card,
+    is_own_task,
+    require_consent,
+)
 from .tasks.removal import Removal, describe_removal, warn_of_sleepers
 from .tasks.served_scores import fetch_served_scores
-from .tasks.status import build_task_block
+from .tasks.status import build_task_block, list_task_details
 from .vertical.options import reject_horizontal_options, reject_vertical_options
 
 if TYPE_CHECKING:
@@ -109,7 +115,13 @@ class TaskHandler(ActivityHandler):
 
     def format_status(self) -> list[str]:
         scores = fetch_served_scores(self._control, self._status)
-        block = build_task_block(self._out, self._status, scores)
+        is_author = False
+        if self._status.network_advice:  # Only this advice is worth another request.
+            cards = routes.TASKS.call(self._control).tasks
+            is_author = any(
+                is_own_task(self._out, card) for card in cards if card.id == self._status.id
+            )
+        block = build_task_block(self._out, self._status, scores, is_author=is_author)
         return format_block(self._out, block)
 
     def format_grant(self, *, has_details: bool) -> list[str]:
@@ -129,6 +141,8 @@ class TaskHandler(ActivityHandler):
             out.print_result(unwrap_response(card), *lines)
             return
         out.print_result(unwrap_response(card), *self.format_card(), f"  here      {card.decision}")
+        if card.decision == "accepted" and not card.custom and not out.is_json:
+            self._print_progress()
         if self._activity.decision == "offered" and not self._activity.is_closed:
             out.next(f"chinwag task accept {format_reference(reference, self._activity.id)}")
 
@@ -161,6 +175,12 @@ class TaskHandler(ActivityHandler):
             result["next"] = removal.next
         self._out.print_result(result, f"Left {reference}; {outcome}.", *removal.lines)
         self._out.next(removal.next)
+
+    def _print_progress(self) -> None:
+        for task in routes.STATUS.call(self._control).tasks:
+            if task.id == self._card.id:
+                lines = list_task_details(task, fetch_served_scores(self._control, task))
+                self._out.print_info(*(f"{'':12}{line}" for line in lines))
 
     def _check_acceptable(self) -> None:
         card = self._card

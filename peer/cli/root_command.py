@@ -440,7 +440,7 @@ def _report_error(failure: ControlError, settings: GlobalOptions) -> int:
             print(json.dumps({"error": sentence, "next": next, "exit": failure.exit}), flush=True)
         else:
             print(
-                escape_unprintable(sentence)
+                escape_unprintable(settings.adapt_message(sentence))
                 + (f"\nnext: {escape_unprintable(next)}" if next else ""),
                 file=sys.stderr,
                 flush=True,

@@ -66,7 +66,7 @@ def status() -> None:
     if waiting:
         out.next("chinwag inbox")
     elif not blocks and not device.vertical:
-        out.next("chinwag task new NAME --model lda", "or wait for another device's task")
+        out.next("chinwag task new NAME --target COLUMN", "or wait for another device's task")
     elif not device.known_peers and device.may_invite:
         out.next("chinwag invite", "to add a device")
 

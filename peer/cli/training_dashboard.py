@@ -10,6 +10,7 @@ import json
 import threading
 import time
 from collections import deque
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -25,10 +26,11 @@ from ..terminal.output import (
     sparkline,
     truncate_text,
 )
-from ..text.formatting import escape_unprintable, format_bytes, format_duration, format_score
+from ..text.formatting import escape_unprintable, format_bytes, format_duration, plural
 from ..text.shell_quoting import adapt_commands
+from ..web.task_headline import build_headline, is_training
 from .root_command import Command
-from .tasks.status import describe_training
+from .tasks.served_scores import fetch_served_scores
 from .vertical.handlers import watch_vertical_task
 from .vertical.selection import find_vertical_task
 
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
     from rich.text import Text
 
     from ..web.responses import Status, TaskStatus
+    from ..web.responses.model_report import ModelReport
     from ..web.routes.devices import Peer
 
 REDRAW_S: Final = 0.25
@@ -46,7 +49,12 @@ REFRESH_S: Final = 2.0
 """Maximum interval between redraws, which keeps relative times such as "3 s ago" current."""
 
 MAX_EVENTS_SHOWN: Final = 6
-"""Number of recent events displayed. Together with the two tables, they fit in 24 lines."""
+"""Number of recent events displayed. Together with a task and its peers, they fit in 24 lines."""
+
+SPARKLINE_CELLS: Final = 20
+
+ROUTINE_REFUSALS: Final = ("busy", "crossed", "epoch", "nothing-yet", "not-taking-part")
+"""The reasons for which healthy peers drop an exchange and try again."""
 
 
 @click.command(cls=Command)
@@ -88,12 +96,40 @@ class EventFeed:
     def _read(self) -> None:
         try:
             for event in self._control.events():
-                self.newest.append((time.time(), event))
+                if not is_routine(event):
+                    self.newest.append((time.time(), event))
                 self._news.set()
             self.end = _make_stopped_error()
         except ControlError as error:
             self.end = error
         self._news.set()
+
+
+def is_routine(event: ServerEvent) -> bool:
+    """Return True for a routine refusal, and for a score, which the headline shows with a label."""
+    if event.kind == "exchange.dropped":
+        return event.facts.get("reason") in ROUTINE_REFUSALS
+    return event.kind == "score"
+
+
+class ServedReports:
+    """The reports on the served models, by task id.
+
+    A report can cost seconds, so it is fetched only for a final model that has changed.
+    """
+
+    def __init__(self, control: Control) -> None:
+        self.reports: dict[str, ModelReport | None] = {}
+        self._control = control
+        self._bases: dict[str, object] = {}
+
+    def refresh(self, task: TaskStatus) -> None:
+        basis = task.assessment, task.serving
+        if is_training(task):
+            self.reports[task.id] = None
+        elif self._bases.get(task.id) != basis or self.reports[task.id] is None:
+            self.reports[task.id] = fetch_served_scores(self._control, task)
+            self._bases[task.id] = basis
 
 
 def _make_stopped_error() -> ControlError:
@@ -105,15 +141,21 @@ def _draw(out: CommandOutput, control: Control) -> None:
 
     console = out.console()
     feed = EventFeed(control)
+    served = ServedReports(control)
     with Live(console=console, auto_refresh=False, screen=False, vertical_overflow="crop") as live:
         while feed.end is None:
+            status = routes.STATUS.call(control)
+            for task in status.tasks:
+                served.refresh(task)
             live.update(
                 render_dashboard(
-                    routes.STATUS.call(control),
+                    status,
                     routes.PEERS.call(control).peers,
                     list(feed.newest),
                     time.time(),
                     console.width,
+                    served.reports,
+                    out.settings.adapt_message,
                 ),
                 refresh=True,
             )
@@ -128,9 +170,11 @@ def render_dashboard(
     newest: list[tuple[float, ServerEvent]],
     now: float,
     columns: int,
+    reports: Mapping[str, ModelReport | None] | None = None,
+    adapt: Callable[[str], str] = adapt_commands,
 ) -> RenderableType:
     """Render the peer's status, tasks with score histories, other peers and recent events within 80
-    columns.
+    columns. `adapt` prepares the commands in a line for the user's shell.
     """
     from rich.console import Group
     from rich.text import Text
@@ -144,68 +188,46 @@ def render_dashboard(
     )
     parts: list[RenderableType] = [head, Text()]
     if not status.tasks:
-        parts += [Text("no task yet: chinwag task new NAME --model lda"), Text()]
+        parts += [Text(adapt("no task yet: chinwag task new NAME --target COLUMN")), Text()]
     groups = group_tasks(map(unwrap_response, status.tasks))
     built_in: list[TaskStatus] = view_response(groups["task"])
     custom: list[TaskStatus] = view_response(groups["custom"])
-    if built_in:
-        parts.append(_render_tasks(built_in, columns))
-        for task in built_in:
-            if task.coverage and task.coverage.summary:
-                parts.append(
-                    Text(
-                        escape_unprintable(f"{task.name}: {task.coverage.summary}"),
-                        style="dim",
-                    )
-                )
-        parts.append(Text())
+    for task in built_in:
+        parts += [*_render_task(task, (reports or {}).get(task.id)), Text()]
     for task in custom:
         parts += [
-            *(
-                Text(escape_unprintable(adapt_commands(line[2:])))
-                for line in format_custom_status(task)
-            ),
+            *(Text(escape_unprintable(adapt(line[2:]))) for line in format_custom_status(task)),
             Text(),
         ]
     if peers:
         parts += [_render_peers(peers, now, columns), Text()]
     parts += [
-        Text(_format_event(at, event), style="dim", no_wrap=True, overflow="ellipsis")
+        Text(adapt(_format_event(at, event)), style="dim", no_wrap=True, overflow="ellipsis")
         for at, event in newest
     ]
     parts.append(Text("Press Ctrl-C to stop watching. The daemon keeps running.", style="dim"))
     return Group(*parts)
 
 
-def _render_tasks(tasks: list[TaskStatus], columns: int) -> RenderableType:
-    table = make_dashboard_table(
-        "task", "state", "alone", "now", "history", "from", "exchanges", "sent"
-    )
-    cells = max(8, min(24, columns - 72))
-    for task in tasks:
-        scores = [score for _, _, score in task.history if score is not None]
-        history = sparkline(scores, cells, task.alone)
-        if task.peers and task.peers > 1:
-            contributors = f"{task.peers} peers"
-        elif task.peers:
-            contributors = "itself"
-        else:
-            contributors = "–"
-        row = [
-            truncate_text(task.name, 16),
-            describe_training(task) or task.state,
-            format_score(task.alone, task.metric),
-            format_score(task.now, task.metric),
-            history,
-            contributors,
-        ]
-        table.add_row(
-            *(
-                _render_cell(text)
-                for text in [*row, f"{task.exchanges:,}", format_bytes(task.bytes_sent)]
-            )
-        )
-    return table
+def _render_task(task: TaskStatus, report: ModelReport | None) -> list[Text]:
+    from rich.text import Text
+
+    headline = build_headline(task, report)
+    lead, *lines = headline.list_lines() or [_describe_forecast(task)]
+    name = escape_unprintable(truncate_text(task.name, 16))
+    title = Text.assemble(name, "   ", _render_cell(headline.state), "   ", (lead, "bold"))
+    if task.coverage and task.coverage.summary:
+        lines.append(task.coverage.summary)
+    facts = f"{plural(task.peers or 0, 'peer')}, {plural(task.exchanges, 'exchange')}, sent {format_bytes(task.bytes_sent)}"
+    if scores := [score for _, _, score in task.history if score is not None]:
+        facts += f"   own score {sparkline(scores, SPARKLINE_CELLS, task.alone)}"
+    return [title, *(Text(f"  {escape_unprintable(line)}") for line in (*lines, facts))]
+
+
+def _describe_forecast(task: TaskStatus) -> str:
+    from .models.forecast_display import format_errors
+
+    return escape_unprintable(format_errors(task.forecast)) if task.forecast else "no score yet"
 
 
 def _render_peers(peers: list[Peer], now: float, columns: int) -> RenderableType:

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
         Tasks,
         VerticalTaskStatus,
     )
+    from ..web.responses.model_report import ModelReport
     from ..web.responses.standing_grants import StandingGrants, StandingGrantSummary
     from ..web.routes.activities import Activities, AllGrants
     from ..web.routes.dataset_registry import DatasetAdded, DatasetList
@@ -41,7 +42,7 @@ if TYPE_CHECKING:
     from ..web.routes.doubts import DoubtsChanged
     from ..web.routes.forecasts import Forecast
     from ..web.routes.invites import Invited, OpenLinks, Recovered
-    from ..web.routes.models import ModelReport, StoredState
+    from ..web.routes.models import StoredState
     from ..web.routes.phones import PhoneLink, Phones
     from ..web.routes.predict import Answers
     from ..web.routes.privacy_budgets import Budgets

@@ -34,7 +34,7 @@ from .tasks.cell_warnings import (
     list_file_messages,
     list_ignored_columns,
 )
-from .tasks.consent_text import FROZEN_REMOVAL
+from .tasks.consent_text import FROZEN_REMOVAL, fit_to_members
 from .tasks.data_waits import find_file_wait, find_label_wait
 from .tasks.departure_advice import DepartureAdvisor
 from .tasks.lifecycle import TaskLifecycle
@@ -231,10 +231,15 @@ class StatusReporter:
         participants = describe_participants(
             [self._view.name(peer) for peer in self._view.neighbours]
         )
+        capabilities = [member["capabilities"] for member in self._lifecycle.versions.describe()]
         for known in self._table.list_newest():
             description = known.describe()
             if description["form"] is not None:
-                description["form"]["who"] = participants
+                form = description["form"]
+                form["who"] = participants
+                form["details"] = [fit_to_members(text, capabilities) for text in form["details"]]
+            for field in filter(description.get, ("removal", "stopping")):
+                description[field] = fit_to_members(description[field], capabilities)
             runnable = self._table.get_runnable(known.task_id)
             grant = None if runnable is None else self._gate.describe_grant(runnable)
             description["author_name"] = self._view.name(PeerId(known.task.author))

@@ -8,6 +8,8 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from protocol.device_counts import DEVICE_COUNTS
+
 from ..core.overlay.member_fields import PendingRevocationFields
 from ..text.formatting import format_list
 
@@ -71,7 +73,9 @@ def find_membership_warnings(status: Mapping[str, Any], now: float) -> list[Memb
             MembershipWarning("revocation-pending", message, "chinwag revoke DEVICE", hint)
         )
     if membership["withheld"]:
-        warnings.append(warn_of_withheld(membership["withheld"]))
+        # Release 0.7.0 introduced this capability, and the founder's decision.
+        has_older = any(DEVICE_COUNTS not in each["capabilities"] for each in status["members"])
+        warnings.append(warn_of_withheld(membership["withheld"], has_older=has_older))
     restored_at = membership["restored_at"]
     if restored_at is not None and now - restored_at < DAY_S:
         message = (
@@ -92,10 +96,12 @@ def find_membership_warnings(status: Mapping[str, Any], now: float) -> list[Memb
     return warnings
 
 
-def warn_of_withheld(names: Sequence[str]) -> MembershipWarning:
+def warn_of_withheld(names: Sequence[str], *, has_older: bool = True) -> MembershipWarning:
     """Return the warning that revocations from before a recovery still apply on this device."""
     message = f"Revoked before the recovery, and refused here until the new founder has decided: {format_list(names)}."
-    hint = "on the founder; if that runs Chinwag 0.6 or older and keeps a device, also run chinwag revoke DEVICE --dismiss here"
+    hint = "on the founder"
+    if has_older:
+        hint += "; if that runs Chinwag 0.6 or older and keeps a device, also run chinwag revoke DEVICE --dismiss here"
     return MembershipWarning("revocation-withheld", message, "chinwag inbox", hint)
 
 

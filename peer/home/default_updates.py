@@ -23,12 +23,13 @@ QUESTION: Final = "Whose data does this device hold?"
 
 class PolicyChoice(NamedTuple):
     """One answer to the first-run question, with the policy that it selects and the consequence for
-    the owner.
+    the owner. `summary` gives both in one line, for a terminal.
     """
 
     updates: str
     label: str
     consequence: str
+    summary: str
 
 
 CHOICES: Final = (
@@ -36,16 +37,19 @@ CHOICES: Final = (
         "per-site",
         "An organisation's records about many people or things",
         "Other members can work out this site's totals, but not a single edit. Nothing waits for another owner's approval.",
+        "An organisation's: members can work out its totals, but no single edit",
     ),
     PolicyChoice(
         "batched",
         "One person's or one household's data",
         "Other members see only totals over several devices. Changes can wait for new rows or approvals on other devices.",
+        "A person's or household's: members see only multi-device totals; updates can wait",
     ),
     PolicyChoice(
         own_devices.UPDATES,
         own_devices.LABEL,
         "Other members can work out every edit, down to one row. Nothing waits for approval.",
+        f"{own_devices.LABEL}: they can work out single rows",
     ),
 )
 

@@ -33,6 +33,18 @@ if TYPE_CHECKING:
 
 BARS: Final = "▁▂▃▄▅▆▇█"
 
+SUGGESTED_COMMAND: Final = (
+    r"((?:[:;,]|\b(?:[Rr]un|[Ss]ee|use|with|or|then)) |[`(])chinwag (?=[a-z])"
+)
+"""The start of a command that a sentence suggests."""
+
+OTHER_DEVICE: Final = (
+    r"(?:^|[:;.(]|\bor|\bthen) *[Oo]n (?!this )|\b(?:another device with|[Oo]thers? (?:owners|run)"
+    r"|[Aa]ny member|owner (?:of|can|runs)|owners can|author runs|analyst can|[Aa]sk .+ to run)\b"
+    r"|\b(?:run|status|list`) there\b|` on "
+)
+"""The phrases by which a sentence addresses another device, whose home folder is unknown."""
+
 
 @dataclass(slots=True)
 class GlobalOptions:
@@ -66,7 +78,16 @@ class GlobalOptions:
             command = (
                 f"chinwag --home {shlex.quote(str(self.home))} {command.removeprefix('chinwag ')}"
             )
-        return adapt_commands(command)
+        return self.adapt_message(command)
+
+    def adapt_message(self, line: str) -> str:
+        """Do the same as `add_home_option` to the commands within a line of text, unless they are
+        meant for another device.
+        """
+        if self.home is not None and not re.search(OTHER_DEVICE, click.unstyle(line)):
+            program = f"chinwag --home {shlex.quote(str(self.home))} "
+            line = re.sub(SUGGESTED_COMMAND, lambda match: match[1] + program, line)
+        return adapt_commands(line)
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +159,7 @@ class CommandOutput:
     def note(self, line: str) -> None:
         """Print a progress message to stderr unless --quiet is set."""
         if not self.settings.is_quiet:
-            click.echo(escape_unprintable(adapt_commands(line)), err=True)
+            click.echo(escape_unprintable(self.settings.adapt_message(line)), err=True)
 
     def console(self) -> Console:
         """Create a rich console. The import takes 100 ms, so it is deferred until a command needs
@@ -157,8 +178,15 @@ class CommandOutput:
         if self.is_terminal and not self.settings.is_quiet:
             from rich.text import Text
 
-            with self.console().status(Text(escape_unprintable(adapt_commands(message)))) as status:
-                yield lambda text: status.update(Text(escape_unprintable(text)))
+            console = self.console()
+
+            def fit(text: str) -> Text:
+                # A line that wraps cannot be overwritten reliably. The spinner takes two columns.
+                line = escape_unprintable(self.settings.adapt_message(text))
+                return Text(truncate_text(line, max(console.width - 3, 1)))
+
+            with console.status(fit(message)) as status:
+                yield lambda text: status.update(fit(text))
         else:
             self.note(message)
             yield lambda text: None
@@ -186,7 +214,7 @@ class CommandOutput:
         yield on_progress
 
     def _print(self, lines: Sequence[str]) -> None:
-        escaped = [escape_unprintable(adapt_commands(line)) for line in lines]
+        escaped = [escape_unprintable(self.settings.adapt_message(line)) for line in lines]
         if sys.stdout.isatty():
             columns = _count_terminal_columns()
             escaped = [part for line in escaped for part in wrap_line(line, columns)]
@@ -316,7 +344,7 @@ def sparkline(values: Sequence[float], cells: int, floor: float | None = None) -
         chosen = [values[i * len(values) // cells] for i in range(cells - 1)] + [values[-1]]
     else:
         chosen = list(values)
-    high = max(chosen)
+    high = max(*chosen, chosen[0] if floor is None else floor)
     low = min(*chosen, high - 0.1, high if floor is None else floor)
     return "".join(
         BARS[min(int((v - low) / (high - low) * len(BARS)), len(BARS) - 1)] for v in chosen

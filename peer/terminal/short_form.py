@@ -9,6 +9,7 @@ import shutil
 import textwrap
 from typing import TYPE_CHECKING, Final
 
+from ..text.formatting import group_numbered
 from .output import CommandOutput
 
 if TYPE_CHECKING:
@@ -52,7 +53,7 @@ def format_request(
     form
         The short form of a task, study or other request.
     author
-        The name of a task's author, which its form does not hold.
+        The name of a task's author, which its form does not hold. It is empty on that device.
     dataset
         The name of the dataset or file that would be read, if it is known.
     is_own
@@ -87,9 +88,13 @@ def format_request(
 
 def format_columns(form: ShortForm) -> str:
     """List the targets and columns that a request reads. The targets come first, so that a long
-    list cannot hide them.
+    list cannot hide them. Numbered columns that would not fit are given as a range.
     """
     names = [f"{target} (the target)" for target in form.targets] + form.columns
+    if len(", ".join(names)) > MAX_COLUMN_CHARACTERS:
+        ranges = ", ".join(map(_format_range, group_numbered(names)))
+        if len(ranges) <= MAX_COLUMN_CHARACTERS:
+            return ranges
     shown = names[:1]
     for name in names[1:]:
         if len(", ".join([*shown, name])) > MAX_COLUMN_CHARACTERS:
@@ -98,11 +103,17 @@ def format_columns(form: ShortForm) -> str:
     return ", ".join(shown)
 
 
+def _format_range(names: list[str]) -> str:
+    if len(names) <= 3:
+        return ", ".join(names)
+    return f"{names[0]} to {names[-1]} ({len(names):,} columns)"
+
+
 def _format_title(form: ShortForm, author: str, is_own: bool) -> str:
-    if form.kind == "standing":
-        return f"You are about to {form.request}."
     if is_own:
         return f"You are about to create and {form.request}."
+    if form.kind == "standing" or not (form.requester or author):
+        return f"You are about to {form.request}."
     return f"{form.requester or author} asks you to {form.request}."
 
 

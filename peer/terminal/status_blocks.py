@@ -13,7 +13,7 @@ from protocol.light_dataclasses import dataclass
 
 from .output import CommandOutput
 
-GOOD_STATES: Final = ("running", "ready", "training")
+GOOD_STATES: Final = ("running", "ready", "training", "converged")
 BAD_STATES: Final = ("failed", "blocked")
 
 

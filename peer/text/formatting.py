@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from itertools import groupby
 from typing import Final
 
 COLOUR_OR_CHARACTER: Final = re.compile(r"\x1b\[[0-9;]*m|.", re.DOTALL)
@@ -99,6 +100,11 @@ def format_list(names: Iterable[str], limit: int = MAX_LISTED_NAMES) -> str:
     if len(items) <= limit:
         return listed
     return f"{listed} and {len(items) - limit:,} more"
+
+
+def group_numbered(names: Iterable[str]) -> list[list[str]]:
+    """Group neighbouring names that differ only in their numbers, such as those of pixels."""
+    return [list(group) for _, group in groupby(names, lambda name: re.sub(r"\d+", "0", name))]
 
 
 def format_sentence(text: str) -> str:

@@ -176,7 +176,7 @@ def test_dropped_file_is_downloaded_with_predictions(people: list[Person]) -> No
     first.goes_to("Home")
     first.goes_to("Learning")
     first.page.get_by_role("button", name="Apply").click()
-    first.reads("Together, the model tells the two answers apart better than this device alone.")
+    first.reads("Does better than alone.")
     first.page.get_by_role("img", name="ROC curve").wait_for()
     first.goes_to("Home")
     first.reads(TOGETHER)

@@ -91,7 +91,7 @@ def test_class_taught_on_a_phone_reaches_a_third_device_and_is_renamed(group, ph
     page = phone.page
     third = group[2]
     *taught, unseen = paint(tmp_path / "new", "white", 6)
-    phone.wait_for_text("Knows 3 classes. Alone, this device knows 2.")
+    phone.wait_for_text("Knows 3 classes, 1 learned from others")
     page.get_by_role("link", name="Try it, or teach it").click()
     [mistake] = paint(tmp_path / "mistake", "red", 1)
     take_photo(phone, mistake, 1)

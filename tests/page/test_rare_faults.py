@@ -35,7 +35,7 @@ def test_untested_fault_is_named_and_a_threshold_is_chosen(windows, devices):
     page.goto(learner.chinwag("open", "--json").json["url"])
 
     page.get_by_text("hardly ever answers “fault”").wait_for(timeout=60_000)
-    page.get_by_text("This device has no test row of “fault”").wait_for()
+    page.get_by_text("fault; no test row of them here").wait_for()
     assert audit_page(page, "untested-class", schemes=("light",), widths=(320, 390)) == []
     page.get_by_role("button", name="Weight the classes").click()
     page.get_by_text("hardly ever answers").wait_for(state="detached")

@@ -71,7 +71,7 @@ def test_quick_start_shows_the_birds_learned_from_others(devices, windows, tmp_p
 
     window = windows(first.host, viewport={"width": 1080, "height": 900})
     window.page.goto(first.chinwag("open", "--json").json["url"])
-    window.wait_for_text("Knows 10 classes. Alone, this device knows 4.")
+    window.wait_for_text("Knows 10 classes, 6 learned from others")
     window.wait_for_text("Three devices taught each other")
     assert "knows 10 classes, 6 learned from others" in first.chinwag("status").out
     SHOTS.mkdir(parents=True, exist_ok=True)

@@ -158,8 +158,8 @@ def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows,
     create_task(first)
     for phone, classes in zip(phones[1:], OWN_CLASSES[1:], strict=True):
         accept_task(phone, classes)
-    first.wait_for_text("Knows 3 classes. Alone, this device knows 2.")
-    first.wait_for_text("Learned from the others: triangle.")
+    first.wait_for_text("Knows 3 classes, 1 learned from others")
+    first.wait_for_text("Learned from others: triangle")
     look(first, "08-home")
 
     first.page.get_by_role("link", name="Try it").last.click()
@@ -220,7 +220,7 @@ def test_owner_names_an_unfamiliar_photo_and_the_others_learn_it(group, windows,
     first.wait_for_text("The shared model does not know stripes yet")
     look(first, "14-waiting")
     click(first, "Use the personalized model")
-    first.wait_for_text("Knows 4 classes.")
+    first.wait_for_text("Knows 4 classes,")
 
     go_to(first, "#/try")
     newest = first.page.locator(".taught li").first

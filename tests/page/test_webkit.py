@@ -19,7 +19,7 @@ def test_two_devices_say_that_teaching_shares_at_once(devices, tmp_path):
     *taught, unseen = paint(tmp_path / "new", "white", 6)
     with closing(WebKit(second.host, tmp_path)) as browser:
         browser.open(first.chinwag("open", "--phone", "--json").json["url"])
-        browser.wait_for_text("Knows 3 classes.")
+        browser.wait_for_text("Knows 3 classes,")
         browser.tap("Try it")
         for photo in taught:
             browser.enter("file", photo)

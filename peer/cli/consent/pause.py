@@ -31,7 +31,7 @@ def pause(is_sure: bool) -> None:
     withdrawing the rows, set sharing hours with `chinwag grant TASK --hours` instead.
     """
     out = get_output()
-    warn_of_sleepers(out, _fetch_tasks(out.home), "Pause anyway?", is_sure=is_sure)
+    is_advised = warn_of_sleepers(out, _fetch_tasks(out.home), "Pause anyway?", is_sure=is_sure)
     since = _update_pause(
         out.home, routes.PAUSE, lambda since: time.time() if since is None else since
     )
@@ -47,7 +47,7 @@ def pause(is_sure: bool) -> None:
         tasks.append({"name": card.name, "is_removed": removal.is_removed, "why": removal.why})
     out.print_result({"paused_since": since, "tasks": tasks}, *lines)
     out.print_info(*describe_sharing(out.home, "Paused"))
-    if removals:
+    if removals and not is_advised:
         out.print_info(
             "To rest without withdrawing the rows, resume and set sharing hours: chinwag grant TASK --hours 22:00-06:00"
         )

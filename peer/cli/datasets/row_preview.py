@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ...client.responses import unwrap_response
 from ...terminal.output import align_columns
+from ...text.formatting import group_numbered
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
@@ -52,14 +53,18 @@ def format_row_preview(
     indices = sorted({0, len(rows) // 2, len(rows) - 1})[:PREVIEW_ROWS]
     samples = [decode_row(task, rows, i) for i in indices]
     origins = list(dict.fromkeys(column.origin for column in task.columns))
-    names = [*origins[:MAX_COLUMNS_SHOWN], *([task.target.name] if task.has_target else [])]
+    shown = origins
+    if len(origins) > MAX_COLUMNS_SHOWN:
+        # One column stands for each numbered series. The first pixel of a picture is mostly blank.
+        shown = [group[len(group) // 3] for group in group_numbered(origins)][:MAX_COLUMNS_SHOWN]
+    names = [*shown, *([task.target.name] if task.has_target else [])]
     lines = [[name, *(row[name] for row in samples)] for name in names]
     if len(origins) > MAX_COLUMNS_SHOWN:
-        more = [f"  and {len(origins) - MAX_COLUMNS_SHOWN} more columns"]
+        more = [f"  and {len(origins) - len(shown)} more columns"]
     else:
         more = []
     return [
-        f"{len(indices)} of your rows, as the task sees them:",
+        f"{len(indices)} rows, as the task sees them:",
         *(f"  {line}" for line in align_columns(lines)),
         *more,
         *notes,

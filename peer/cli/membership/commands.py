@@ -162,7 +162,7 @@ def format_membership(peer: str) -> str:
     """Confirm a join, and state the device's id, which is new in every network."""
     from protocol.membership.identity import PeerId, format_short_id
 
-    return f"This device is a member now. Its new id is {format_short_id(PeerId(bytes.fromhex(peer)))}."
+    return f"This device is a member now ({format_short_id(PeerId(bytes.fromhex(peer)))})."
 
 
 def format_verification_words(words: Sequence[str] | None) -> list[str]:
@@ -172,9 +172,7 @@ def format_verification_words(words: Sequence[str] | None) -> list[str]:
     Return no lines if an older daemon supplied none.
     """
     if words:
-        return [
-            f"If the device that invited it asks for three words, they are:  {'  '.join(words)}"
-        ]
+        return [f"If asked for three words:  {'  '.join(words)}"]
     return []
 
 

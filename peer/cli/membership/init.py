@@ -7,7 +7,6 @@ from __future__ import annotations
 import os
 import socket
 import time
-from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -190,21 +189,13 @@ def needs_update_policy(out: CommandOutput) -> bool:
     return is_new and out.is_terminal and not os.environ.get(ENVIRONMENT_VARIABLE)
 
 
-def ask_for_update_policy(out: CommandOutput, own_devices_form: Sequence[str] = ()) -> str:
-    """Ask whose data the device holds, and return the update policy that suits the answer.
-
-    `own_devices_form` is shown with the answer that all devices are the owner's, if that permits
-    more than the policy.
-    """
+def ask_for_update_policy(out: CommandOutput) -> str:
+    """Ask whose data the device holds, and return the update policy that suits the answer."""
     from ...home.default_updates import CHOICES, QUESTION, STRICTEST
-    from ...home.own_devices import UPDATES
 
     out.print_info(out.strong(QUESTION))
     for number, choice in enumerate(CHOICES, start=1):
-        sentences: Sequence[str] = [choice.consequence]
-        if choice.updates == UPDATES and own_devices_form:
-            sentences = own_devices_form
-        out.print_info(f"  {number}  {choice.label}", *(f"     {each}" for each in sentences))
+        out.print_info(f"  {number}  {choice.summary}")
     default = [choice.updates for choice in CHOICES].index(STRICTEST) + 1
     answer: int = click.prompt(
         "Choose", type=click.IntRange(1, len(CHOICES)), default=default, err=True

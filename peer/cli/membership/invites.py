@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -11,7 +10,7 @@ from ...client import routes
 from ...client.responses import unwrap_response
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, format_time, get_output
-from ...text.formatting import format_duration, plural
+from ...text.formatting import plural
 from ..duration_option import DurationOption
 from ..root_command import Command, is_given
 from .inviters import offer_second_inviter
@@ -112,7 +111,7 @@ def invite(
     else:
         code = []
     lines = [
-        "On the other device run:" if devices == 1 else "On each of the other devices run:",
+        "On the other device run:" if devices == 1 else "On each other device run:",
         "",
         f"  {shown}",
         "",
@@ -125,16 +124,15 @@ def invite(
 
 def describe_invite(response: Invited, devices: int) -> list[str]:
     """State how often, how long and where a new invite can be used."""
-    where = f"on a network that reaches {' or '.join(response.addresses)}"
+    where = f"via {' or '.join(response.addresses)}"
     if all(address.startswith("127.") for address in response.addresses):
         where = (
             "on this computer only, because no network interface is in use (see: chinwag doctor)"
         )
     uses = "once" if devices == 1 else f"by {devices} devices"
-    duration = format_duration(response.expires - time.time())
     lines = [
-        f"It can be used {uses}, for {duration} (until {format_time(response.expires)}), {where}.",
-        "Anyone with the link can join, so treat it like a password.",
+        f"Usable {uses}, until {format_time(response.expires)}, {where}.",
+        "Anyone with the link can join: keep it secret.",
     ]
     if devices > 1:
         lines.append(f"To withdraw it: chinwag invite --withdraw {response.id}")

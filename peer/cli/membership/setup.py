@@ -145,7 +145,7 @@ def setup(
     """
     from ...home.config import Home
     from ...home.datasets import DatasetRegistry
-    from ...home.own_devices import FORM, UPDATES, record_own_devices
+    from ...home.own_devices import UPDATES, record_own_devices
     from ...links.join_client import parse_inviter_addresses, parse_link
 
     out = get_output()
@@ -170,19 +170,17 @@ def setup(
     if invite is not None:
         parse_inviter_addresses(at, invite)
     is_prompted = out.is_terminal and not is_sure
-    needs_form = is_mine
     if is_mine:
         _check_environment()
     elif updates is None and not allow and is_prompted and needs_update_policy(out):
-        updates = ask_for_update_policy(out, (*FORM, "To stop sharing at any time: chinwag pause"))
+        updates = ask_for_update_policy(out)
         is_mine = updates == UPDATES
     if use is not None and not ((allow or is_mine) and (link or devices or is_prompted)):
         raise click.UsageError("--use needs --mine or --allow, with LINK or --devices.")
     if (allow or is_mine) and link and source is None:
         _require_default_dataset(out, "--allow" if allow else "--mine")
-    if needs_form:
-        confirm_own_devices(out, is_sure=is_sure)
     if is_mine:
+        confirm_own_devices(out, is_sure=is_sure)
         updates = UPDATES
     if is_mine and is_prompted and not link and devices is None:
         devices = ask_for_device_count()
@@ -193,7 +191,7 @@ def setup(
         _wait_for_first_reading(out, source)
     source = select_sheet(out, source, sheet)
     result, lines, remedy, data_lines = initialize(out, source, target, name, updates)
-    if is_mine:
+    if is_mine or (is_prompted and source is None):
         lines = data_lines
     elif invite is not None:
         del lines[0]  # It names an id that joining replaces.
@@ -229,9 +227,7 @@ def setup(
     if not is_service and is_prompted:
         is_service = wants_start_at_boot(out)
     if not is_service and not starts_at_boot(out):
-        lines.append(
-            "Chinwag stops with this computer. To start it at boot: chinwag service install"
-        )
+        lines.append("To start at boot: chinwag service install")
     if is_service:
         installation = install_service(out, is_system=False)
         result["service"] = installation.result
@@ -265,14 +261,15 @@ def setup(
         shown = format_setup_command(out, response.link, chosen, is_portable=True)
         result |= {"invite": unwrap_response(response), "command": command}
         lines += [
-            "On each of the other devices run:",
+            "On each other device run:",
             "",
             f"  {shown}",
             "",
             *describe_invite(response, devices),
         ]
     out.print_result(result, *lines)
-    out.next(remedy or "chinwag status")
+    if remedy or devices is None:
+        out.next(remedy or "chinwag status")
 
 
 def _distinguish_name(

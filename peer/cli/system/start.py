@@ -217,8 +217,8 @@ def ensure_daemon(out: CommandOutput, home: Home) -> Control:
     control = Control.find(home.path)
     if control is not None:
         return control
-    status = launch(out, home)
-    out.print_info(f"Started the daemon in the background (process {status.pid}).")
+    launch(out, home)
+    out.print_info("Started the daemon.")
     return Control.of(home.path)
 
 

@@ -88,7 +88,7 @@ def accept_built_in(
     answer = accept_task(out, control, card.id, card.name, fields, mapping or None, mapping)
     out.print_result(
         unwrap_response(answer) | proposed,
-        f"This device takes part in {out.strong(card.name)}.",
+        f"Joined {out.strong(card.name)}.",
         *format_acceptance(answer),
     )
     if card.forecast:

@@ -22,6 +22,7 @@ from protocol.versions import parse_version
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
+from ...core.tasks.consent_text import fit_to_members
 from ...core.tasks.summary import describe
 from ...drafting.builder import Draft, build_task
 from ...drafting.model_choice import draft_network
@@ -167,10 +168,12 @@ def draft_card(
             warnings.append(shortage)
         out.print_info(*describe_expected_error(draft.task, table.profile.rows))
     out.print_info(*_describe_unused_columns(draft.task, table))
-    summary = view_response(describe(bytes(32), draft.task) | {"author": "", "created": None})
+    summary: dict[str, Any] = describe(bytes(32), draft.task) | {"author": "", "created": None}
+    capabilities = [member.capabilities for member in network.members]
+    summary["stopping"] = fit_to_members(summary["stopping"], capabilities)
     return CardDraft(
         request,
-        summary,
+        view_response(summary),
         table.mapping,
         _describe_privacy(draft, network),
         [*warnings, *draft.warnings],

@@ -15,6 +15,7 @@ from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...terminal.status_blocks import format_block
 from ...terminal.vertical_tasks import build_offer_blocks
+from ...web.task_headline import Headline, build_headline
 from ..activity_handlers import create_handler
 from ..datasets.media_options import (
     MEDIA_HEADING,
@@ -35,10 +36,11 @@ from .lifecycle import close, delete_copy, revise, start, take_over
 from .new import new
 from .options import at_once_option, share_rare_columns_option
 from .resolve import fetch_activities, resolve_activity
+from .served_scores import fetch_served_scores
 from .wait import wait
 
 if TYPE_CHECKING:
-    from ...web.responses import Task
+    from ...web.responses import Status, Task
 
 
 DECLINED: Final = {"later": "not now", "forever": "author blocked"}
@@ -104,17 +106,12 @@ def list_tasks() -> None:
         response["vertical"] = unwrap_response(status.vertical)
     response["activities"] = [describe_activity(activity) for activity in activities]
     lines = []
-    if activities:
-        lines = align_columns(
-            [
-                ["name", "id", "learns", "model", "by", "here"],
-                *(_format_row(out, activity) for activity in activities),
-            ]
-        )
+    if activities and not out.is_json:
+        lines = _format_table(out, control, activities, status)
     lines += [line for block in build_offer_blocks(status) for line in format_block(out, block)]
     if not lines:
         out.print_result(response, "There is no task yet.")
-        out.next("chinwag task new NAME --model lda")
+        out.next("chinwag task new NAME --target COLUMN")
         return
     out.print_result(response, *lines)
     requests = [request for activity in activities for request in activity.list_requests()]
@@ -122,7 +119,27 @@ def list_tasks() -> None:
         out.next(requests[0].command)
 
 
-def _format_row(out: CommandOutput, activity: Activity) -> list[str]:
+def _format_table(
+    out: CommandOutput, control: Control, activities: list[Activity], status: Status
+) -> list[str]:
+    """Format one row for each activity. A running task has its headline below its row."""
+    headlines = {
+        each.id: build_headline(each, fetch_served_scores(control, each))
+        for each in status.tasks
+        if each.state == "running" and not each.custom
+    }
+    cells = [_format_row(out, activity, headlines.get(activity.id)) for activity in activities]
+    header, *rows = align_columns([["name", "id", "learns", "model", "by", "here"], *cells])
+    lines = [header]
+    for activity, row in zip(activities, rows, strict=True):
+        lines.append(row)
+        headline = headlines.get(activity.id)
+        if headline and headline.outcome:
+            lines.append("  " + "; ".join(headline.list_lines()[:2]))
+    return lines
+
+
+def _format_row(out: CommandOutput, activity: Activity, headline: Headline | None) -> list[str]:
     card: Task = view_response(activity.description)  # Other kinds have at most its target.
     target = card.target or "–"
     if card.forecast:
@@ -133,11 +150,11 @@ def _format_row(out: CommandOutput, activity: Activity) -> list[str]:
         target,
         activity.model,
         activity.author,
-        _describe_state(activity),
+        _describe_state(activity, headline),
     ]
 
 
-def _describe_state(activity: Activity) -> str:
+def _describe_state(activity: Activity, headline: Headline | None) -> str:
     if activity.is_closed:
         return "closed"
     if activity.description.get("obstacle"):
@@ -148,6 +165,8 @@ def _describe_state(activity: Activity) -> str:
         return "left"
     if is_paused(activity):
         return "paused"
+    if headline:
+        return headline.state
     return DECLINED.get(activity.description.get("declined", ""), activity.state)
 
 

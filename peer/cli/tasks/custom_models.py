@@ -16,7 +16,7 @@ from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, sparkline
 from ...terminal.short_form import format_request
 from ...text.formatting import format_bytes, plural
-from .display import format_custom_card, name_author, require_consent
+from .display import format_custom_card, name_requester, require_consent
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -92,7 +92,7 @@ def accept_custom(out: CommandOutput, control: Control, card: Task, chosen: Acce
             f"{card.name} reads no table. Your training script loads its own data."
         )
     if card.form:
-        out.print_info(*format_request(out, card.form, author=name_author(card)), "")
+        out.print_info(*format_request(out, card.form, author=name_requester(out, card)), "")
     else:
         out.print_info(*format_custom_card(out, card), "")
     require_consent(out, chosen.is_sure, "Take part in this task?")

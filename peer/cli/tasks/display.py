@@ -23,7 +23,7 @@ from ...reports.task_descriptions import (
     get_model_title,
 )
 from ...terminal.output import CommandOutput
-from ...text.formatting import format_list, format_score, plural
+from ...text.formatting import format_list, plural
 
 if TYPE_CHECKING:
     from ...web.responses import Accepted, Column, Task
@@ -38,17 +38,11 @@ NO_LIMIT = 2**40
 
 
 def format_acceptance(answer: Accepted) -> list[str]:
-    """Format the report for an accepted task: training and held-out row counts, the local baseline
-    score and any notes.
-    """
+    """Format the report for an accepted task: training and held-out row counts, and any notes."""
     report = answer.report
     if not report or report.train_rows is None:
         return []
-    if report.alone is not None:
-        alone = f"; on its own, this device reaches {report.metric} {format_score(report.alone, report.metric)}"
-    else:
-        alone = ""
-    summary = f"{plural(report.train_rows, 'row')} to learn from, {report.test_rows or 0:,} held out for scoring{alone}."
+    summary = f"{plural(report.train_rows, 'training row')}, {report.test_rows or 0:,} held out."
     return [summary, *(report.notes or ())]
 
 
@@ -64,7 +58,24 @@ def format_consent_request(
     if not task.form:
         return format_task_card(out, task)
     form = name_own_columns(task.form, mapping)
-    return format_request(out, form, author=name_author(task), dataset=source and Path(source).name)
+    return format_request(
+        out, form, author=name_requester(out, task), dataset=source and Path(source).name
+    )
+
+
+def is_own_task(out: CommandOutput, task: Task) -> bool:
+    """Return True if this device is the author of a task."""
+    from ...home.config import Home, NoPeerHere, load_identity
+
+    try:
+        return task.author == load_identity(Home(out.home)).peer.hex()
+    except NoPeerHere:
+        return False
+
+
+def name_requester(out: CommandOutput, task: Task) -> str:
+    """Return the name of a task's author, or "" if that is this device."""
+    return "" if is_own_task(out, task) else name_author(task)
 
 
 def name_author(task: Task) -> str:
@@ -151,6 +162,8 @@ def _format_options(task: Task) -> list[str]:
         lines.append(
             "  protocol  robust: devices count equally, and outlying weights are discarded"
         )
+    if task.is_evaluated:
+        lines.append("  scores    shared, so that each device sees the joint score (--evaluate)")
     if task.min_version:
         lines.append(f"  requires  Chinwag {task.min_version} or newer")
     return lines + [f"  {sentence}" for sentence in task.structure or ()]

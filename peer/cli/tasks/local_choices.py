@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 SPLIT_FIELDS: Final = frozenset({"test", "holdout", "split_by", "split_time"})
 
-BEST_MODEL_NOTE: Final = "This device will predict with the best of the shared, personalized and local models, plus local trees where they help (auto; change this with --use)."
+BEST_MODEL_NOTE: Final = "Predictions use the best model (--use auto)."
 
 
 def add_local_choices(

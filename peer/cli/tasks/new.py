@@ -171,6 +171,7 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
         result["updates"] = summary.updates
     if draft.warnings:
         result["warnings"] = draft.warnings
+    reference = _choose_reference(control, name, created.id)
     lines = [f"Created {out.strong(name)} ({created.id[:8]})."]
     if answer.report and (summary.forecast or summary.epsilon):
         lines += answer.report.notes or ()
@@ -180,14 +181,19 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
         command = shlex.join(["chinwag", "forecast", name])
     else:
         out.print_result(result, *lines, *format_acceptance(answer))
-        command = "chinwag watch"
-    hint = ""
-    if not (is_agreed and is_first_device(out)):
-        accept_command = _format_accept_command(control, name, created.id)
-        hint = (
-            f"devices that have not allowed your tasks in advance take part with: {accept_command}"
-        )
-    out.next(command, hint)
+        command = shlex.join(["chinwag", "task", "wait", reference])
+    out.next(command, _advise_others(out, reference, is_agreed=is_agreed))
+
+
+def _advise_others(out: CommandOutput, reference: str, *, is_agreed: bool) -> str:
+    """Say how the other devices join, unless they are known to do so by themselves."""
+    from ...home.config import Home
+    from ...home.own_devices import owns_all_devices
+
+    if is_agreed and is_first_device(out):
+        return ""
+    condition = "unless they join by themselves, " if owns_all_devices(Home(out.home)) else ""
+    return f"{condition}others run: chinwag task accept {shlex.quote(reference)}"
 
 
 def _warn_of_namesakes(out: CommandOutput, control: Control, name: str) -> None:
@@ -199,16 +205,14 @@ def _warn_of_namesakes(out: CommandOutput, control: Control, name: str) -> None:
             )
 
 
-def _format_accept_command(control: Control, name: str, task_id: str) -> str:
-    """Return the `chinwag task accept` command for other members to run. It uses the task's id if
-    the name could be ambiguous.
-    """
+def _choose_reference(control: Control, name: str, task_id: str) -> str:
+    """Return a task's name for a suggested command, or its id if the name could be ambiguous."""
     namesakes = match_entries(routes.TASKS.call(control).tasks, name)
     is_replacement = any(task.former_ids for task in namesakes)
     is_ambiguous = len(namesakes) > 1 or (
         is_replacement and not all(m.is_current for m in routes.STATUS.call(control).members)
     )
-    return shlex.join(["chinwag", "task", "accept", task_id[:8] if is_ambiguous else name])
+    return task_id[:8] if is_ambiguous else name
 
 
 def _describe_publication(card: dict[str, Any], *, has_observed_ranges: bool) -> str:
@@ -223,13 +227,14 @@ def _describe_publication(card: dict[str, Any], *, has_observed_ranges: bool) ->
     categories = sorted(texts)
     targets = [card["target"], *(card.get("extra_targets") or ())]
     if classes := [label for target in targets for label in target.get("classes", ())]:
-        parts.append(f"its classes ({format_list(classes)})")
+        # The summary above lists the classes of the first target.
+        parts.append(f"its classes ({format_list(classes)})" if targets[1:] else "classes")
     if categories:
         parts.append(f"these categories: {', '.join(categories)}")
     published = f"Every member sees {join_names(parts)}"
     if has_observed_ranges:
         return f"{published}. Its ranges reveal only the rough magnitude of your values."
-    return f"{published}. It contains no counts or measurements from your rows."
+    return f"{published}. It holds no measurements or counts."
 
 
 def is_agreed_already(out: CommandOutput, card: Mapping[str, Any]) -> bool:

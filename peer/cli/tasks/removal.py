@@ -52,19 +52,22 @@ class Removal:
 
 def warn_of_sleepers(
     out: CommandOutput, tasks: Iterable[TaskStatus], question: str, *, is_sure: bool
-) -> None:
+) -> bool:
     """Say what a withdrawal from `tasks` would cost sleeping devices, and ask on a terminal.
 
     A script is only warned, because a withdrawal must never wait for an answer that cannot come.
+    Return True if sharing hours were suggested instead.
     """
     warnings = [task.withdrawal_warning for task in tasks if task.withdrawal_warning]
     for warning in warnings:
         out.note(f"Warning: {warning}")
-    if warnings and out.is_terminal:
-        out.note(
-            "To rest without withdrawing, set sharing hours: chinwag grant TASK --hours 22:00-06:00"
-        )
-        require_consent(out, is_sure, question)
+    if not warnings or not out.is_terminal:
+        return False
+    out.note(
+        "To rest without withdrawing, set sharing hours: chinwag grant TASK --hours 22:00-06:00"
+    )
+    require_consent(out, is_sure, question)
+    return True
 
 
 def describe_removal(control: Control, card: Task, *, at_once: bool) -> Removal:

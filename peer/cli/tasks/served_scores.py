@@ -7,89 +7,65 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from ...client import routes
-from ...client.responses import unwrap_response, view_response
+from ...client.responses import unwrap_response
 from ...local_api.api_client import Control, ControlError
-from ...reports.metric_display import METRIC_NAMES, describe_decision_rule, format_number
-from ...text.formatting import format_score
+from ...reports.metric_display import describe_decision_rule, describe_serving
+from ...web.task_headline import format_metric, serves_shared_model
 
 if TYPE_CHECKING:
-    from ...web.responses import TaskStatus
-    from ...web.routes.models import ModelReport
+    from ...web.responses import Assessment, TaskStatus
+    from ...web.responses.model_report import ModelReport
 
 REPORT_TIMEOUT_S: Final = 5.0
 """Seconds to wait for the daemon to score a served model that has changed. It keeps the result, so
 later calls return at once.
 """
 
-PLAIN_SERVING: Final = {"use": "shared", "class_weight": "none", "threshold": 0.5}
-"""The serving settings under which the scores in `GET /status` are those of the served model."""
-
 
 def fetch_served_scores(control: Control, task: TaskStatus) -> ModelReport | None:
-    """Return the assessment of a task's served model, with its variant under "served", given the
-    task's entry in `GET /status`.
+    """Return the report on a task's served model, given the task's entry in `GET /status`.
 
-    Return None if the task has no test scores, or if the daemon cannot provide them in time.
+    Return None if that entry has the scores already, if the task has none, or if the daemon cannot
+    provide them in time.
     """
-    if not task.assessment:
+    if not task.assessment or serves_shared_model(task):
         return None
-    if serves_shared_model(task):
-        report: ModelReport = view_response(unwrap_response(task.assessment) | {"served": "shared"})
-        return report
     try:
         return routes.MODEL_REPORT.call(control, task.id, timeout_s=REPORT_TIMEOUT_S)
     except ControlError:
         return None
 
 
-def serves_shared_model(task: TaskStatus) -> bool:
-    """Return True if this device predicts with the shared model and the default decision rule."""
-    return not task.serving or unwrap_response(task.serving) == PLAIN_SERVING
-
-
-def format_served_score(scores: ModelReport) -> str:
-    """Format the main metric of the served model next to that of the model which this device would
-    train alone.
-    """
-    text = f"{METRIC_NAMES[scores.metric]} {_format_score(scores, scores.served)}"
-    if scores.served == "local":
-        return f"{text} (shared model {_format_score(scores, 'shared')})"
-    alone = "alone" if "alone" in scores.scores else "local"
-    return f"{text} (alone {_format_score(scores, alone)})"
-
-
-def describe_served_model(task: TaskStatus, scores: ModelReport) -> list[str]:
-    """Return lines that name the served model, and say how certain its score is."""
-    serving = task.serving or view_response(PLAIN_SERVING)
-    model = f"serves the {scores.served} model"
+def describe_served_model(task: TaskStatus, report: ModelReport | None) -> str:
+    """Name the served model, given the result of `fetch_served_scores`."""
+    if not task.serving or task.now is None or task.model == "forecast":
+        return ""
+    serving = unwrap_response(task.serving)
+    if report is None and not serves_shared_model(task):
+        return f"serves {describe_serving(serving)}, whose score is not ready"
+    served = report.served if report else "shared"
+    model = f"serves the {served} model"
     targets = task.submodels.targets if task.submodels else []
     has_earlier_model = task.classes or task.served_id
     if targets and targets[0].is_shared is False:
         model = "serves the local model"
-    elif scores.served == "shared" and task.peers == 1 and has_earlier_model:
+    elif served == "shared" and task.peers == 1 and has_earlier_model:
         model = "serves the shared model of an earlier revision; the scores are the local model's"
-    elif scores.served == "shared" and task.peers == 1:
+    elif served == "shared" and task.peers == 1:
         model = "serves the local model until there is a shared one"
-    elif serving.use in ("best", "auto") and scores.served != "auto":
-        model += " (chosen as the best)"
-    model += describe_decision_rule(unwrap_response(serving))
+    elif task.serving.use in ("best", "auto") and served != "auto":
+        model += " (the best)"
+    model += describe_decision_rule(serving)
     if len(targets) > 1:
         model += f" for {targets[0].name}"
-
-    variant = scores.served
-    certainty = f"scored on {scores.test_rows:,} test rows"
-    if scores.scores[variant][scores.metric].low is not None:
-        certainty += f", 95 % interval {_format_score(scores, variant, 'low')} to {_format_score(scores, variant, 'high')}"
-    certainty += f", baseline {_format_score(scores, 'baseline')}"
-    if scores.versus_baseline != "better":
-        certainty += "; not clearly better than the baseline"
-    return [model, certainty]
+    return model
 
 
-def _format_score(scores: ModelReport, variant: str, field: str = "value") -> str:
-    """Format the main metric of one model variant, or one end of its interval."""
+def describe_certainty(scores: Assessment, variant: str) -> str:
+    """Say how many rows a variant's score rests on, with its interval and the baseline."""
     metric = scores.metric
-    value = getattr(scores.scores[variant][metric], field)
-    if metric == "accuracy":
-        return format_score(value, metric)
-    return format_number(value)
+    estimate = scores.scores[variant][metric]
+    certainty = f"scored on {scores.test_rows:,} test rows"
+    if estimate.low is not None:
+        certainty += f", 95 % interval {format_metric(estimate.low, metric)} to {format_metric(estimate.high, metric)}"
+    return f"{certainty}, baseline {format_metric(scores.scores['baseline'][metric].value, metric)}"

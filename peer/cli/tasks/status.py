@@ -5,17 +5,19 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from ...client.responses import unwrap_response
-from ...reports.metric_display import describe_serving, describe_untested_classes, list_advice
+from ...reports.metric_display import list_advice
 from ...terminal.output import CommandOutput
 from ...terminal.status_blocks import StatusBlock, format_commands
 from ...text.formatting import format_bytes, format_count, format_list, format_score, plural
-from .served_scores import describe_served_model, format_served_score, serves_shared_model
+from ...web.task_headline import DOUBTFUL_CAUSES, build_headline, is_training
+from .served_scores import describe_certainty, describe_served_model
 
 if TYPE_CHECKING:
     from ...learning.forecasting.report import ForecastSummary
+    from ...web.responses.model_report import ModelReport
     from ...web.responses.task_status import (
         ClassCoverage,
         Evaluation,
@@ -24,14 +26,10 @@ if TYPE_CHECKING:
         TaskStatus,
         UnreadRows,
     )
-    from ...web.routes.models import ModelReport
-
-DOUBTFUL_CAUSES: Final = ("error", "replaced", "unknown-labels")
-"""The causes for which the model of a running task may not match the files."""
 
 
 def build_task_block(
-    out: CommandOutput, task: TaskStatus, served: ModelReport | None
+    out: CommandOutput, task: TaskStatus, served: ModelReport | None, *, is_author: bool
 ) -> StatusBlock:
     """Describe a task's entry in `GET /status`. `served` is the result of `fetch_served_scores`."""
     qualifier = task.model
@@ -42,11 +40,10 @@ def build_task_block(
         # A new class has revised the task, so this is not its first aggregate for the owner.
         devices = format_list(task.wait.devices)
         details = [f"the model keeps answering; its update with the new class waits for {devices}"]
-    state = task.state
+    headline = build_headline(task, served)
     wait = task.wait
-    if wait and state == "running" and wait.cause in DOUBTFUL_CAUSES:
-        state = "needs attention"
-    if wait and wait.until and state != "running" and not (wait.action or wait.deadline):
+    is_running = task.state == "running" and not (wait and wait.cause in DOUBTFUL_CAUSES)
+    if wait and wait.until and not is_running and not (wait.action or wait.deadline):
         details.append(f"this lasts until {wait.until}")
     for other in task.other_waits or ():
         details += [
@@ -61,17 +58,12 @@ def build_task_block(
         result, score_details = _describe_forecast(out, task.name, task.forecast)
         score_details += offer_mixture(task.name, task.forecast)
     else:
-        result, score_details = _describe_scores(task, served)
-        untested = task.assessment and describe_untested_classes(unwrap_response(task.assessment))
-        if untested:
-            result = f"{out.strong(untested)}; on the other classes, {result}"
+        result, *lines = headline.list_lines() or ["no score yet"]
+        result = out.strong(result)
+        details = [*lines, *details]
+        score_details = _list_model_advice(task)
     commands = [task.next]
     if task.classes:
-        learned = task.classes.learned_from_others
-        if learned:
-            gain = f"knows {task.classes.known:,} classes, {len(learned):,} learned from others"
-            result = f"{out.strong(gain)}; {result}"
-            details.insert(0, f"learned from others: {format_list(learned)}")
         waiting, command = describe_waiting_classes(task, task.classes)
         details.append(waiting)
         commands.append(command)
@@ -81,20 +73,34 @@ def build_task_block(
     if task.forecast_problem:
         details.append(f"{out.bad('warning')}: There is no forecast. {task.forecast_problem}")
     if task.network_advice:
-        score_details.append(
-            f"{task.network_advice.text} The author runs: {task.network_advice.next}"
-        )
-    details += [*score_details, *_list_notices(out, task), _describe_rows(task)]
+        runner = "Run" if is_author else "The author runs"
+        score_details.append(f"{task.network_advice.text} {runner}: {task.network_advice.next}")
+    details += [*score_details, *_list_notices(out, task), _describe_rows(task, served)]
     if task.unread:
         details.append(_describe_unread_rows(task.unread))
     if task.source_size:
         details.append(f"{out.bad('warning')}: {_describe_source_size(task, task.source_size)}")
     if task.coverage:
         details.append(task.coverage.summary)
+    if task.in_doubt and not is_training(task):
+        details.append(
+            f"{plural(task.in_doubt, 'exchange')} in doubt, to be resolved at the next contact"
+        )
+    return StatusBlock("task", task.name, qualifier, headline.state, result, details, commands)
+
+
+def list_task_details(task: TaskStatus, served: ModelReport | None) -> list[str]:
+    """Return the headline, and the figures that `chinwag status` leaves to `chinwag task show`."""
+    lines = build_headline(task, served).list_lines()
+    if scores := served or task.assessment:
+        lines.append(describe_certainty(scores, served.served if served else "shared"))
     if task.evaluation:
-        details.append(f"all devices together: {format_evaluation(task, task.evaluation)}")
-    details.append(_describe_traffic(task))
-    return StatusBlock("task", task.name, qualifier, state, result, details, commands)
+        lines.append(f"joint score: {format_evaluation(task, task.evaluation)}")
+    if task.exchanges:
+        lines.append(
+            f"{plural(task.exchanges, 'exchange')}, sent {format_bytes(task.bytes_sent)}, received {format_bytes(task.bytes_received)}"
+        )
+    return lines
 
 
 def describe_waiting_classes(
@@ -133,47 +139,24 @@ def _describe_forecast(
     return out.strong(lines[0]), lines[1:]
 
 
-def _describe_scores(task: TaskStatus, served: ModelReport | None) -> tuple[str, list[str]]:
-    """Return a task's headline score, and the lines that qualify it."""
-    if served is not None:
-        details = describe_served_model(task, served)
-        if task.serving and task.assessment:
-            assessment = unwrap_response(task.assessment)
-            if task.auto_gain:  # This replaces the advice that has no number.
-                details.append(f"{task.auto_gain.text} Run: {task.auto_gain.next}")
-                assessment = assessment | {"better": None}
-            details += list_advice(task.name, assessment, unwrap_response(task.serving))
-        return format_served_score(served), details
-    result = format_task_scores(task)
-    if task.now is None or serves_shared_model(task):
-        return result, []
-    return f"shared model: {result}", [
-        f"serves {describe_serving(unwrap_response(task.serving))}, whose score is not ready"
-    ]
-
-
-def format_task_scores(task: TaskStatus) -> str:
-    """Format the federated model's score next to the local baseline."""
-    if task.model == "forecast":
-        from ..models.forecast_display import format_errors
-
-        return format_errors(task.forecast) if task.forecast else "no score yet"
-    metric = task.metric
-    if task.now is None and task.alone is None:
-        is_unscored = metric is None and task.rows is not None
-        return "not scored" if is_unscored else "no score yet"
-    label = "R²" if metric == "r2" else metric or "score"
-    return f"{label} {format_score(task.now, metric)} (alone {format_score(task.alone, metric)})"
+def _list_model_advice(task: TaskStatus) -> list[str]:
+    if not task.serving or not task.assessment:
+        return []
+    advice = []
+    assessment = unwrap_response(task.assessment)
+    if task.auto_gain:  # This replaces the advice that has no number.
+        advice.append(f"{task.auto_gain.text} Run: {task.auto_gain.next}")
+    if task.auto_gain or task.is_worse_than_local:
+        assessment["better"] = None
+    return advice + list_advice(task.name, assessment, unwrap_response(task.serving))
 
 
 def format_evaluation(task: TaskStatus, evaluation: Evaluation) -> str:
     """Format the network-wide score, the lowest device score and the spread between devices."""
     metric = task.metric
-    parts = ["not converged yet"]
+    parts = [format_score(evaluation.score, metric)]
     if evaluation.rows:
-        parts = [
-            f"{format_score(evaluation.score, metric)} on {plural(round(evaluation.rows), 'row')}"
-        ]
+        parts[0] += f" on {plural(round(evaluation.rows), 'row')}"
     if evaluation.worst is not None:
         parts.append(f"worst device {format_score(evaluation.worst, metric)}")
     parts.append(f"they differ by ±{format_score(evaluation.spread, metric)}")
@@ -209,20 +192,7 @@ def _format_messages(out: CommandOutput, name: str, messages: Sequence[TaskMessa
     return faults + others
 
 
-def describe_training(task: TaskStatus) -> str | None:
-    """Return the progress of gossip training, or "converged" for a finished joint model."""
-    if task.state != "running":
-        return None
-    if isinstance(task.training_progress, float):
-        return f"training {100 * task.training_progress:.0f} %"
-    is_unfinished = task.coverage and task.coverage.is_unfinished
-    is_training = task.wait and task.wait.cause in ("training", "groups-training")
-    if is_unfinished or is_training or not task.is_settled or (task.peers or 0) < 2:
-        return None
-    return "converged"
-
-
-def _describe_rows(task: TaskStatus) -> str:
+def _describe_rows(task: TaskStatus, served: ModelReport | None) -> str:
     facts = []
     count = task.peers
     if task.submodels and len(task.submodels.targets) > 1:
@@ -235,7 +205,7 @@ def _describe_rows(task: TaskStatus) -> str:
         )
     elif count:
         epoch = f"epoch {task.epoch}"
-        if not task.is_settled and describe_training(task) is None:
+        if not task.is_settled and not is_training(task):
             epoch += ", still converging"
         peers = format_count(count, "peer", is_estimated=task.is_peers_estimated is True)
         is_rows_estimated = task.is_rows_estimated is True
@@ -243,8 +213,8 @@ def _describe_rows(task: TaskStatus) -> str:
         facts.append(f"made of {peers}, {rows} ({epoch})")
     if task.rows is not None:
         facts.append(f"own rows {task.rows:,}")
-    if task.model != "forecast" and (training := describe_training(task)):
-        facts.append(training)
+    if model := describe_served_model(task, served):
+        facts.append(model)
     return "   ".join(facts)
 
 
@@ -264,19 +234,3 @@ def _describe_source_size(task: TaskStatus, size: SourceSize) -> str:
         sentences.append("Beyond that, forecasts go on from its newest part.")
     sentences.append("Move the oldest rows or files elsewhere.")
     return " ".join(sentences)
-
-
-def _describe_traffic(task: TaskStatus) -> str:
-    facts = []
-    if task.exchanges:
-        traffic = (
-            f"sent {format_bytes(task.bytes_sent)}, received {format_bytes(task.bytes_received)}"
-        )
-        if task.model != "forecast":
-            traffic = f"{plural(task.exchanges, 'exchange')}, {traffic}"
-        facts.append(traffic)
-    if task.in_doubt:
-        facts.append(
-            f"{plural(task.in_doubt, 'exchange')} in doubt, to be resolved at the next contact"
-        )
-    return "   ".join(facts)

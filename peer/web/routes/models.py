@@ -7,11 +7,13 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from dataclasses import asdict
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final, Literal
 
+import msgspec
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.routing import Route
@@ -23,8 +25,10 @@ from ...local_api.api_client import ControlError, Exit, check_task_supported
 from ...text.user_messages import get_plain_text
 from ..model_reports import ModelReports
 from ..requests import RequestModel, ServingChoice
-from ..responses import Assessment, Number, ResponseModel, Serving
+from ..responses import ResponseModel, Serving, TaskStatus
+from ..responses.model_report import ModelReport
 from ..routing import json_route, parse_query, resolve_task
+from ..task_headline import build_headline, is_training, serves_shared_model
 from . import site_validation
 from .datasets import FileName
 from .predict import run_model_job
@@ -71,56 +75,17 @@ class ModelFamilies(ResponseModel, frozen=True):
     models: list[ModelFamily]
 
 
-class Coefficient(ResponseModel, frozen=True):
-    """A linear model's coefficient for one feature and output, per unit (`value`) and per local
-    standard deviation (`standardized`).
+class TaskHeadline(ResponseModel, frozen=True):
+    """The phrases with which `chinwag status` sums up a task. Their wording may change, and those
+    that do not apply are empty. `scope` says which rows `own_score` covers.
     """
 
-    feature: str
-    output: str
-    value: Number
-    standardized: Number
-
-
-class ThresholdOutcome(ResponseModel, frozen=True):
-    """The numbers of test rows that a decision threshold flags rightly and wrongly."""
-
-    threshold: float
-    found: int
-    false_alarms: int
-
-
-class ThresholdTable(ResponseModel, frozen=True):
-    """The outcomes of several thresholds on the probability of the class `positive`."""
-
-    positive: str
-    positive_rows: int
-    other_rows: int
-    outcomes: list[ThresholdOutcome]
-
-
-class ModelReport(Assessment, frozen=True):
-    """The test scores of all variants of a model, with comparisons and plot data for the variant
-    used for predictions (`served`).
-
-    `confusion[i][j]` counts rows of class i predicted as j. `roc` lists (false, true) positive
-    rates, `calibration` lists (mean probability, observed frequency, rows), and `residuals` lists
-    (prediction, truth minus prediction).
-
-    `versus_alone` rates the served variant against the same variant without the other devices.
-    That is "local" in `scores`, or "alone" if `auto` is served. Two classes have `thresholds`.
-    """
-
-    served: str
-    versus_alone: str
-    thresholds: ThresholdTable | None
-    suggested_split: dict[str, str]
-    classes: list[str]
-    coefficients: list[Coefficient]
-    confusion: list[list[int]]
-    calibration: list[list[float]]
-    roc: list[list[float]]
-    residuals: list[list[float]]
+    state: str
+    outcome: str
+    joint_score: str
+    scope: str
+    own_score: str
+    caveat: str
 
 
 class StoredState(ResponseModel, frozen=True):
@@ -167,6 +132,19 @@ def routes(daemon: Daemon) -> list[Route]:
         rows.
         """
         return await reports.get(request, query.target)
+
+    async def headline(request: Request) -> TaskHeadline:
+        """Sum up what this device can do with a task's model, and what joining has changed."""
+        task_id = resolve_task(daemon, request)[0].hex()
+        entries = [entry for entry in daemon.status()["tasks"] if entry["id"] == task_id]
+        if not entries:
+            raise ControlError("This task has been revised.", "chinwag task list", Exit.FAILED)
+        task = msgspec.convert(entries[0], TaskStatus)
+        served = None
+        if task.assessment and not serves_shared_model(task) and not is_training(task):
+            with suppress(ControlError):  # The headline then says that it scores the shared model.
+                served = msgspec.convert(await reports.get(request, None), ModelReport)
+        return TaskHeadline(**asdict(build_headline(task, served)))
 
     async def use(request: Request, choice: ServingChoice) -> Serving:
         """Set the model variant, class weights and decision threshold with which this device makes
@@ -215,6 +193,7 @@ def routes(daemon: Daemon) -> list[Route]:
     return [
         json_route("GET", "/models", list_families, command=None),
         json_route("GET", "/models/{id}/report", report, ModelReport, command="chinwag compare"),
+        json_route("GET", "/models/{id}/headline", headline, command="chinwag status"),
         json_route("POST", "/models/{id}/use", use, command="chinwag model use"),
         json_route("POST", "/models/{id}/renew", renew, command="chinwag predict"),
         json_route("GET", "/models/{id}/export", export, BINARY, command="chinwag model export"),

@@ -110,7 +110,9 @@ class Owner:
             outcome.verdict = "failing advice"
         if "This device is the network's founder" in screen.text:
             self._household.founder_id = step.device.fetch_status()["short"]
-        for command in re.findall(r"each of the other devices run:\s+chinwag (.*)", screen.text):
+        for command in re.findall(
+            r"each (?:of the other devices|other device) run:\s+chinwag (.*)", screen.text
+        ):
             for device in self._household.devices:
                 if device != step.device:
                     self._take(Step(device, command), typed, outcome)

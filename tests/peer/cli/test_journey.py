@@ -212,7 +212,7 @@ def test_two_devices_fit_shared_transformers(
         None,
         None,
     )
-    assert "standard-scaling)   running   not scored" in laptop("status").out
+    assert "standard-scaling)   converged   not scored" in laptop("status").out
 
     rows = [
         line.split(",")

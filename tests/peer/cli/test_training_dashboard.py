@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from peer.cli.training_dashboard import render_dashboard
+from peer.cli.training_dashboard import is_routine, render_dashboard
 from peer.client.responses import view_response
 from peer.local_api.api_client import ServerEvent
 
@@ -105,3 +105,8 @@ def test_empty_dashboard_suggests_new_task(sample: Any) -> None:
     text = "\n".join(render_lines(sample.status(alone_since=time.time(), known_peers=0), []))
     assert "alone since" in text
     assert "chinwag task new" in text
+
+
+@pytest.mark.parametrize(("reason", "is_hidden"), [("busy", True), ("schema", False)])
+def test_only_routine_refusals_are_hidden(reason: str, is_hidden: bool) -> None:
+    assert is_routine(ServerEvent(1, "exchange.dropped", {"reason": reason})) == is_hidden

@@ -2,7 +2,7 @@
 
 import { actionButton } from "./action-button.js";
 import { h } from "./dom.js";
-import { formatNumber, nameClasses, pluralize } from "./format.js";
+import { nameClasses } from "./format.js";
 import { setServing } from "./model-api.js";
 import { renderShareNow } from "./share-now.js";
 
@@ -14,16 +14,6 @@ export function countGain(task) {
 	if (!classes?.learned_from_others.length || task.serving?.use === "local") return null;
 	const nWaiting = classes.can_personalize && !servesShared(task) ? classes.waiting.length : 0;
 	return { alone: classes.known + classes.waiting.length - classes.learned_from_others.length, now: classes.known + nWaiting };
-}
-
-export function renderClassGain(task) {
-	const gain = countGain(task);
-	if (!gain) return null;
-	const now = h("b", { class: "now" }, pluralize(gain.now, "class", "classes"));
-	return [
-		h("p", { class: "big" }, "Knows ", now, ". Alone, this device knows ", h("b", { class: "alone" }, formatNumber(gain.alone)), "."),
-		h("p", {}, `Learned from the others: ${nameClasses(task.classes.learned_from_others)}.`),
-	];
 }
 
 /** Say which classes wait, and offer to share them or to use them here. `hasTaught` is true if the owner has just changed examples. */

@@ -5,9 +5,8 @@ import { accept, decline } from "./api.js";
 import { renderPlot, renderTable, withTableToggle } from "./charts.js";
 import { renderFold } from "./controls.js";
 import { h } from "./dom.js";
-import { formatBytes, formatNumber, formatTitle, pluralize } from "./format.js";
-import { renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
-import { capitalize } from "./task-summary.js";
+import { capitalize, formatBytes, formatNumber, formatTitle, pluralize } from "./format.js";
+import { renderAnswerButtons, renderRequestCard, renderTaskTitle, renderShortForm } from "./request-card.js";
 import { renderAction } from "./waits.js";
 
 const CLUSTER_ADVICE = "Devices that name the same cluster train a model of their own.";
@@ -44,7 +43,7 @@ export function renderCustomOffer(card) {
 	const author = card.author_name;
 	const block = actionButton(`Never from ${author}`, `${author} will not ask again.`, () => decline(card.id, true), { class: "quiet" });
 	return renderRequestCard(
-		renderRequestTitle(card.form, author),
+		renderTaskTitle(card),
 		renderShortForm(card.form, null, renderTerms(card)),
 		renderFold("More options", h("label", { class: "matched" }, "Cluster (optional)", cluster), h("p", { class: "soft" }, CLUSTER_ADVICE)),
 		h("p", { class: "soft" }, "After accepting, start your training script."),

@@ -60,3 +60,5 @@ export function nameClasses(labels) {
 	const others = labels.length - MAX_NAMED_CLASSES;
 	return formatList(others > 1 ? [...labels.slice(0, MAX_NAMED_CLASSES), `${formatNumber(others)} more`] : labels);
 }
+
+export const capitalize = (text) => text[0].toUpperCase() + text.slice(1);

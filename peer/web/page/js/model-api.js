@@ -7,6 +7,7 @@ const REVOKE_URL_MS = 60_000; // A browser may still be reading the file after t
 
 export const getFamilies = () => get("/models");
 export const getReport = (id, target) => get(`/models/${id}/report?${new URLSearchParams(target && { target })}`);
+export const fetchHeadline = (id) => get(`/models/${id}/headline`);
 export const setServing = (id, choice) => post(`/models/${id}/use`, choice);
 
 export function downloadModel({ id, name }, format, target) {

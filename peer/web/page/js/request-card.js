@@ -3,6 +3,7 @@
 import { actionButton } from "./action-button.js";
 import { renderFold, renderParagraphs } from "./controls.js";
 import { h } from "./dom.js";
+import { state } from "./state.js";
 
 /** The control that ends each kind of consent. */
 const STOP_CONTROLS = {
@@ -58,6 +59,11 @@ export function renderShortForm(form, dataset, ...moreDetails) {
 	);
 	return [entries, renderDetails(form, ...moreDetails)];
 }
+
+/** Return true if this device created the task. */
+export const isOwnTask = (card) => card.author === state.status.peer;
+
+export const renderTaskTitle = (card) => (isOwnTask(card) ? h("h2", {}, `You are about to ${card.form.request}.`) : renderRequestTitle(card.form, card.author_name));
 
 export const renderRequestTitle = (form, requester = form.requester) => h("h2", {}, `${requester} asks you to ${form.request}.`);
 

@@ -1,6 +1,7 @@
 // The banners on Home that point to waiting requests, and to those that standing consent has accepted.
 
 import { h } from "./dom.js";
+import { isOwnTask } from "./request-card.js";
 import { getApprovals, getOffers, getStudyRequests, getVerticalRequests, state } from "./state.js";
 
 const ACCEPTANCE_NOTICE_S = 86_400; // How long Home announces a request that standing consent has accepted.
@@ -11,6 +12,11 @@ export const renderNotice = (who, what, href, act) =>
 const renderRequestNotice = (form, requester = form.requester, href = "#/sharing") =>
 	renderNotice(`${requester} asks you `, `to ${form.request}.`, href, "See request");
 
+function renderOfferNotice(card) {
+	if (isOwnTask(card)) return renderNotice("This device has yet ", `to ${card.form.request}.`, "#/sharing", "See request");
+	return renderRequestNotice(card.form, card.author_name);
+}
+
 function renderAcceptanceNotices({ accepted, terms }) {
 	const recent = accepted.filter(({ at }) => Date.now() / 1000 - at < ACCEPTANCE_NOTICE_S);
 	const reason = `${terms.device_name} has your standing consent.`;
@@ -20,7 +26,7 @@ function renderAcceptanceNotices({ accepted, terms }) {
 export function renderRequestNotices() {
 	const offers = state.status.is_revoked ? [] : getOffers();
 	return [
-		...offers.map((card) => renderRequestNotice(card.form, card.author_name)),
+		...offers.map(renderOfferNotice),
 		...getApprovals().map((approval) => renderRequestNotice(approval.per_site_form ?? approval.form)),
 		...getVerticalRequests().map((task) => renderRequestNotice(task.state === "offered" ? task.form : task.request_form)),
 		...getStudyRequests().map((study) => renderRequestNotice(study.held_forms[0] ?? study.form, study.analyst, `#/studies/${study.id}`)),

@@ -10,7 +10,7 @@ import { refresh, state } from "./state.js";
 import { checkCluster, renderClusterChoice } from "./submodels.js";
 import { createModelSettings, createNoiseOptions, createRequirements, createSiteOptions } from "./task-options.js";
 import { createTaskPlan } from "./task-plan.js";
-import { capitalize } from "./task-summary.js";
+import { capitalize } from "./format.js";
 import { isBoosted, renderWeightChoice, takesWeights } from "./boosted-trees.js";
 
 const MAX_NAME = 60; // This limit and the next are in bytes. A name leaves room for a number.

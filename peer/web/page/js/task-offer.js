@@ -12,7 +12,7 @@ import { renderWeightChoice, takesWeights } from "./boosted-trees.js";
 import { h } from "./dom.js";
 import { createExampleChoice } from "./media-dataset.js";
 import { getMedium } from "./media-files.js";
-import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
+import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderTaskTitle, renderShortForm } from "./request-card.js";
 import { offerStandingConsent, renderStandingExcess } from "./standing-consent.js";
 import { refresh, state } from "./state.js";
 import { formatAgo, formatList, formatDate, pluralize } from "./format.js";
@@ -82,7 +82,7 @@ function renderExampleChoice(card) {
 /** Render a request for which this device has no vectors yet. */
 function renderMediaOffer(card) {
 	return renderRequestCard(
-		renderRequestTitle(card.form, card.author_name),
+		renderTaskTitle(card),
 		renderShortForm(card.form),
 		h("p", {}, "To take part, first choose your own examples. Nothing is sent before you accept."),
 		renderExampleChoice(card).element,
@@ -170,7 +170,7 @@ function renderOfferBody(card, result) {
 	const form = nameOwnColumns(card.form, result.map);
 	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderStandingExcess(card.id));
 	return [
-		renderRequestTitle(card.form, author),
+		renderTaskTitle(card),
 		h("div", { class: "halves-wide" }, terms, rows),
 		renderTaskChoices(card, result),
 		result.refusal && h("p", { class: "trouble" }, `${result.refusal} Ask ${author} for coarser trees, or change your limits below.`),

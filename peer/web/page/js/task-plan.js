@@ -4,11 +4,10 @@ import { post } from "./api.js";
 import { renderForecast } from "./budgets.js";
 import { renderField, renderFold, renderParagraphs, UPDATE_POLICIES, UPDATE_POLICY_LABEL } from "./controls.js";
 import { h } from "./dom.js";
-import { formatList } from "./format.js";
+import { capitalize, formatList } from "./format.js";
 import { isNetwork } from "./model-api.js";
 import { renderShortForm } from "./request-card.js";
 import { state } from "./state.js";
-import { capitalize } from "./task-summary.js";
 
 const MAX_EXPECTED = 63; // A card names at most 64 devices, including its author.
 const PRIVACY_LABELS = {

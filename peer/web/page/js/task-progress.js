@@ -4,15 +4,17 @@ import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
 import { renderFold, renderSection } from "./controls.js";
 import { h } from "./dom.js";
-import { formatList, formatTitle } from "./format.js";
+import { capitalize, formatList, formatTitle } from "./format.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
 import { declineApproval, findMappingOf, state } from "./state.js";
-import { awaitsRevisedTotal, capitalize } from "./task-summary.js";
+import { awaitsRevisedTotal } from "./task-summary.js";
 import { renderTaskAction } from "./wait-actions.js";
 
 const openApprovals = new Set(); // The ids of the tasks whose optional approval is shown. It outlives re-rendering.
 
 export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
+
+export const hasConverged = (task) => task.state === "running" && task.is_settled && task.peers > 1 && !task.wait && !task.coverage?.is_unfinished;
 
 /** Return true if a task's file cannot be used, or its model may not match the files for another reason. */
 export const needsAttention = (task) => [task, ...(task.other_waits ?? [])].some(({ wait }) => ["error", "replaced", "unknown-labels"].includes(wait?.cause));
@@ -23,7 +25,7 @@ export function renderProgressBar(task) {
 	if (task.state === "running" && share !== undefined) {
 		return [h("p", {}, `Training: ${Math.round(100 * share)} % done.`), h("progress", { max: 1, value: share, "aria-label": "Training progress" })];
 	}
-	if (task.state === "running" && task.is_settled && task.peers > 1 && !wait && !task.coverage?.is_unfinished) return h("p", { class: "soft" }, "Training has ended: the model has converged.");
+	if (hasConverged(task)) return h("p", { class: "soft" }, "Training has ended: the model has converged.");
 	if (wait?.cause !== "training" || wait.progress.total === null) return null;
 	return h("progress", { max: wait.progress.total, value: wait.progress.done, "aria-label": "Training progress" });
 }

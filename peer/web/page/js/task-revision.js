@@ -4,11 +4,10 @@ import { actionButton } from "./action-button.js";
 import { accept, post } from "./api.js";
 import { createNumberFields, createSelect, readEndOfDay, renderField, renderFold, renderParagraphs, splitLines, UPDATE_POLICIES, UPDATE_POLICY_LABEL } from "./controls.js";
 import { h } from "./dom.js";
-import { formatTitle } from "./format.js";
+import { capitalize, formatTitle } from "./format.js";
 import { getFamilies, isNetwork } from "./model-api.js";
 import { nameOwnColumns, renderShortForm } from "./request-card.js";
 import { findDatasetOf, findMappingOf, refresh, state } from "./state.js";
-import { capitalize } from "./task-summary.js";
 
 const NUMBER_LABELS = { min_rows: "Minimum rows on a device", min_peers: "Fewest devices in a model", alpha: "Regularization strength" };
 

@@ -1,7 +1,7 @@
 // Plain-language descriptions of a task's score and state, for every model family.
 
 import { describeForecast } from "./forecast-view.js";
-import { spellCount, formatList, formatNumber, nameClasses, toPercent, pluralize } from "./format.js";
+import { spellCount, formatList, formatNumber, toPercent, pluralize } from "./format.js";
 import { getMedium } from "./media-files.js";
 import { getReport } from "./model-api.js";
 import { getCard } from "./state.js";
@@ -11,8 +11,6 @@ const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const estimates = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const formatError = (n) => (Math.abs(n) < 100 ? digits.format(n) : formatNumber(Math.round(n)));
 const formatScore = (v) => toPercent(Math.max(v, 0));
-
-export const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
 
 /** Descriptions of the models that have no score. */
 const MODEL_DESCRIPTIONS = {
@@ -39,6 +37,10 @@ const servesSharedModel = ({ serving }) => !serving || (serving.use === "shared"
 
 /** Fetch the scores of the served model if the status, which describes the plain shared model, does not have them. */
 export async function loadServedScores(task, onLoaded) {
+	if (task.state === "running" && "training_progress" in task) {
+		reports.delete(task.id); // A report on every passing state would keep the trainer from training.
+		return;
+	}
 	const key = JSON.stringify([task.assessment, task.serving]);
 	const known = reports.get(task.id);
 	if (!task.assessment || servesSharedModel(task) || known?.isLoading || known?.key === key) return;
@@ -107,12 +109,6 @@ export function getScore(task) {
 		high: 1,
 		ends: ["0", "100"],
 	};
-}
-
-/** Say which classes the score has not tested, or return null if every class has test rows. */
-export function describeUntested(assessment) {
-	const names = assessment?.untested_classes?.map((name) => `“${name}”`);
-	return names?.length ? `This device has no test row of ${nameClasses(names)}, so it cannot tell whether the model finds ${names.length > 1 ? "them" : "it"}.` : null;
 }
 
 export const explainError = (result, target) =>

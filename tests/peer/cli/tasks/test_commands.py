@@ -85,10 +85,7 @@ def test_new_card_contains_schema_but_no_values(chinwag: Run, ready: Any, file: 
         "source": str(file),
         "map": {"temp: unit": "°C"},
     }
-    assert (
-        "33 rows to learn from, 8 held out for scoring; on its own, this device reaches accuracy 75 %"
-        in ran.out
-    )
+    assert "33 training rows, 8 held out." in ran.out
 
 
 @pytest.mark.parametrize(
@@ -331,7 +328,7 @@ def test_accept_previews_three_rows_before_asking(
     ran = chinwag("task", "accept", "pump-faults", "--data", str(tmp_path / "own.csv"))
     assert ran.code == Exit.USAGE, "the session is not interactive"
     lines = [re.split("   +", line.strip()) for line in ran.out.splitlines()]
-    start = lines.index(["3 of your rows, as the task sees them:"])
+    start = lines.index(["3 rows, as the task sees them:"])
     assert lines[start + 1 : start + 5] == [
         ["temp", "20", "27", "34"],
         ["ward", "Surgery", "ICU", "other"],
@@ -381,8 +378,7 @@ def test_new_lists_disclosed_categories(chinwag: Run, ready: Any, tmp_path: Path
     )
     ran = chinwag("task", "new", "stays", "--yes", "--data", str(tmp_path / "stay.csv"), *options)
     assert (
-        "its classes (no, yes) and these categories: ICU, Maternity, Surgery. It contains no counts"
-        in ran.out
+        "classes and these categories: ICU, Maternity, Surgery. It holds no measurements" in ran.out
     )
     columns = ready.body_of("POST /tasks")["columns"]
     assert [c["source"] for c in columns] == ["ward"] * 3 + ["seen"] * 6
@@ -732,9 +728,7 @@ def test_regression_target_range_can_be_overridden(chinwag: Run, three: Any) -> 
         three.body_of("POST /tasks")["target"]["low"],
         three.body_of("POST /tasks")["target"]["high"],
     ) == (1000.0, 1800.0)
-    assert "It contains no counts or measurements from your rows." in ran.out, (
-        "the author specified every range"
-    )
+    assert "It holds no measurements or counts." in ran.out, "the author specified every range"
 
 
 @pytest.mark.parametrize(

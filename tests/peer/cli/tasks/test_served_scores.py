@@ -30,7 +30,7 @@ def serve_task(daemon, sample, use):
         ("shared", "shared", "AUC 0.752 (alone 0.641)"),
         ("best", "shared", "AUC 0.752 (alone 0.641)"),
         ("best", "personalized", "AUC 0.863 (alone 0.641)"),
-        ("local", "local", "AUC 0.641 (shared model 0.752)"),
+        ("local", "local", "AUC 0.641 (shared 0.752)"),
     ],
 )
 def test_headline_is_the_score_of_the_served_model(chinwag, daemon, sample, use, served, headline):
@@ -51,14 +51,16 @@ def test_headline_compares_auto_with_auto_alone(chinwag, daemon, sample):
     assert "AUC 0.863 (alone 0.863)" in chinwag("status").out
 
 
-def test_untested_class_comes_before_the_score(chinwag, daemon, sample):
+def test_score_without_a_class_is_labelled(chinwag, daemon, sample):
     task = sample.task(assessment=ASSESSMENT | {"untested_classes": ["fault"]})
     daemon.respond("GET /status", sample.status(tasks=[task]))
-    assert "no test row of fault; on the other classes, AUC 0.752" in chinwag("status").out
+    output = chinwag("status").out
+    assert "on its own classes only: AUC 0.752" in output
+    assert "fault; no test row" in output
 
 
 def test_shared_score_is_labelled_if_the_served_one_is_unavailable(chinwag, daemon, sample):
     serve_task(daemon, sample, "best")
     output = chinwag("status").out
-    assert "shared model: accuracy 93 %" in output
+    assert "shared model's AUC 0.752" in output
     assert "serves the best model, whose score is not ready" in output

@@ -89,6 +89,7 @@ async def tour_model_routes(daemon, task, source):
     assert (await post(daemon, f"/models/{task}/renew"))["is_stored"]
     # The cached report is not reused.
     assert (await get(daemon, f"/models/{task}/report"))["served"] == "local"
+    assert "(shared " in (await get(daemon, f"/models/{task}/headline"))["own_score"]
     await post(daemon, f"/models/{task}/use", {"use": "shared"})
     assert await read_first_line(daemon, f"/models/{task}/export")
     assert "per-site" in (await get(daemon, f"/models/{task}/validation"))["why"]

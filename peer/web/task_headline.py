@@ -1,0 +1,228 @@
+"""The headline of a task: what the device can do now, and what joining has changed.
+
+`chinwag status`, `watch`, `task list` and the web page all show this text. The commands word it
+themselves, because they also read older daemons, so this module imports no schema at run time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from ..reports.metric_display import METRIC_NAMES, format_number
+from ..text.formatting import format_list, format_score, plural
+
+if TYPE_CHECKING:
+    from .responses.model_report import ModelReport
+    from .responses.task_status import Assessment, TaskStatus
+
+DOUBTFUL_CAUSES: Final = ("error", "replaced", "unknown-labels")
+"""The causes for which the model of a running task may not match the files."""
+
+LARGE_LOSS: Final = 0.1
+"""The loss on a device's own classes that is named beside a gain of classes. Some loss is expected,
+because the model has more classes to tell apart.
+"""
+
+MAX_NAMES_CHARACTERS: Final = 36
+"""The room for class names in a caveat of 100 columns."""
+
+VERDICTS: Final = {
+    "better": "does better than alone",
+    "worse": "does worse than alone",
+    "unclear": "no clear gain or loss from joining",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Headline:
+    """The phrases that sum up a task, in the order of display. Those that do not apply are empty.
+
+    `state` tells whether training has ended, and `outcome` what joining has changed. `joint_score`
+    covers the test rows of several devices. `own_score` covers this device's, which `scope` says.
+    """
+
+    state: str
+    outcome: str = ""
+    joint_score: str = ""
+    scope: str = ""
+    own_score: str = ""
+    caveat: str = ""
+
+    def list_lines(self) -> list[str]:
+        """Return the lines that follow the state."""
+        own_score = ": ".join(filter(None, (self.scope, self.own_score)))
+        return list(filter(None, (self.outcome, self.joint_score, own_score, self.caveat)))
+
+
+def build_headline(task: TaskStatus, report: ModelReport | None) -> Headline:
+    """Sum up a task with a built-in model.
+
+    `report` scores the served model. Without it, the headline describes the shared one.
+    """
+    state = describe_state(task)
+    if task.model == "forecast":
+        return Headline(state)
+    own_score = _format_own_score(task, report)
+    is_joint = (task.peers or 0) > 1 and task.now is not None
+    if not is_joint and not task.classes:
+        return Headline(state, own_score=own_score)
+    scope = "on its own test rows"
+    if task.assessment and task.assessment.untested_classes:
+        scope = "on its own classes only"
+    outcome = _describe_outcome(task, report)
+    caveat = _describe_caveat(task, report)
+    return Headline(state, outcome, _format_joint_score(task), scope, own_score, caveat)
+
+
+def describe_state(task: TaskStatus) -> str:
+    """Return a task's state. For one that runs, it tells whether training has ended."""
+    cause = task.wait.cause if task.wait else None
+    if task.state != "running":
+        return task.state
+    if cause in DOUBTFUL_CAUSES:
+        return "needs attention"
+    if isinstance(task.training_progress, float):
+        return f"training, {100 * task.training_progress:.0f} % done"
+    if cause in ("training", "groups-training"):
+        return "training"
+    is_final = task.is_settled and not (task.coverage and task.coverage.is_unfinished)
+    if is_final and (task.peers or 0) > 1 and task.model != "forecast":
+        return "converged"
+    return task.state
+
+
+def is_training(task: TaskStatus) -> bool:
+    """Return True while gossip is still changing the model."""
+    return task.state == "running" and isinstance(task.training_progress, float)
+
+
+def serves_shared_model(task: TaskStatus) -> bool:
+    """Return True if this device predicts with the shared model and the default decision rule."""
+    rule = task.serving
+    return not rule or (rule.use, rule.class_weight, rule.threshold) == ("shared", "none", 0.5)
+
+
+def format_metric(value: float | None, metric: str) -> str:
+    """Format the main metric of an assessment."""
+    if metric == "accuracy":
+        return format_score(value, metric)
+    return format_number(value)
+
+
+def _describe_outcome(task: TaskStatus, report: ModelReport | None) -> str:
+    """Say what joining has changed. A difference needs a final model and a paired test."""
+    if report and report.served == "local":
+        return "answers from its own rows alone"
+    if task.classes and task.classes.learned_from_others:
+        return _describe_classes(task, report)
+    if is_training(task):
+        return "too early to compare"
+    if task.peers == 1 or not (report or serves_shared_model(task)):
+        return ""  # The scores are not those of the model that answers.
+    return VERDICTS.get(_get_verdict(task, report), "")
+
+
+def _describe_classes(task: TaskStatus, report: ModelReport | None) -> str:
+    assert task.classes
+    n_learned = len(task.classes.learned_from_others)
+    if is_training(task):
+        return f"learning {plural(n_learned, 'class', 'classes')} from others"
+    n_known = task.classes.known
+    if task.classes.can_personalize and task.serving and task.serving.use != "shared":
+        n_known += len(task.classes.waiting)
+    gain = f"knows {n_known:,} classes, {n_learned:,} learned from others"
+    scores = report or task.assessment
+    if scores and _get_verdict(task, report) == "worse":
+        served = _get_score(scores, report.served if report else "shared")
+        if (_get_score(scores, "alone") or 0.0) - (served or 0.0) > LARGE_LOSS:
+            return f"{gain}, but does worse on its own classes"
+    return gain
+
+
+def _get_verdict(task: TaskStatus, report: ModelReport | None) -> str:
+    if report:
+        return report.versus_alone or report.versus_local
+    return task.assessment.versus_local if task.assessment else ""
+
+
+def _get_score(scores: Assessment, variant: str) -> float | None:
+    """Return a variant's main metric. "alone" is the local model, unless `auto` is served."""
+    estimates = scores.scores.get(variant) or scores.scores["local"]
+    return estimates[scores.metric].value
+
+
+def _format_own_score(task: TaskStatus, report: ModelReport | None) -> str:
+    """Format the score on this device's test rows, beside the one that it reaches alone."""
+    scores = report or task.assessment
+    subject = "" if report or serves_shared_model(task) else "shared model's "
+    if scores:
+        served = report.served if report else "shared"
+        rival = "shared" if served == "local" else "alone"
+        score = format_metric(_get_score(scores, served), scores.metric)
+        rival_score = format_metric(_get_score(scores, rival), scores.metric)
+        return f"{subject}{METRIC_NAMES[scores.metric]} {score} ({rival} {rival_score})"
+    metric = task.metric
+    if task.now is None and task.alone is None:
+        is_unscored = metric is None and task.rows is not None
+        return "not scored" if is_unscored else "no score yet"
+    label = subject + METRIC_NAMES.get(metric or "", metric or "score")
+    return f"{label} {format_score(task.now, metric)} (alone {format_score(task.alone, metric)})"
+
+
+def _format_joint_score(task: TaskStatus) -> str:
+    """Format the shared model's score over all devices, and say if some of them are missing."""
+    evaluation = task.evaluation
+    if not evaluation or evaluation.score is None or not task.metric:
+        return ""
+    value = min(evaluation.score, 1.0)  # An average that has not converged can overshoot.
+    score = f"{METRIC_NAMES[task.metric]} {format_score(value, task.metric)}"
+    if evaluation.recall and task.assessment and task.assessment.rare_class:
+        # Accuracy says little if one class is rare.
+        recalls = [recall for recall in evaluation.recall.values() if recall is not None]
+        score = f"balanced accuracy {format_score(sum(recalls) / len(recalls), 'accuracy')}"
+    n_devices = round(evaluation.devices or 0)
+    devices = f"{n_devices or 'several'}"
+    if 0 < n_devices < (task.peers or 0):
+        devices = f"only {n_devices} of {task.peers}"
+    return f"joint {score}, on the test rows of {devices} devices"
+
+
+def _describe_caveat(task: TaskStatus, report: ModelReport | None) -> str:
+    """Return the most important thing that the scores do not show."""
+    scores = report or task.assessment
+    learned = task.classes.learned_from_others if task.classes else []
+    untested = (scores.untested_classes if scores else None) or []
+    if learned and not is_training(task) and set(untested) in (set(), set(learned)):
+        remark = f"; {_describe_untested(task, untested)}" if untested else ""
+        return f"learned from others: {_format_classes(learned)}{remark}"
+    if untested:
+        return f"other classes: {_format_classes(untested)}; {_describe_untested(task, untested)}"
+    shared = task.assessment
+    if not scores or not shared or is_training(task):
+        return ""
+    if report and shared.versus_local == "worse" and _get_verdict(task, report) != "worse":
+        score = format_metric(_get_score(shared, "shared"), shared.metric)
+        return f"the shared model by itself does worse than alone: {score}"
+    # Nothing beats the baseline on test rows of a single class.
+    if scores.versus_baseline != "better" and _get_score(scores, "baseline") != 1.0:
+        return "not clearly better than the baseline, which always gives the same answer"
+    return ""
+
+
+def _describe_untested(task: TaskStatus, classes: Sequence[str]) -> str:
+    """Give the others' recall of classes that this device cannot test, if they share it."""
+    joint = (task.evaluation.recall if task.evaluation else None) or {}
+    recalls = [recall for name in classes if (recall := joint.get(name)) is not None]
+    if len(recalls) < len(classes) or is_training(task):
+        return "no test row of them here"
+    ends = dict.fromkeys(f"{100 * recall:.0f}" for recall in (min(recalls), max(recalls)))
+    return f"recall {' to '.join(ends)} % on other devices"
+
+
+def _format_classes(names: Sequence[str]) -> str:
+    limit = min(len(names), MAX_NAMES_CHARACTERS)
+    while limit > 1 and len(format_list(names, limit)) > MAX_NAMES_CHARACTERS:
+        limit -= 1
+    return format_list(names, limit)
