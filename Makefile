@@ -1,4 +1,4 @@
-# make demo         Install Chinwag and watch three peers train a model.
+# make demo         Install Chinwag and watch three peers train a neural network by gossip.
 # make test         Run the linters and the quick tests. LONG=1 runs every suite below at full size.
 # make gate         Run the most valuable part of every other suite. CI runs it after `make test`.
 # make docs         Build the manual into build/site. A broken link or an unlisted page is an error.
@@ -70,7 +70,7 @@ help:
 
 # ARGS is passed to `chinwag demo`, as in `make demo ARGS="--seconds 20 --json"`.
 demo: .venv/installed
-	@.venv/bin/chinwag demo $(ARGS)
+	@.venv/bin/chinwag demo $(if $(filter --analytics,$(ARGS)),,--privacy open --model mlp-classifier) $(ARGS)
 
 # The sequences on both sides of "+" run side by side. The idle suites use the time that real daemons spend waiting.
 # The two sides take about equally long, or one ends with a suite that has two workers, so that both cores stay busy.

@@ -45,10 +45,15 @@ LOG_INTERVAL_S: Final = 2.0
 )
 @click.option(
     "--model",
-    type=click.Choice(["lda", "gaussian-nb", "logistic"]),
+    type=click.Choice(["lda", "gaussian-nb", "logistic", "mlp-classifier"]),
     default="lda",
     show_default=True,
-    help="Model to train.",
+    help="Model to train. mlp-classifier is a neural network.",
+)
+@click.option(
+    "--privacy",
+    type=click.Choice(["secure", "open"]),
+    help="open: train by gossip. secure: train by secure aggregation (default with three or more peers).",
 )
 @click.option("--keep", "is_kept", is_flag=True, help="Keep the peers' home folders afterwards.")
 @click.option(
@@ -60,7 +65,13 @@ LOG_INTERVAL_S: Final = 2.0
     help="Run a study instead: a Table 1, a crosstab and a regression over all peers.",
 )
 def demo(
-    count: int, seconds: float | None, model: str, is_kept: bool, no_browser: bool, analytics: bool
+    count: int,
+    seconds: float | None,
+    model: str,
+    privacy: str | None,
+    is_kept: bool,
+    no_browser: bool,
+    analytics: bool,
 ) -> None:
     """Run three peers on this computer. Each has examples of only some handwritten digits, and
     together they learn all ten.
@@ -73,10 +84,21 @@ def demo(
     """
     from ..cli.system.open_web_page import has_display, open_browser
     from .digits import assign_digits
-    from .peer_processes import MIN_SECURE_PEERS, NAMES, DemoNetwork
+    from .peer_processes import (
+        GOSSIP_PERIOD_S,
+        MIN_SECURE_PEERS,
+        NAMES,
+        PERIOD_S,
+        DemoNetwork,
+        build_task_card,
+    )
     from .server import DemoPage
 
     out = get_output()
+    if privacy == "secure" and count < MIN_SECURE_PEERS:
+        raise click.UsageError(f"--privacy secure needs {MIN_SECURE_PEERS} or more peers.")
+    if privacy == "open" and analytics:
+        raise click.UsageError("A study always uses secure aggregation. Leave out --privacy open.")
     _install_signal_handlers()
     if analytics:
         from .analytics import run_study_demo
@@ -92,11 +114,11 @@ def demo(
         with out.busy(f"starting {plural(count, 'peer')} …"):
             if is_shown:  # Open the page before training, so that the user sees the scores rise.
                 is_shown = open_browser(page.link())
-            network.create_homes()
+            network.create_homes(GOSSIP_PERIOD_S if privacy == "open" else PERIOD_S)
             for peer in network.peers:
                 peer.start()
             n_rows = network.write_datasets()
-            network.start_task()
+            network.start_task(build_task_card(model, count, privacy))
         if is_shown:
             out.note("The page is open in your browser: draw a digit.")
         else:
@@ -120,7 +142,7 @@ def demo(
         out.note(f"kept: {network.folder}")
     if count > 1:
         exchanged = "averaged their parameters by gossip"
-        if count >= MIN_SECURE_PEERS:
+        if not network.is_gossip:
             exchanged = "added up masked sums over their rows by secure aggregation"
         out.print_info(f"The peers found each other over mDNS, and {exchanged}. No row was sent.")
     out.next("chinwag setup --data FILE", "to make this device a peer with rows of its own")

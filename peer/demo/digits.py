@@ -107,6 +107,10 @@ def _make_estimator(model: str, alpha: float, rows: int) -> Any:
     from sklearn.pipeline import make_pipeline
     from sklearn.preprocessing import StandardScaler
 
+    if model == "mlp-classifier":
+        from sklearn.neural_network import MLPClassifier
+
+        return make_pipeline(StandardScaler(), MLPClassifier(alpha=alpha, random_state=0))
     # Chinwag adds the penalty to the mean loss, whereas scikit-learn adds it to the total loss.
     classifier = build_logistic_regression(rows * alpha, max_iter=2000)
     return make_pipeline(StandardScaler(), classifier)

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 from ..client import routes, subprocesses
 from ..local_api.api_client import LAUNCH_ID_VARIABLE, READ_TIMEOUT_S, Control, ControlError, Exit
 from ..text.install_advice import format_install_command
+from ..web.task_headline import describe_state
 from .digits import CLASSES, COLUMNS, TARGET
 
 if TYPE_CHECKING:
@@ -43,6 +44,9 @@ TASK: Final = "digits"
 
 PERIOD_S: Final = 0.25
 """Interval between a peer's exchanges, kept short because a user is watching."""
+
+GOSSIP_PERIOD_S: Final = 0.08
+"""The same with `--privacy open`, because training by gossip takes over 300 exchanges."""
 
 LOST_AFTER_S: Final = 5.0
 """Time after which a killed peer is reported as lost."""
@@ -71,14 +75,25 @@ class TaskProgress:
     peers: int | None = None
     exchanges: int = 0
     bytes_sent: int = 0
+    state: str = "starting"
+    partner: str | None = None
+    """The peer with which this one has last averaged its parameters."""
 
     @classmethod
     def from_status(cls, status: Status) -> TaskProgress:
         for task in status.tasks:
             if task.name == TASK:
                 history = [score for _, _, score in task.history if score is not None]
+                partner = status.last_exchange.name if status.last_exchange else None
                 return cls(
-                    task.alone, task.now, history, task.peers, task.exchanges, task.bytes_sent
+                    task.alone,
+                    task.now,
+                    history,
+                    task.peers,
+                    task.exchanges,
+                    task.bytes_sent,
+                    describe_state(task),
+                    partner,
                 )
         return cls()
 
@@ -188,6 +203,7 @@ class DemoNetwork:
         self.model = model
         self.peers = [DemoPeer(n, k, self.folder / n) for n, k in zip(names, knows, strict=True)]
         self.pooled: float | None = None
+        self.is_gossip = False
         self.is_ready = False
         """True once all peers have accepted the task."""
         self._cleanup_process = None if is_kept else subprocesses.spawn_cleanup_process(self.folder)
@@ -214,7 +230,7 @@ class DemoNetwork:
             subprocesses.remove_folder(self.folder)
             self._cleanup_process.communicate()
 
-    def create_homes(self) -> None:
+    def create_homes(self, period_s: float = PERIOD_S) -> None:
         """Create a network and write each peer's identity and configuration, with discovery limited
         to loopback.
         """
@@ -248,7 +264,7 @@ class DemoNetwork:
                 name=peer.name,
                 port=0,
                 interfaces=("127.0.0.1",),
-                period_s=PERIOD_S,
+                period_s=period_s,
                 lost_after_s=LOST_AFTER_S,
             )
             rows = TaskTable(
@@ -300,9 +316,9 @@ class DemoNetwork:
         """
         deadline = time.monotonic() + READY_TIMEOUT_S
         controls = [peer.control(deadline) for peer in self.peers]
-        task = routes.NEW_TASK.call(
-            controls[0], body=card or build_task_card(self.model, len(self.peers))
-        ).id
+        card = card or build_task_card(self.model, len(self.peers))
+        self.is_gossip = card.get("privacy") == "open"
+        task = routes.NEW_TASK.call(controls[0], body=card).id
 
         def accept(control: Control) -> None:
             while not any(t.id == task for t in routes.TASKS.call(control).tasks):
@@ -344,12 +360,12 @@ class DemoNetwork:
         self.poll()
 
 
-def build_task_card(model: str, count: int = 1) -> dict[str, Any]:
+def build_task_card(model: str, count: int = 1, privacy: str | None = None) -> dict[str, Any]:
     """Build the definition of the demo's digit classification task for `count` peers. Three or more
-    peers use secure aggregation.
+    peers use secure aggregation, unless `privacy` is "open".
     """
-    is_private = count >= MIN_SECURE_PEERS
-    return {
+    is_private = count >= MIN_SECURE_PEERS and privacy != "open"
+    card: dict[str, Any] = {
         "name": TASK,
         "about": "handwritten digits, 8 × 8 pixels",
         "model": model,
@@ -362,6 +378,11 @@ def build_task_card(model: str, count: int = 1) -> dict[str, Any]:
         "privacy": "sums" if is_private else "open",
         "thresholds": {"min_rows": 20, "min_peers": count if is_private else 1},
     }
+    if model == "mlp-classifier":
+        # This is the neural network that `chinwag task new` proposes.
+        card["settings"] = {"auto_tune": True}
+        del card["alpha"]
+    return card
 
 
 def choose_peer_to_kill(network: DemoNetwork) -> DemoPeer | None:

@@ -27,6 +27,7 @@ from ..web.responses import Entered, Number, ResponseModel
 from ..web.routing import json_route
 from .digits import CLASSES, COLUMNS
 from .peer_processes import TASK, DemoNetwork, DemoPeer
+from .terminal import describe_progress
 
 if TYPE_CHECKING:
     from ..web.routes.predict import Answer
@@ -53,7 +54,7 @@ class PeerStateRequest(RequestModel, frozen=True):
 
 class DemoPeerStatus(ResponseModel, frozen=True):
     """The latest status of a demo peer. `alone` and `now` are the test accuracies of its local and
-    federated models.
+    federated models. `partner` is the peer with which it has last averaged its parameters.
     """
 
     name: str
@@ -61,16 +62,20 @@ class DemoPeerStatus(ResponseModel, frozen=True):
     is_running: bool
     alone: Number
     now: Number
+    exchanges: int
+    partner: str | None
 
 
 class DemoStatus(ResponseModel, frozen=True):
     """The status of the demo. `pooled` is the centralized baseline's accuracy, and `is_ready` is
-    True once all peers participate.
+    True once all peers participate. `progress` says whether training has ended.
     """
 
     is_ready: bool
     pooled: Number
     peers: list[DemoPeerStatus]
+    is_gossip: bool
+    progress: str
 
 
 class Examples(ResponseModel, frozen=True):
@@ -109,7 +114,9 @@ def create_demo_app(network: DemoNetwork, web: WebServer) -> ASGIApp:
     async def get_status(request: Request) -> DemoStatus:
         """Return the status of all peers."""
         peers = [_describe_peer(peer) for peer in network.peers]
-        return DemoStatus(network.is_ready, network.pooled, peers)
+        return DemoStatus(
+            network.is_ready, network.pooled, peers, network.is_gossip, describe_progress(network)
+        )
 
     async def examples(request: Request) -> Examples:
         """Return example digits that the user can submit instead of drawing."""
@@ -169,7 +176,10 @@ async def _on_error(request: Request, error: Exception) -> Response:
 
 
 def _describe_peer(peer: DemoPeer) -> DemoPeerStatus:
-    return DemoPeerStatus(peer.name, peer.knows, peer.is_running, peer.task.alone, peer.task.now)
+    task = peer.task
+    return DemoPeerStatus(
+        peer.name, peer.knows, peer.is_running, task.alone, task.now, task.exchanges, task.partner
+    )
 
 
 def _predict_digit(peer: DemoPeer, ink: Sequence[float]) -> DigitPrediction:

@@ -14,12 +14,14 @@ if TYPE_CHECKING:
 
     from .peer_processes import DemoNetwork
 
-SPARKLINE_WIDTH = 16
+SPARKLINE_WIDTH = 12
 
 
 def build_rows(network: DemoNetwork) -> list[list[str]]:
     """Return the table cells: a header row followed by one row per peer."""
-    table = [["", "knows only", "alone", "now", "", "exchanges", "sent"]]
+    table = [["", "has seen", "alone", "now", "", "exchanges", "sent"]]
+    if network.is_gossip:
+        table[0].append("paired with")
     for peer in network.peers:
         task = peer.task
         points = list(task.history)
@@ -40,19 +42,36 @@ def build_rows(network: DemoNetwork) -> list[list[str]]:
                 format_bytes(task.bytes_sent),
             ]
         )
+        if network.is_gossip:
+            table[-1].append(task.partner or "–")
     return table
+
+
+def describe_progress(network: DemoNetwork) -> str:
+    """Say how the peers train, and whether they have finished."""
+    method = "gossip" if network.is_gossip else "secure aggregation"
+    states = [peer.task.state for peer in network.peers if peer.is_running]
+    if len(states) < 2:
+        return "a single peer learns alone"
+    state = next(
+        (state for state in states if state != "converged"), "converged, training has ended"
+    )
+    return f"{method}: {state}"
 
 
 def format_baseline(network: DemoNetwork) -> str:
     """Format the accuracy of the centralized baseline, or return "" if it is not available yet."""
     if network.pooled is not None:
-        return f"all rows in one place would give {format_score(network.pooled, 'accuracy')}"
+        return f"accuracy on all ten digits; all rows in one place would give {format_score(network.pooled, 'accuracy')}"
     return ""
 
 
 def format_dashboard(network: DemoNetwork) -> list[str]:
     """Format the dashboard as plain text."""
-    return [*align_columns(build_rows(network)), *filter(None, [format_baseline(network)])]
+    return [
+        *align_columns(build_rows(network)),
+        *filter(None, [format_baseline(network), describe_progress(network)]),
+    ]
 
 
 def render_dashboard(
@@ -78,7 +97,15 @@ def render_dashboard(
             state = "crashed" if peer.is_wanted else "killed"
             styled = [*row[:4], Text(state, style="red"), *row[5:]]
         table.add_row(*styled, style=style)
-    below = [t for t in (format_baseline(network), _format_state(network, elapsed_s)) if t]
+    below = [
+        t
+        for t in (
+            format_baseline(network),
+            describe_progress(network),
+            _format_state(network, elapsed_s),
+        )
+        if t
+    ]
     parts: list[RenderableType] = [Text(title), Text(), table, Text(), *(Text(t) for t in below)]
     if not is_over:
         parts.append(Text(_format_key_help(network), style="dim"))

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import time
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -124,7 +125,9 @@ def make_network(**more: Any) -> Any:
         )
         peer.process = SimpleNamespace(poll=lambda: None)  # type: ignore[assignment]
         peers.append(peer)
-    return SimpleNamespace(**{"peers": peers, "pooled": 0.97, "model": "lda"} | more)
+    return SimpleNamespace(
+        **{"peers": peers, "pooled": 0.97, "model": "lda", "is_gossip": False} | more
+    )
 
 
 def render_text(network: Any) -> str:
@@ -136,7 +139,7 @@ def render_text(network: Any) -> str:
 
 def test_dashboard_shows_digits_and_scores() -> None:
     text = render_text(make_network())
-    assert "ada   0 1 2 3      40 %  91 %  ▁" in text
+    assert "ada   0 1 2 3    40 %  91 %  ▁" in text
     assert "97 %" in text
     assert "[k] kill bob  [q] quit" in text
     assert all(len(line) <= 80 for line in text.splitlines())
@@ -147,7 +150,7 @@ def test_dashboard_renders_before_first_status() -> None:
     for peer in network.peers:
         peer.task = TaskProgress()
     assert "–" in render_text(network)
-    assert len(format_dashboard(network)) == 4
+    assert len(format_dashboard(network)) == 5
 
 
 def test_killed_peer_can_restart_and_last_peer_is_spared() -> None:
@@ -163,3 +166,19 @@ def test_killed_peer_can_restart_and_last_peer_is_spared() -> None:
     cleo.process = None
     assert demo_peers.choose_peer_to_kill(network) is None
     assert ada.is_running
+
+
+def test_gossip_dashboard_shows_pairs_and_the_end_of_training() -> None:
+    network = make_network(is_gossip=True)
+    for peer in network.peers:
+        peer.task = replace(peer.task, state="converged", partner="cleo")
+    assert "gossip: converged" in render_text(network)
+    assert render_text(network).splitlines()[3].split()[-1] == "cleo"
+    network.peers[2].task = TaskProgress(state="training, 90 % done")
+    assert "gossip: training, 90 % done" in render_text(network)
+
+
+def test_demo_gossips_only_on_request_or_with_two_peers() -> None:
+    choices = [(3, None), (3, "open"), (2, None)]
+    cards = [demo_peers.build_task_card("lda", *choice) for choice in choices]
+    assert [card["privacy"] for card in cards] == ["sums", "open", "open"]

@@ -5,13 +5,14 @@ import { renderScoreBar } from "./charts.js";
 import { renderCommand, h, announce } from "./dom.js";
 import { renderDisc, animateDisc } from "./disc.js";
 import createPad from "./views/pad.js";
-import { spellCount, formatList, toPercent } from "./format.js";
+import { capitalize, spellCount, formatList, toPercent } from "./format.js";
 
 const POLL_INTERVAL_MS = 500;
 const INITIAL_DIGIT = 7;
 
 const main = document.getElementById("main"),
 	headline = h("h1", {}, "The devices are starting."),
+	progress = h("p", { class: "origin" }),
 	list = h("ul", { class: "readers" }),
 	padContainer = h("div"),
 	pooled = h("p", { class: "soft" }),
@@ -31,10 +32,11 @@ let ink = null,
 function createDevicePanel({ name, knows }) {
 	const disc = renderDisc("large", "", ""),
 		score = h("p"),
+		pairing = h("p", { class: "soft" }),
 		gone = h(
 			"p",
 			{ class: "soft", hidden: true },
-			"Stopped. The others carry on, and will soon forget the digits that only this device has seen.",
+			"Stopped. The others carry on, and may forget the digits that only this device has seen.",
 		),
 		bar = h("div"),
 		toggle = h("button", { type: "button", class: "quiet", disabled: true });
@@ -53,6 +55,7 @@ function createDevicePanel({ name, knows }) {
 		h("p", {}, "has only seen ", h("b", {}, knows.join("\u00a0"))),
 		bar,
 		score,
+		pairing,
 		gone,
 		toggle,
 	);
@@ -62,13 +65,15 @@ function createDevicePanel({ name, knows }) {
 		get isRunning() {
 			return isRunning;
 		},
-		follow(peer, running) {
+		follow(peer, running, isGossip) {
 			isRunning = peer.is_running;
 			item.classList.toggle("away", !isRunning);
 			toggle.textContent = isRunning ? `Stop ${name}` : `Bring ${name} back`;
 			toggle.disabled = isRunning && running < 2;
 			gone.hidden = isRunning;
 			score.hidden = bar.hidden = !isRunning;
+			pairing.hidden = !isRunning || !isGossip || !peer.partner;
+			pairing.textContent = `Exchange ${peer.exchanges}: paired with ${peer.partner}.`;
 			if (peer.alone == null || peer.now == null) return;
 			if (!line) bar.append((line = renderScoreBar(peer.alone, peer.alone)));
 			requestAnimationFrame(() => line.move(peer.now)); // Wait one frame so that the change is animated.
@@ -130,7 +135,8 @@ async function poll() {
 	}
 	if (!demo.is_ready) return;
 	const running = demo.peers.filter((peer) => peer.is_running).length;
-	for (const peer of demo.peers) devices.get(peer.name).follow(peer, running);
+	for (const peer of demo.peers) devices.get(peer.name).follow(peer, running, demo.is_gossip);
+	progress.textContent = `${capitalize(demo.progress)}. The scores cover all ten digits.`;
 	if (demo.pooled != null) pooled.textContent = `Training on all the digits in one place would score ${toPercent(demo.pooled)} of 100.`;
 	if (!padContainer.hasChildNodes()) {
 		const { examples } = await get("/demo/examples");
@@ -138,7 +144,7 @@ async function poll() {
 		padContainer.append(drawing.element);
 		drawing.show(INITIAL_DIGIT);
 	}
-	const snapshot = JSON.stringify(demo.peers);
+	const snapshot = JSON.stringify([demo.progress, demo.peers.map((peer) => [peer.is_running, peer.alone, peer.now])]);
 	if ((snapshot !== lastSnapshot || isPredictionPending) && ink) await updatePredictions(); // An updated model may predict differently.
 	lastSnapshot = snapshot;
 }
@@ -167,6 +173,7 @@ function handleError(error) {
 
 main.append(
 	headline,
+	progress,
 	h(
 		"div",
 		{ class: "draw" },
