@@ -8,6 +8,7 @@ import createPad from "./views/pad.js";
 import { capitalize, spellCount, formatList, toPercent } from "./format.js";
 
 const POLL_INTERVAL_MS = 500;
+const PREDICTION_PAUSE_MS = 3000; // Predictions compete with gossip training for each peer's trainer.
 const INITIAL_DIGIT = 7;
 
 const main = document.getElementById("main"),
@@ -25,6 +26,7 @@ const devices = new Map(); // Device panels by name.
 let ink = null,
 	truth = null, // The true label of the drawing, if known.
 	lastSnapshot = "",
+	predictedAt = 0,
 	isPredictionPending = false, // True if a running device has not yet returned a prediction.
 	isOver = false,
 	lastAnnouncement = "";
@@ -145,8 +147,10 @@ async function poll() {
 		drawing.show(INITIAL_DIGIT);
 	}
 	const snapshot = JSON.stringify([demo.progress, demo.peers.map((peer) => [peer.is_running, peer.alone, peer.now])]);
+	if (demo.is_gossip && !isPredictionPending && Date.now() - predictedAt < PREDICTION_PAUSE_MS) return;
 	if ((snapshot !== lastSnapshot || isPredictionPending) && ink) await updatePredictions(); // An updated model may predict differently.
 	lastSnapshot = snapshot;
+	predictedAt = Date.now();
 }
 
 function handleError(error) {
