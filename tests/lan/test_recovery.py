@@ -2,6 +2,7 @@
 joins the founder's task.
 """
 
+import re
 import shlex
 
 import numpy as np
@@ -95,7 +96,7 @@ def test_fleet_recovers_from_a_lost_founder_after_day_90(lan, tmp_path, monkeypa
 
     before = read_private_state(cellar)
     barn.chinwag("start", "--background")
-    assert "chinwag recover" in barn.chinwag("status").out
+    assert re.search(r"chinwag (--home \S+ )?recover", barn.chinwag("status").out)
     command = shlex.split(barn.chinwag("recover", "--yes", "--json").json["command"])[1:]
     assert "founder is barn" in cellar.chinwag(*command).out
     assert read_private_state(cellar) == before
@@ -108,7 +109,8 @@ def test_fleet_recovers_from_a_lost_founder_after_day_90(lan, tmp_path, monkeypa
     until(lambda: get_task(barn)["rows_total"] > rows, barn.status, every_s=1)
     assert get_task(barn)["contributors"] == ["attic", "barn", "cellar", "dairy"]
 
-    assert "chinwag revoke attic" in barn.chinwag("task", "take-over", "power", code=4).err
+    refusal = barn.chinwag("task", "take-over", "power", code=4).err
+    assert re.search(r"chinwag (--home \S+ )?revoke attic", refusal)
     barn.chinwag("revoke", "attic", "--yes")
     barn.chinwag("task", "take-over", "power")
     replacement = Device(founder.host, tmp_path / "loft")

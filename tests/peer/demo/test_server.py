@@ -81,7 +81,9 @@ def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
         Peer("ada", [0, 1, 2, 3], tmp_path / "ada", task=task),
         Peer("bob", [3, 4, 5, 6], tmp_path / "bob"),
     ]
-    return SimpleNamespace(folder=tmp_path, peers=peers, pooled=None, is_ready=True, asked=asked)
+    return SimpleNamespace(
+        folder=tmp_path, peers=peers, pooled=None, is_ready=True, is_gossip=False, asked=asked
+    )
 
 
 @pytest.fixture
@@ -104,6 +106,8 @@ def test_single_use_link_grants_access_to_predictions(network: Any, page: DemoPa
         "is_running": True,
         "alone": 0.4,
         "now": 0.96,
+        "exchanges": 0,
+        "partner": None,
     }
     assert bob["now"] is None
     examples = browser.ask("GET", "/api/v1/demo/examples")[1]["examples"]
