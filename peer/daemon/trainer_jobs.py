@@ -30,7 +30,6 @@ from ..core.model_jobs import (
     UseModel,
 )
 from ..core.node import Node
-from ..core.privacy_budgets import BudgetExceeded
 from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
 from ..core.software_distribution import ReleaseJob
 from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
@@ -45,11 +44,9 @@ from ..learning.embeddings import find_embedding
 from ..learning.score_fields import choose_positive_class
 from ..learning.variants.unsent_statistics import only_adds_classes
 from ..local_api.api_client import ControlError
-from ..privacy.accounting import epsilon_to_rho
 from ..status.status_fields import WaitExplanation
 from ..status.waits import Wait, WaitCause
 from ..status.wording import Subject, describe_wait
-from ..text.user_messages import add_hint
 from ..worker.requests import ComputeForecast, OpenRows, ReadSettings, ReviewModel
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources, build_open_settings
@@ -223,23 +220,7 @@ class TrainerJobs:
             self._tried[task] = (table, result)
             # The release rule expects the tasks on one file to hold the same rows.
             await self.read_appended_rows()
-            return self._add_budget_warning(task, cast("RowsOpened", result.result))
-        return cast("JobFailed", result.result)
-
-    def _add_budget_warning(self, task: TaskId, opened: RowsOpened) -> RowsOpened:
-        """Add a note if the privacy budget of the rows does not cover the rest of a task."""
-        epsilon = self._node.built_in_tasks[task].epsilon
-        if epsilon is None or opened.origin is None:
-            return opened
-        budgets = self._node.budgets
-        unspent = max(epsilon_to_rho(epsilon) - budgets.get_spent(task), 0.0)
-        try:
-            budgets.check(opened.origin, task, unspent)
-        except BudgetExceeded as error:
-            warning = f"Warning: the task exceeds the remaining privacy budget, so this device does not train. {error}"
-            note = add_hint(warning, f"To raise the cap, run: {error.next}")
-            return msgspec.structs.replace(opened, notes=[*opened.notes, note])
-        return opened
+        return cast("RowsOpened | JobFailed", result.result)
 
     async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | JobFailed | None:
         """Answer a query with a task's current model, or return None if there is no model yet."""

@@ -54,13 +54,15 @@ class Revision(RequestModel, frozen=True):
         now: int,
         *,
         stores_statistics: bool = True,
+        may_repeat: bool = False,
     ) -> Task:
         """Return the task definition with the requested changes. Raises WireError if the result is
         invalid or unchanged.
 
         `participants` holds the ids of the devices that the revised task should wait for before
         training starts. `stores_statistics` is false if one of them is too old for that. To return
-        to secure aggregation, pass the last secure revision as `task`.
+        to secure aggregation, pass the last secure revision as `task`. `may_repeat` allows an
+        unchanged task, which gives private training a new budget.
         """
         self._check(task, now)
         self._check_rules(task)
@@ -105,7 +107,7 @@ class Revision(RequestModel, frozen=True):
         if self.is_validated is not None:
             changes["is_validated"] = self.is_validated or None
         revised = replace_task(extended, **changes)
-        is_unchanged = revised == task and self.privacy != "sums"
+        is_unchanged = revised == task and self.privacy != "sums" and not may_repeat
         if is_unchanged and (self.min_peers is None or task.expected is None):
             raise OutOfBounds("nothing would change")
         expected = participants if revised.uses_ledger and self.min_peers is None else None

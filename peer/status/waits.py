@@ -223,6 +223,7 @@ class RemedyKind(StrEnum):
     TAKE_OVER = "take-over"
     REVISE_TO_OPEN = "revise-to-open"
     REVISE_TO_SECURE = "revise-to-secure"
+    TRAIN_AGAIN = "train-again"
     LOWER_MINIMUM = "lower-minimum"
     PROPOSE_CLASSES = "propose-classes"
     REVISE_CLASSES = "revise-classes"

@@ -59,7 +59,7 @@ _PARTIAL_ADVICE: Final = {
 
 CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.BUDGET: "{detail}",
-    WaitCause.NOISY_RUN_FAILED: "training failed: {detail}[{if_kept}; the model of the last completed step stays in use, and the stated epsilon holds for it]",
+    WaitCause.NOISY_RUN_FAILED: "training failed: {detail}[{if_kept}; the model of the last completed step stays in use, and the stated epsilon holds for it]. Training again needs a revision, which spends epsilon again",
     WaitCause.STORAGE: "the rows cannot be compared with earlier releases: {detail}",
     WaitCause.OWN_CORRECTION: "{detail}, so this device [{if_kept}contributes its earlier rows][{unless_kept}sits out] until you approve",
     WaitCause.NO_LINK: (
@@ -314,6 +314,9 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
     RemedyKind.REVISE_TO_SECURE: Instruction(
         "chinwag task revise {reference} --privacy sums",
         "choose “Return to secure aggregation” on Home",
+    ),
+    RemedyKind.TRAIN_AGAIN: Instruction(
+        "chinwag task revise {reference}", "choose “Revise” under Sharing"
     ),
     RemedyKind.LOWER_MINIMUM: Instruction(
         "chinwag task revise {reference} --min-peers {values}", "choose “Revise” under Sharing"

@@ -1,10 +1,14 @@
 """A differentially private task on three real daemons."""
 
 import shlex
+from contextlib import closing
 
 import numpy as np
 import pytest
 
+from peer.core.privacy_budgets import PrivacyBudgets
+from peer.home.store import Store
+from peer.privacy.accounting import epsilon_to_rho
 from scenarios.testbed.devices import provision_network, until
 
 
@@ -53,8 +57,9 @@ def test_task_waits_for_the_cap_and_spends_its_epsilon_once(group, tmp_path):
         card = device.chinwag("task", "show", "risk", "--json").out
         assert "epsilon 3" in card
         assert "undeclared" not in card
-        accepted = device.chinwag("task", "accept", "risk", "--data", file, "--yes")
-        assert ("--cap 3" in accepted.out) == (device is careful)
+        unconfirmed = device.chinwag("task", "accept", "risk", "--data", file, code=2)
+        assert ("--cap 3" in unconfirmed.err) == (device is careful)
+        device.chinwag("task", "accept", "risk", "--data", file, "--yes")
 
     until(
         lambda: "--cap 3" in (careful.status()["tasks"][0]["next"] or ""),
@@ -76,6 +81,35 @@ def test_task_waits_for_the_cap_and_spends_its_epsilon_once(group, tmp_path):
     for device in devices:
         [budget] = device.chinwag("budget", "--json").json["budgets"]
         assert (budget["spent"], budget["has_exact_release"]) == (pytest.approx(3.0), False)
-    new[2] = "costly"
-    created = author.chinwag(*new, "--class", "no,yes", "--category", "sex=F,M", "--epsilon", "10")
-    assert "exceeds the remaining privacy budget" in created.out
+    assert "nothing would change" in author.chinwag("task", "revise", "risk", "--yes", code=2).err
+    costly = [*new[:-1], "--class", "no,yes", "--category", "sex=F,M", "--epsilon", "10"]
+    assert "exceeds the remaining privacy budget" in author.chinwag(*costly, code=2).out
+    careful.chinwag("budget", files[2], "--cap", "10")
+    check_advice_after_crash(devices, files)
+
+
+def check_advice_after_crash(devices, files):
+    """Check that the command in `status` trains a model that a crash in its last sum has lost."""
+    author = devices[0]
+    new = "task new lost --target ill --model lda --epsilon 3 --class no,yes --drop sex"
+    created = author.chinwag(*new.split(), "--data", files[0], "--yes", "--json")
+    task = bytes.fromhex(created.json["id"])
+
+    def get_status(device):
+        return next((each for each in device.status()["tasks"] if each["name"] == "lost"), {})
+
+    # Such a crash leaves the whole charge on disk, and no total.
+    author.kill()
+    with closing(Store(author.home)) as store:
+        budgets = PrivacyBudgets(store.load())
+        store.commit([budgets.charge("0" * 16, task, "lost", epsilon_to_rho(3.0))])
+    author.start()
+    author.wait_until_up()
+    until(lambda: "revise" in (get_status(author)["next"] or ""), author.status)
+    command = shlex.split(get_status(author)["next"])
+    revision = author.chinwag(*command[1:], "--yes", "--json").json
+    assert not revision["keeps_consent"]
+    for device, file in zip(devices[1:], files[1:], strict=True):
+        until(lambda each=device: get_status(each).get("id") == revision["id"], device.status)
+        device.chinwag("task", "accept", "lost", "--data", file, "--yes")
+    until(lambda: get_status(author)["peers"] == 3, author.status, every_s=0.5)

@@ -80,6 +80,13 @@ def accept_built_in(
     )
     add_local_choices(out, card, fields, chosen)
     out.print_info(*format_consent_request(out, card, dataset, own_mapping), "")
+    if card.epsilon and dataset:
+        from .budget_warning import warn_of_budget
+
+        for warning in warn_of_budget(
+            out.home, fields.get("source", dataset), card.epsilon, bytes.fromhex(card.id)
+        ):
+            out.note(f"{out.bad('warning')}: {warning}")
     require_consent(out, chosen.is_sure, "Take part in this task?")
     if media is not None:
         media.register(out, control)

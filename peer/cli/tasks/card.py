@@ -160,7 +160,9 @@ def draft_card(
             describe_expected_error,
             describe_row_shortage,
         )
+        from .budget_warning import warn_of_budget
 
+        warnings += warn_of_budget(out.home, source, draft.task.epsilon)
         if shortage := describe_row_shortage(draft.task, table.profile.rows):
             if options.is_interactive:
                 raise ControlError(shortage, "add --range COLUMN=LOW:HIGH", Exit.USAGE)

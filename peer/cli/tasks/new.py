@@ -173,7 +173,7 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
         result["warnings"] = draft.warnings
     reference = _choose_reference(control, name, created.id)
     lines = [f"Created {out.strong(name)} ({created.id[:8]})."]
-    if answer.report and (summary.forecast or summary.epsilon):
+    if answer.report and summary.forecast:
         lines += answer.report.notes or ()
     if summary.forecast:
         out.print_result(result, *lines)

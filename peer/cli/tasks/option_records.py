@@ -102,7 +102,7 @@ class NewOptions(JoinOptions):
     rounds: int | None
     learning_rate: float | None
     depth: int | None
-    bins: int | Literal["auto"] | None
+    bins: int | Literal["auto", "tails"] | None
     min_leaf: int | None
     column_fraction: float | None
     patience: int | None

@@ -183,8 +183,8 @@ TREE_OPTIONS: Final = (
     click.option(
         "--bins",
         type=BinsParam(),
-        metavar="N|auto",
-        help="Histogram bins per numeric column, up to 255. auto chooses them in training (default: 32; at a prompt, auto).",
+        metavar="N|auto|tails",
+        help="Histogram bins per numeric column, up to 255. auto chooses them in training, and tails also isolates extreme values (default: 32; at a prompt, tails).",
     ),
     click.option(
         "--min-leaf", type=POSITIVE, help="Minimum rows per leaf, over all devices (default: 20)."

@@ -85,16 +85,16 @@ class PrivacyParam(click.Choice):  # type: ignore[type-arg]
 
 
 class BinsParam(click.IntRange):
-    """A click parameter type for a number of histogram bins, or "auto"."""
+    """A click parameter type for a number of histogram bins, "auto" or "tails"."""
 
     def __init__(self) -> None:
         super().__init__(2, 255)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        if value == "auto":
+        if value in ("auto", "tails"):
             return value
         if not str(value).isdecimal():
-            self.fail(f"{value!r} is neither a number nor auto", param, ctx)
+            self.fail(f"{value!r} is neither a number nor auto or tails", param, ctx)
         return super().convert(value, param, ctx)
 
 

@@ -42,7 +42,7 @@ def advise_finer_bins(
     """Return a note if a new task's trees need more bins for a rare class in the author's file."""
     if task.model != "boosted-classifier" or task.epsilon is not None or task.setting("bins", None):
         return []
-    if task.setting("auto_bins", False):
+    if task.setting("refine_tails", False):
         return []
 
     from ...learning.errors import DataError
@@ -58,7 +58,7 @@ def advise_finer_bins(
         return []  # Accepting the task reports the problem, together with its remedy.
     if found is None:
         return []
-    command = out.settings.extend_command("--bins", "auto")
+    command = out.settings.extend_command("--bins", "tails")
     return [
         f"The rows of {task.target.classes[found.label]} lie at one end of {task.columns[found.column].name}, "
         f"where the default bins may mix them with other rows. Finer bins send more, but can isolate them: {command}"

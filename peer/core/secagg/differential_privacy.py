@@ -67,7 +67,7 @@ class NoisyTasks:
         if reason is not None:
             return Wait(
                 WaitCause.NOISY_RUN_FAILED,
-                action=Remedy(RemedyKind.CLOSE),
+                action=Remedy(RemedyKind.TRAIN_AGAIN),
                 detail=reason,
                 is_kept=participation.statistics.is_shared,
             )

@@ -25,6 +25,8 @@ REMINDER_S: Final = 7 * 24 * 3600
 is not announced, so it cannot end the reminder.
 """
 
+_REVISIONS: Final = (Remedy(RemedyKind.REVISE_TO_SECURE), Remedy(RemedyKind.TRAIN_AGAIN))
+
 _SHORTAGES: Final = (WaitCause.QUORUM, WaitCause.START, WaitCause.OFFLINE)
 
 
@@ -48,8 +50,8 @@ class ShortageAdvisor:
 
     def choose_action(self, wait: Wait | None) -> Wait | None:
         """Give a wait that another device would end the action for a device that exists."""
-        if wait is not None and wait.action == Remedy(RemedyKind.REVISE_TO_SECURE):
-            return wait._replace(action=Remedy(RemedyKind.REVISE_TO_SECURE, self.name_maintainer()))
+        if wait is not None and wait.action is not None and wait.action in _REVISIONS:
+            return wait._replace(action=Remedy(wait.action.kind, self.name_maintainer()))
         if wait is None or wait.cause not in (WaitCause.QUORUM, WaitCause.REVOKED_AFTER_WAIVER):
             return wait
         if wait.action not in (None, Remedy(RemedyKind.ACCEPT, None)):

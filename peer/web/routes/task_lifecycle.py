@@ -253,9 +253,14 @@ class LifecycleEndpoints:
             raise ControlError(tuning_warnings[0], "update Chinwag there first", Exit.REFUSED)
         if tuning_warnings:
             params = msgspec.structs.replace(params, auto_tune=False)
+        latest_aggregate, _ = self._daemon.node.ledger.state.get_latest(task_id)
         try:
             revised = params.apply(
-                basis, participants, int(now), stores_statistics=stores_statistics
+                basis,
+                participants,
+                int(now),
+                stores_statistics=stores_statistics,
+                may_repeat=task.epsilon is not None and not latest_aggregate,
             )
             if revised.author != identity.peer:
                 revised = replace(revised, author=identity.peer, network=identity.network)

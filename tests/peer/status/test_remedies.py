@@ -13,6 +13,7 @@ from peer.core.jobs import JobFailed, LoadRows, TrainSecurely
 from peer.core.release_rule.jobs import CompareRows
 from peer.core.studies.coordinator import Studies
 from peer.core.studies.jobs import AnswerQuestion
+from peer.drafting.revision import Revision
 from peer.web.study_reports import StudyReporter
 from protocol.cards.task_drafts import draft_private_task
 from protocol.cards.task_notices import NOTICES
@@ -318,12 +319,21 @@ def exceed_budget():
     return Situation(world, create_noisy_task(world), world.devices[0])
 
 
-@produces("noisy-run-failed", "close", then="closed")
+@produces("noisy-run-failed", "train-again")
 def fail_noisy_training():
     world = Consortium(3)
     a = world.devices[0]
-    break_job(a, TrainSecurely)
-    return Situation(world, create_noisy_task(world), a)
+    repair = break_job(a, TrainSecurely)
+    task = create_noisy_task(world)
+
+    def revise(author):
+        repair(author)
+        peers = tuple(sorted(device.peer for device in world.devices))
+        revised = Revision().apply(world.tasks[task], peers, int(author.now()), may_repeat=True)
+        successor = offer_to_all(world, author, revised)
+        author.feed(ev.ExtensionCommand(NOTICES, "close", {"task": task, "successor": successor}))
+
+    return Situation(world, task, a, revise)
 
 
 def create_noisy_task(world):

@@ -103,8 +103,8 @@ def test_stored_threshold_gets_its_class_and_evaluate_offers_others(chinwag, hom
         "--dry-run",
         "--json",
     )
-    assert any("--bins auto" in line for line in run(*trees).json["warnings"])
-    assert not any("--bins" in line for line in run(*trees, "--bins", "auto").json["warnings"])
+    assert any("--bins tails" in line for line in run(*trees).json["warnings"])
+    assert not any("--bins" in line for line in run(*trees, "--bins", "tails").json["warnings"])
 
     # Like the releases that stored no class, this command leaves the class open.
     run("task", "new", "risk", "--threshold", "0.1", "--min-peers", "1", "--yes")

@@ -125,7 +125,7 @@ def test_restart_loses_the_model_only_if_nobody_got_the_last_total(training, pha
 def test_last_sum_names_the_missing_device_and_waits_longer_than_the_others(training, monkeypatch):
     monkeypatch.setattr("peer.core.secagg.differential_privacy.NOISY_ROUND_TIMEOUT_S", 10)
     monkeypatch.setattr("peer.core.secagg.differential_privacy.DECISIVE_ROUND_TIMEOUT_S", 150)
-    a, _, c = training.world.devices
+    a, b, c = training.world.devices
     training.run_until(LAST_SUM[0])
     c.power_off(is_silent=False)
     training.world.run(140)
@@ -133,6 +133,8 @@ def test_last_sum_names_the_missing_device_and_waits_longer_than_the_others(trai
     assert a.get_status(training.task)["wait"]["action"]["devices"] == ["c"]
     training.restart(a)
     assert training.list_outcomes() == [FAILED] * 2
+    action = b.get_status(training.task)["wait"]["action"]
+    assert (action["kind"], action["devices"]) == ("train-again", ["a"])
 
 
 def test_device_that_misses_an_input_takes_the_model_from_a_neighbour(training):
