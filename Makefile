@@ -15,7 +15,7 @@
 # make scenarios    Check the expectations of the shipped scenarios (NAMES="first-light", SEED=1, REDUCED=1).
 # make platforms    Train with Linux, Windows under Wine and ARM under QEMU (PLATFORMS=FOLDER keeps the downloads).
 # make fuzz         Fuzz the parsers and state machines (MINUTES=10).
-# make picture      Update the screenshot in README.md.
+# make picture      Update the screenshot in the photo tutorial.
 # make bench        Run the benchmarks.
 # make clean        Remove all generated files.
 
@@ -140,7 +140,7 @@ examples: .venv-examples/tools
 	@OMP_NUM_THREADS=1 .venv-examples/bin/python $(RERUN) tests/examples
 
 picture: page
-	@cp build/page/readme.png docs/page.png
+	@cp build/page/photo-tutorial.png docs/page.png
 
 # Many cases wait for a timeout, so both implementations are tested at once.
 conformance: .venv/tools

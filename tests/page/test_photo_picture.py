@@ -77,6 +77,6 @@ def test_quick_start_shows_the_birds_learned_from_others(devices, windows, tmp_p
     SHOTS.mkdir(parents=True, exist_ok=True)
     shown = window.page.locator(".home").bounding_box()
     clip = {"x": 0, "y": 0, "width": 1080, "height": shown["y"] + shown["height"] + 24}
-    window.page.screenshot(path=SHOTS / "readme.png", clip=clip)
-    assert (SHOTS / "readme.png").stat().st_size < 150_000
+    window.page.screenshot(path=SHOTS / "photo-tutorial.png", clip=clip)
+    assert (SHOTS / "photo-tutorial.png").stat().st_size < 150_000
     window.check()

@@ -405,7 +405,7 @@ class TaskStatus(ResponseModel, frozen=True):
     training_progress: float | UnsetType = UNSET
     """The completed share of the gossip training that is under way. `is_settled` is then false."""
     withdrawal_warning: str | UnsetType = UNSET
-    """What the model would lose of sleeping devices if this one paused or left now."""
+    """The warning that pausing or leaving now would drop sleeping devices from the model."""
     custom: CustomProgress | UnsetType = UNSET
     is_peers_estimated: bool | UnsetType = UNSET
     is_rows_estimated: bool | UnsetType = UNSET
