@@ -319,6 +319,8 @@ def describe_stored_coverage(
     # A device that sleeps through a revision still announces a `former` one.
     revisions = (participation.task_id, *former)
     partners = {peer for task in revisions for peer in view.list_participants(task)}
+    # A sleeper's announcement expires after a week, but its stored statistics do not.
+    partners.update(_list_stored_devices(participation))
     missing = view.list_names(peer for peer in partners if peer not in contributors)
 
     clauses = []
@@ -362,15 +364,18 @@ def _list_sleepers(participation: Participation, view: View, now: float) -> list
     return list(view.list_names(weights.absent.intersection(served) | weights.awaited))
 
 
+def _list_stored_devices(participation: Participation) -> dict[PeerId, int | None]:
+    """Return the devices whose statistics are stored, each with the time of their signature."""
+    result = participation.statistics.result
+    devices = {} if result is None else result.facts.get("devices", {})
+    return {PeerId(bytes.fromhex(peer)): signed for peer, (_, signed) in devices.items()}
+
+
 def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId, int | None]:
     """Return the devices in the model, each with the time of its stored statistics if it has
     any.
     """
-    stored: dict[PeerId, int | None] = {}
-    result = participation.statistics.result
-    if result is not None:
-        for peer_hex, (_, signed) in result.facts.get("devices", {}).items():
-            stored[PeerId(bytes.fromhex(peer_hex))] = signed
+    stored = _list_stored_devices(participation)
     weights = participation.gossip_weights
     if weights is None:
         return stored
