@@ -182,6 +182,8 @@ def _format_joint_score(task: TaskStatus) -> str:
         # Accuracy says little if one class is rare.
         recalls = [recall for recall in evaluation.recall.values() if recall is not None]
         score = f"balanced accuracy {format_score(sum(recalls) / len(recalls), 'accuracy')}"
+        if len(recalls) < len(evaluation.recall):
+            score += f" over {len(recalls)} of {len(evaluation.recall)} classes"
     n_devices = round(evaluation.devices or 0)
     devices = f"{n_devices or 'several'}"
     if 0 < n_devices < (task.peers or 0):
@@ -198,7 +200,7 @@ def _describe_caveat(task: TaskStatus, report: ModelReport | None) -> str:
         remark = f"; {_describe_untested(task, untested)}" if untested else ""
         return f"learned from others: {_format_classes(learned)}{remark}"
     if untested:
-        return f"other classes: {_format_classes(untested)}; {_describe_untested(task, untested)}"
+        return f"untested classes: {_format_classes(untested)}; {_describe_untested(task, untested)}"
     shared = task.assessment
     if not scores or not shared or is_training(task):
         return ""

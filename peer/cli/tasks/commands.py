@@ -135,7 +135,7 @@ def _format_table(
         lines.append(row)
         headline = headlines.get(activity.id)
         if headline and headline.outcome:
-            lines.append("  " + "; ".join(headline.list_lines()[:2]))
+            lines += [f"  {line}" for line in headline.list_lines() if line != headline.caveat]
     return lines
 
 

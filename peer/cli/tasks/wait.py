@@ -59,7 +59,7 @@ def wait(name: str, devices: int, timeout_s: int) -> None:
         raise ControlError(sentence, "chinwag watch", Exit.USAGE)
     deadline = time.monotonic() + timeout_s
     with out.busy(f"Waiting for {name}") as show:
-        task = _fetch_status(control, name)
+        task = _fetch_confirmed_status(control, name, devices)
         while obstacle := find_obstacle(task, devices):
             if task.state in ("left", "ended"):
                 raise ControlError(f"{task.name} has stopped: {obstacle}.", task.next, Exit.FAILED)
@@ -70,8 +70,7 @@ def wait(name: str, devices: int, timeout_s: int) -> None:
                 raise ControlError(sentence, task.next or "chinwag status", Exit.TIMEOUT)
             show(f"{task.name}: {obstacle}")
             time.sleep(POLL_S)
-            task = _fetch_status(control, name)
-        routes.RENEW_MODEL.call(control, task.id)
+            task = _fetch_confirmed_status(control, name, devices)
     out.print_result(
         unwrap_response(task),
         f"{task.name} has converged, with the rows of {plural(task.peers or 0, 'device')}.",
@@ -80,6 +79,19 @@ def wait(name: str, devices: int, timeout_s: int) -> None:
         out.note(task.why)
     if task.coverage and task.coverage.summary:
         out.note(task.coverage.summary)
+
+
+def _fetch_confirmed_status(control: Control, name: str, n_devices: int) -> TaskStatus:
+    """Return a task's status. If it looks ready, renew the served model and look again.
+
+    A task also looks ready for a moment between reading new rows and training on them.
+    """
+    task = _fetch_status(control, name)
+    if find_obstacle(task, n_devices):
+        return task
+    time.sleep(POLL_S)
+    routes.RENEW_MODEL.call(control, task.id)
+    return _fetch_status(control, name)
 
 
 def _fetch_status(control: Control, name: str) -> TaskStatus:

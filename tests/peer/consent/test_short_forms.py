@@ -402,7 +402,7 @@ def test_wide_table_fits_a_small_terminal_and_shows_its_target(updates):
     lines = render(description)
     assert len(lines) <= 20  # The question and a few notes follow.
     assert max(map(len, lines)) <= 80
-    assert "From patients: death (the target), measurement_0," in "".join(lines)
+    assert "From patients: death (the target), measurement_0 to" in "".join(lines)
     assert description["form"]["columns"] == names
 
 
