@@ -200,7 +200,9 @@ def _describe_caveat(task: TaskStatus, report: ModelReport | None) -> str:
         remark = f"; {_describe_untested(task, untested)}" if untested else ""
         return f"learned from others: {_format_classes(learned)}{remark}"
     if untested:
-        return f"untested classes: {_format_classes(untested)}; {_describe_untested(task, untested)}"
+        return (
+            f"untested classes: {_format_classes(untested)}; {_describe_untested(task, untested)}"
+        )
     shared = task.assessment
     if not scores or not shared or is_training(task):
         return ""

@@ -66,6 +66,8 @@ class AbsenceAnchors:
         self._context = context
         self._anchors: list[Anchor] = []
         self._is_changed = False
+        self.strength = 1.0
+        """The factor on `PULL` for the running local update."""
 
     @property
     def devices(self) -> frozenset[PeerId]:
@@ -90,7 +92,7 @@ class AbsenceAnchors:
     def pull(self, weights: Arrays, scaling: Arrays, n_contributors: int) -> Arrays:
         """Return `weights` after one step towards each anchor."""
         for anchor in self._convert(scaling):
-            fraction = PULL * len(anchor.devices) / n_contributors
+            fraction = self.strength * PULL * len(anchor.devices) / n_contributors
             weights = {n: w + fraction * (anchor.weights[n] - w) for n, w in weights.items()}
         return weights
 

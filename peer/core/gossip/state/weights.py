@@ -470,13 +470,14 @@ class WeightsPart(Part):
         if self.scale is None:
             return UpdateWeights(seed, number)
         steps = self._learner.run_steps
-        is_complete = self.absent.isdisjoint(self.run.contributors)
         # More steps would carry the network further along an absent device's last gradient.
-        if steps is not None and is_complete:
+        if steps is not None and self.absent.isdisjoint(self.run.contributors):
             steps = gossip_sgd.compensate_decay(steps, self.age)
-        # With fewer steps, the pull towards an absent device's anchor would undo what is new.
-        if self._task.is_auto_tuned and is_complete:
-            steps = self.pace.disagreement.reduce_steps(steps or self._learner.steps)
+        if self._task.is_auto_tuned:
+            usual = steps or self._learner.steps
+            steps = self.pace.disagreement.reduce_steps(usual)
+            # A full pull after fewer steps would undo what the devices have learned since.
+            self._anchors.strength = steps / usual
         return UpdateWeights(seed, number, steps, self.rows / self._averaging_weight)
 
     def _update_anchors(self) -> None:

@@ -46,6 +46,13 @@ def test_learned_classes_lead_and_hide_no_large_loss(summarize, score, is_loss):
     assert ("worse" in outcome) == is_loss
 
 
+def test_balanced_joint_score_says_that_a_class_is_untested(summarize):
+    evaluation = EVALUATION | {"recall": {"fine": 1.0, "worn": 0.5, "broken": None}}
+    assessment = assess(0.9, "unclear", rare_class={"name": "broken", "share": 0.01})
+    headline = summarize(evaluation=evaluation, assessment=assessment)
+    assert "75 % over 2 of 3 classes" in headline.joint_score
+
+
 def test_joint_score_says_that_a_device_is_missing(summarize):
     assert "only 2 of 3 devices" in summarize(evaluation=EVALUATION | {"devices": 2.0}).joint_score
     assert "89 %" in summarize(evaluation=EVALUATION | {"devices": None}).joint_score
