@@ -24,6 +24,6 @@ def test_served_model_holds_what_the_status_says(name):
     assert ", ".join(history.log) == script
 
 
-@pytest.mark.parametrize("seed", [0, 10, 88, 112])
+@pytest.mark.parametrize("seed", [0, 10, 88, 112, 113])
 def test_generated_history_loses_nothing_in_silence(seed):
     assert play_history(start_network(seed // HISTORIES_PER_NETWORK), seed).log

@@ -527,9 +527,7 @@ class WeightsPart(Part):
             return Refusal("busy", BUSY_MS)
         weight = self._averaging_weight
         if self.pace.is_stale:
-            # The partner may be stale too, and must then still prevail.
-            share = STALE_SHARE**2 if self._has_missed_a_sleeper else STALE_SHARE
-            weight = max(round(share * weight), 1)
+            weight = max(round(self._choose_stale_share() * weight), 1)
         # An exchange in doubt may be resolved after the rows or the scaling have changed, and must
         # still cancel the partner's update.
         terms = {
@@ -539,6 +537,16 @@ class WeightsPart(Part):
         }
         seed = self._random.getrandbits(63)
         return Snapshot(self.epoch, self.replica.weights, self._task.encoding, weight, seed, terms)
+
+    def _choose_stale_share(self) -> float:
+        """Return the share of its averaging weight that a peer with stale weights offers."""
+        # A device that has joined meanwhile is known only by its statistics so far.
+        devices = {*self.run.contributors, *self._statistics.stored}
+        # Several others have trained on, and this exchange sets the anchor of those that sleep. A
+        # tuned network moves so far that a tenth of the old weights would spoil that anchor.
+        sets_anchor = self._task.is_auto_tuned and 2 < len(devices - self.absent) < len(devices)
+        # A partner that knows a sleeper's new rows may be stale too, and must then still prevail.
+        return STALE_SHARE**2 if sets_anchor or self._has_missed_a_sleeper else STALE_SHARE
 
     def check_weight(self, weight: int) -> str | None:
         """Validate the row count that a neighbour claims as its averaging weight.
