@@ -188,7 +188,7 @@ def test_sql_feed_that_was_added_offline_runs_in_the_daemon_until_its_dataset_is
 
     peer.start()
     control = peer.control(time.monotonic() + 4 * READY_TIMEOUT_S)
-    wait_until(lambda: "chinwag data refresh stays --new-columns" in run(peer.home, "status"))
+    wait_until(lambda: " data refresh stays --new-columns" in run(peer.home, "status"))
     assert "3 rows" in run(peer.home, "data", "refresh", "stays", "--new-columns")
     wait_until(lambda: control.get("/status")["feeds"][0]["error"] is None)
 

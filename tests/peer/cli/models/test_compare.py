@@ -52,8 +52,10 @@ def test_owner_is_advised_and_then_serves_the_best_model(chinwag, homes, tmp_pat
         lambda status: any((task["assessment"] or {}).get("better") for task in status["tasks"]),
     )
 
-    assert "chinwag model use price auto" in ours("status").out
-    assert "chinwag model use price auto" in ours("predict", file, "--task", "price").err
+    assert f"--home '{homes[0]}' model use price auto" in ours("status").out
+    assert (
+        f"--home '{homes[0]}' model use price auto" in ours("predict", file, "--task", "price").err
+    )
     again, price = ours("compare", "--json").json["tasks"]
     assert again["scores"]["local"]["r2"] == pytest.approx(price["scores"]["local"]["r2"])
     assert (price["served"], price["versus_local"]) == ("shared", "worse")
@@ -111,6 +113,9 @@ def test_stored_threshold_gets_its_class_and_evaluate_offers_others(chinwag, hom
     wait_for_status(run, lambda status: status["tasks"][0]["serving"].get("positive") == "ill")
     wait_for_status(run, lambda status: status["tasks"][0]["assessment"])
     assert "positive =" not in (homes[0] / "config.toml").read_text()
-    assert "chinwag model use risk --threshold 0.1 --positive ill" in run("evaluate", str(file)).out
+    assert (
+        f"--home '{homes[0]}' model use risk --threshold 0.1 --positive ill"
+        in run("evaluate", str(file)).out
+    )
     assert "It predicts well if" in run("model", "use", "risk", "--positive", "well").out
     assert run("evaluate", str(file), "--json").json["thresholds"]["positive"] == "well"

@@ -267,8 +267,8 @@ def test_stored_model_serves_every_interface_until_its_rows_are_removed(network,
     author("task", "new", "band", "--data", source, "--target", "ill", *OPEN, "--yes")
     wait_for_task(author, "band", lambda task: "auto_gain" in task)
     [task] = [each for each in author("status", "--json").json["tasks"] if each["name"] == "band"]
-    assert task["auto_gain"]["next"] in author("status").out
-    assert task["network_advice"]["next"] in author("status").out
+    assert task["auto_gain"]["next"].removeprefix("chinwag") in author("status").out
+    assert task["network_advice"]["next"].removeprefix("chinwag") in author("status").out
     author(*task["auto_gain"]["next"].split()[1:])
     rows = make_table(9, 3).assign(weight=[60, 78, 96])
     rows.to_csv(tmp_path / "new.csv", index=False)
