@@ -46,7 +46,7 @@ PERIOD_S: Final = 0.25
 """Interval between a peer's exchanges, kept short because a user is watching."""
 
 GOSSIP_PERIOD_S: Final = 0.08
-"""The same with `--privacy open`, because training by gossip takes over 300 exchanges."""
+"""Interval between exchanges under `--privacy open`, whose training takes over 300 of them."""
 
 LOST_AFTER_S: Final = 5.0
 """Time after which a killed peer is reported as lost."""

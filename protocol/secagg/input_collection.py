@@ -35,8 +35,8 @@ abort would waste. They outlast the restart of a router or broker.
 """
 
 DECISIVE_ROUND_TIMEOUT_S: Final = 86_400.0
-"""The same for the last round of a private model of one sum, which leaves neither a model nor any
-budget if it is aborted. They outlast a laptop's night.
+"""Seconds for which the last round of a private model of one sum waits for its members. An abort
+would leave neither a model nor any budget, so the wait outlasts a laptop's night.
 """
 
 MAX_DIRECT_BYTES: Final = 256 * 1024
