@@ -51,7 +51,10 @@ MIN_SHARE_RATIO: Final = 4.0
 """Smallest share of mispredicted later rows, and its smallest ratio to that of the earlier rows."""
 
 MIN_CLASS_RATIO: Final = 2.0
-"""Smallest ratio of the mispredicted later rows to the number that their classes explain."""
+MIN_CLASS_EXCESS: Final = 6.0
+"""Smallest ratio of the mispredicted later rows to the number that their classes explain, and
+smallest difference. A handful of errors can double by chance.
+"""
 
 MAX_NOTES: Final = 3
 """Number of changes that are named, so that one that is real does not hide a later fault."""
@@ -252,4 +255,5 @@ def _is_explained_by_mix(is_wrong: NDArray[np.bool_], Y: Floats, size: int, star
     # The error rate of a class with few rows is uncertain, so it gets one further error.
     rates = (is_wrong[:size] @ Y[:size] + (counts > 0)) / (counts + 1)
     expected = Y[start:].sum(axis=0) @ rates
-    return bool(np.count_nonzero(is_wrong[start:]) < MIN_CLASS_RATIO * expected)
+    limit = max(MIN_CLASS_RATIO * expected, expected + MIN_CLASS_EXCESS)
+    return bool(np.count_nonzero(is_wrong[start:]) < limit)

@@ -88,6 +88,15 @@ def test_changed_mix_of_classes_contradicts_nothing(seed):
     assert find_contradiction(X, [0, 1], y, 2) is None
 
 
+def test_handful_of_errors_in_a_short_table_contradicts_nothing():
+    y = np.arange(120) % 2
+    X = y[:, None] + np.random.default_rng(0).normal(0.0, 0.05, (120, 1))
+    y[[98, 102, 106, 110, 114, 118]] = 1
+    assert find_contradiction(X, [0], y, 5) is None
+    y[98::2] = 1
+    assert find_contradiction(X, [0], y, 5) == 98
+
+
 def draw_heat_pump(seed):
     """Draw a log from winter into summer, in which the load first falls and then rises."""
     random = np.random.default_rng(seed)
