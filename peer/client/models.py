@@ -68,7 +68,9 @@ class StoredModel:
     def about(self) -> str:
         """Describe the model's task, peer count, row count and epoch in one line."""
         origin = _describe_origin(self.model)
-        return f"{self.task.name} ({self.task.model}), {origin}, epoch {self.result.epoch.number}{_describe_variant(self.model)}"
+        if self.result.part != "weights":  # Weights belong to a training run, which spans epochs.
+            origin += f", epoch {self.epoch}"
+        return f"{self.task.name} ({self.task.model}), {origin}{_describe_variant(self.model)}"
 
     def describe_targets(self) -> list[str]:
         """Describe the model of each of several targets in one line, including the targets that

@@ -104,7 +104,7 @@ def list_advice(name: str, assessment: Mapping[str, Any], serving: Mapping[str, 
         share = float(f"{rare['share']:.2g}")
         alternative = f" (or --threshold {share:g})" if assessment["positive"] else ""
         advice.append(
-            f"Only {100 * share:.2g} % of the rows are {rare['name']}, so accuracy says little. "
-            f"For higher recall, run: {command} --class-weight balanced{alternative}"
+            f"The class {rare['name']} is rare ({100 * share:.2g} %), so accuracy says little. "
+            f"To find more at the cost of false alarms, run: {command} --class-weight balanced{alternative}"
         )
     return advice

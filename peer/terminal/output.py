@@ -45,6 +45,9 @@ OTHER_DEVICE: Final = (
 )
 """The phrases by which a sentence addresses another device, whose home folder is unknown."""
 
+UNBROKEN_TEXT: Final = r" *(?:[`(]?chinwag(?:(?<![.,;:)`]) [^ ]+)+|[^ ]+)"
+"""A command up to the next punctuation mark or wide gap, or else one word."""
+
 
 @dataclass(slots=True)
 class GlobalOptions:
@@ -223,12 +226,14 @@ class CommandOutput:
     def table(self, rows: Sequence[Sequence[str]]) -> list[str]:
         """Format rows as aligned lines, dropping the last columns if the terminal is too narrow."""
         lines = align_columns(rows)
-        if sys.stdout.isatty():
-            columns = _count_terminal_columns()
-            while max(map(measure_width, lines)) > columns and len(rows[0]) > 1:
-                rows = [row[:-1] for row in rows]
-                lines = align_columns(rows)
+        while self.is_too_wide(lines) and len(rows[0]) > 1:
+            rows = [row[:-1] for row in rows]
+            lines = align_columns(rows)
         return lines
+
+    def is_too_wide(self, lines: Sequence[str]) -> bool:
+        """Return True if the output goes to a terminal that would wrap any of the lines."""
+        return sys.stdout.isatty() and max(map(measure_width, lines)) > _count_terminal_columns()
 
     def strong(self, text: str) -> str:
         return self._styled(text, bold=True)
@@ -261,15 +266,15 @@ def wrap_line(line: str, columns: int) -> list[str]:
     """Wrap a line at word boundaries with a hanging indent.
 
     A line with a word wider than the terminal is left intact, because that word is probably a link
-    to be copied.
+    to be copied. A command stays on one line for the same reason.
     """
     if measure_width(line) <= columns or max(map(measure_width, line.split())) >= columns:
         return [line]
     label = re.match(r" *(?:\S+ {2,})?", click.unstyle(line))
     hanging = " " * (label.end() if label and 0 < label.end() <= 16 else 2)
     lines = [""]
-    for piece in re.findall(r" *[^ ]+", line):
-        if measure_width(lines[-1] + piece) > columns:
+    for piece in re.findall(UNBROKEN_TEXT, line):
+        if lines[-1] and measure_width(lines[-1] + piece) > columns:
             lines.append(hanging + piece.lstrip())
         else:
             lines[-1] += piece

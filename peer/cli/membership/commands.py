@@ -172,7 +172,7 @@ def format_verification_words(words: Sequence[str] | None) -> list[str]:
     Return no lines if an older daemon supplied none.
     """
     if words:
-        return [f"If asked for three words:  {'  '.join(words)}"]
+        return [f"If the inviter asks for three words to verify this device:  {'  '.join(words)}"]
     return []
 
 

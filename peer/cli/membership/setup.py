@@ -261,7 +261,7 @@ def setup(
         shown = format_setup_command(out, response.link, chosen, is_portable=True)
         result |= {"invite": unwrap_response(response), "command": command}
         lines += [
-            "On each other device run:",
+            "On each other device, with its own data, run:",
             "",
             f"  {shown}",
             "",

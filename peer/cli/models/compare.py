@@ -5,6 +5,7 @@ and personalized models.
 from __future__ import annotations
 
 from pathlib import Path
+from shlex import quote
 from typing import Any, Final
 
 import click
@@ -19,6 +20,7 @@ from ...reports.metric_display import (
 )
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.formatting import plural
+from ...web.task_headline import is_training
 from ..root_command import Command
 from ..tasks.tree_options import recommend_trees
 
@@ -65,11 +67,7 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
         for split in splits
         for line in _format_table(out, split, [r for r in reports if r["split"] == split], metric)
     ]
-    advice = [
-        line
-        for report in reports
-        for line in list_advice(report["name"], report, report["serving"])
-    ]
+    advice = [line for report in reports for line in _advise(report)]
     advice += [
         f"{report['name']} has {untested}, so its scores cover only the other classes. "
         "To test every class on another file, run: chinwag evaluate FILE"
@@ -91,6 +89,13 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
         *advice,
         *(f"{name}: {why}" for name, why in skipped.items()),
     )
+
+
+def _advise(report: dict[str, Any]) -> list[str]:
+    name = report["name"]
+    if report["is_training"]:
+        return [f"{name} is still training. Compare again after: chinwag task wait {quote(name)}"]
+    return list_advice(name, report, report["serving"])
 
 
 def _list_predictive_tasks(home: Path) -> dict[str, str]:
@@ -125,7 +130,7 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
 
     Return an empty list if the file filter `source` is given and the task reads a different file.
     """
-    from ...client.models import load_stored_model, open_model_servers
+    from ...client.models import fetch_task_status, load_stored_model, open_model_servers
     from ...client.sources import resolve_source
     from ...worker.serving import require_test_rows
 
@@ -137,6 +142,7 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
     ):
         return []
     servers, reports = open_model_servers(home, stored, table.serving), []
+    status = fetch_task_status(home, stored)
     rules = [
         f"{text} {column}"
         for text, column in (("grouped by", table.split_by), ("latest by", table.split_time))
@@ -158,6 +164,7 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
             "model": model.task.model,
             "target": target,
             "source": table.source,
+            "is_training": status is not None and is_training(status),
         }
         split = ", ".join([f"{table.source}: {count}", *rules])
         reports.append(
@@ -212,4 +219,11 @@ def _format_table(
                     verdict if metric == report["metric"] else "",
                 ]
             )
+    if out.is_too_wide(align_columns(rows)):
+        rows = _stack_cells(rows[0], rows[1:])
     return [out.strong(title), *align_columns(rows), ""]
+
+
+def _stack_cells(header: list[str], rows: list[list[str]]) -> list[list[str]]:
+    """Give each filled cell a row of its own, beside the title of its column."""
+    return [[title, cell] for row in rows for title, cell in zip(header, row, strict=True) if cell]

@@ -10,7 +10,7 @@ from ...client import routes
 from ...client.responses import unwrap_response
 from ...local_api.api_client import Control, ControlError
 from ...reports.metric_display import describe_decision_rule, describe_serving
-from ...web.task_headline import format_metric, serves_shared_model
+from ...web.task_headline import format_metric, is_training, serves_shared_model
 
 if TYPE_CHECKING:
     from ...web.responses import Assessment, TaskStatus
@@ -53,7 +53,7 @@ def describe_served_model(task: TaskStatus, report: ModelReport | None) -> str:
         model = "serves the shared model of an earlier revision; the scores are the local model's"
     elif served == "shared" and task.peers == 1:
         model = "serves the local model until there is a shared one"
-    elif task.serving.use in ("best", "auto") and served != "auto":
+    elif task.serving.use in ("best", "auto") and served != "auto" and not is_training(task):
         model += " (the best)"
     model += describe_decision_rule(serving)
     if len(targets) > 1:

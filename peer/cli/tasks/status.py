@@ -98,7 +98,8 @@ def list_task_details(task: TaskStatus, served: ModelReport | None) -> list[str]
         lines.append(f"joint score: {format_evaluation(task, task.evaluation)}")
     if task.exchanges:
         lines.append(
-            f"{plural(task.exchanges, 'exchange')}, sent {format_bytes(task.bytes_sent)}, received {format_bytes(task.bytes_received)}"
+            f"{plural(task.exchanges, 'exchange')}, sent {format_bytes(task.bytes_sent)}, received {format_bytes(task.bytes_received)} "
+            "(this task's traffic since the daemon started)"
         )
     return lines
 

@@ -57,6 +57,20 @@ def test_long_line_wraps_with_hanging_indent() -> None:
     assert "".join(lines).count("temp") == 20
 
 
+@pytest.mark.parametrize("columns", [30, 60, 80])
+@pytest.mark.parametrize(
+    "sentence",
+    ["To find more at the cost of false alarms, run: {}", "Run `{}` first.", "{}   hint"],
+)
+def test_suggested_command_stays_on_one_line(sentence, columns) -> None:
+    command = "chinwag --home ada model use houses --class-weight balanced"
+    line = sentence.format(command)
+    lines = wrap_line(line, columns)
+    assert any(command in part for part in lines)
+    assert all(command in part or 0 < len(part) <= columns for part in lines)
+    assert " ".join(lines).split() == line.split()
+
+
 def test_line_with_long_link_is_not_wrapped() -> None:
     line = "  chinwag join chinwag:" + "a" * 200
     assert wrap_line(line, 80) == [line]

@@ -81,11 +81,11 @@ export function renderServing(task, card, report) {
 		renderHiddenClass(task),
 		hidden && renderNetworkAdvice(task, card),
 		renderAutoGain(task),
-		better && !gain && report && h("p", { class: "trouble" }, `The ${better} model is clearly better on your test rows than the one in use.`),
+		better && !gain && report && !("training_progress" in task) && h("p", { class: "trouble" }, `The ${better} model is clearly better on your test rows than the one in use.`),
 		rare &&
 			!hidden &&
 			!hasDecisionRule(serving) &&
-			h("p", { class: "trouble" }, `“${rare.name}” is rare (${digits.format(100 * rare.share)} %). To miss it less often, weight the classes.`),
+			h("p", { class: "trouble" }, `“${rare.name}” is rare (${digits.format(100 * rare.share)} %). Equal class weights find more, at the cost of false alarms.`),
 		renderField("This device answers with", use),
 		report && serving.use !== report.served && ["best", "auto"].includes(serving.use) && h("p", {}, `Cross-validation on your training rows chose the ${report.served} model.`),
 		report?.served === "auto" && h("p", {}, "Cross-validation on your training rows chose how to adapt the model to this device."),

@@ -1,6 +1,7 @@
 """End-to-end test of comparing and choosing models on two real daemons whose sites differ."""
 
 import json
+from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -60,6 +61,13 @@ def test_owner_is_advised_and_then_serves_the_best_model(chinwag, homes, tmp_pat
     assert again["scores"]["local"]["r2"] == pytest.approx(price["scores"]["local"]["r2"])
     assert (price["served"], price["versus_local"]) == ("shared", "worse")
     assert ours("compare").out.count("30 test rows, grouped by house_id") == 1
+    assert "model use price" in ours("compare").out
+    with patch("peer.cli.models.compare.is_training", return_value=True):
+        early = ours("compare").out
+    assert "task wait price" in early
+    assert "model use price" not in early
+    with patch("peer.terminal.output.CommandOutput.is_too_wide", return_value=True):
+        assert "served vs local   worse" in ours("compare", "price").out.splitlines()
     personalized = ours("evaluate", file, "--task", "price", "--personalized", "--json").json
     assert (
         ours("evaluate", file, "--task", "price", "--json").json["score"]
