@@ -6,6 +6,9 @@ anchor, the model from the start of the absence, supplies the missing curvature 
 local update ends with a weak pull towards it. If the task stores statistics, it also labels rows
 that are drawn from those of the absent device. Linear models stay near their optimum without it.
 
+An anchor has learned never to predict a class without rows. The pull leaves the output weights of
+such a class alone, because it would keep the other devices from teaching it.
+
 Devices that fall asleep at different times have different anchors, because an older one lacks what
 the later sleeper has taught since. An anchor holds the rows of all contributors, so it ends with
 its run.
@@ -18,10 +21,13 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Final
 
+import numpy as np
+
 from protocol.exchange import Epoch
 from protocol.membership.identity import PeerId
 from protocol.tensors import Array, Arrays
 
+from ....learning.learners.layers import layer_names
 from ....learning.training import gossip_sgd
 from ....learning.training.rehearsal import Rehearsal
 from ...model_state.base import TaskContext
@@ -57,6 +63,8 @@ class Anchor:
     devices: frozenset[PeerId]
     weights: Arrays
     scaling: Arrays
+    learned: Array
+    """For each output of the network, 1.0 if it had rows at that time, and otherwise 0.0."""
 
 
 class AbsenceAnchors:
@@ -86,14 +94,18 @@ class AbsenceAnchors:
             return
         if len(self._anchors) == MAX_ANCHORS:
             devices |= self._anchors.pop().devices
-        self._anchors.append(Anchor(devices, weights, scaling))
+        counts = scaling.get("counts", np.ones(1))
+        self._anchors.append(Anchor(devices, weights, scaling, np.where(counts > 0.0, 1.0, 0.0)))
         self._is_changed = True
 
     def pull(self, weights: Arrays, scaling: Arrays, n_contributors: int) -> Arrays:
         """Return `weights` after one step towards each anchor."""
         for anchor in self._convert(scaling):
             fraction = self.strength * PULL * len(anchor.devices) / n_contributors
-            weights = {n: w + fraction * (anchor.weights[n] - w) for n, w in weights.items()}
+            steps = {name: fraction * (anchor.weights[name] - weights[name]) for name in weights}
+            for name in layer_names(len(weights) // 2)[-1]:
+                steps[name] *= anchor.learned
+            weights = {name: weights[name] + steps[name] for name in weights}
         return weights
 
     def plan_rehearsal(
@@ -118,7 +130,7 @@ class AbsenceAnchors:
             if anchor.scaling is not scaling:
                 task = self._context.task
                 weights = gossip_sgd.rescale_weights(task, anchor.weights, anchor.scaling, scaling)
-                self._anchors[index] = Anchor(anchor.devices, weights, scaling)
+                self._anchors[index] = replace(anchor, weights=weights, scaling=scaling)
         return self._anchors
 
     def take_records(self, run: int) -> list[HoldState]:
@@ -130,6 +142,7 @@ class AbsenceAnchors:
         for index, anchor in enumerate(self._anchors):
             arrays |= add_prefix(f"{index}/weights/", anchor.weights)
             arrays |= add_prefix(f"{index}/scaling/", anchor.scaling)
+            arrays[f"{index}/learned"] = anchor.learned
         facts = {"devices": [sorted(peer.hex() for peer in each.devices) for each in self._anchors]}
         epoch = Epoch(run, self._context.me)
         return [HoldState(self._context.task_id, ANCHOR_STORAGE_NAME, epoch, arrays, facts)]
@@ -139,6 +152,7 @@ class AbsenceAnchors:
             devices = frozenset(PeerId(bytes.fromhex(name)) for name in names)
             weights = select_prefix(saved.arrays, f"{index}/weights/")
             scaling = select_prefix(saved.arrays, f"{index}/scaling/")
-            self._anchors.append(Anchor(devices, weights, scaling))
+            learned = saved.arrays.get(f"{index}/learned", np.ones(1))
+            self._anchors.append(Anchor(devices, weights, scaling, learned))
         if saved.epoch.number != run:
             self.keep_only(())  # An earlier release has begun another run in this home folder.

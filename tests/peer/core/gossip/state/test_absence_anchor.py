@@ -25,7 +25,7 @@ UPDATES = 200
 PEERS = [PeerId(bytes([number]) * 32) for number in range(5)]
 
 
-def make_parts(model="mlp-classifier", age=FULL_RATE_EXCHANGES, states=None):
+def make_parts(model="mlp-classifier", age=FULL_RATE_EXCHANGES, states=None, **statistics):
     """Return the parts of one of four contributors to a training run."""
     task = card(TASK.columns, TASK.target, model, 1e-3)
     context = TaskContext(PEERS[0], TASK_ID, task, states or {})
@@ -34,7 +34,7 @@ def make_parts(model="mlp-classifier", age=FULL_RATE_EXCHANGES, states=None):
     weights.on_data_loaded({}, 10, 0.0)
     weights.round = age
     weights.run.add_contributors(Contributor(peer, 1, False) for peer in PEERS[:4])
-    weights.prepare(make_statistics(1, 4.0), 0.0)
+    weights.prepare(make_statistics(1, 4.0, **statistics), 0.0)
     return context.parts
 
 
@@ -77,6 +77,24 @@ def test_anchor_outlasts_a_restart_and_another_absence():
     for absent in ((1, 2, 3), (2, 3)):
         states |= exchange(parts["weights"], absent)
     assert measure_travel(make_parts(states=states)) == pytest.approx(0.0, abs=0.1)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_output_of_a_class_that_the_anchor_lacks_moves_freely(restarts):
+    parts = make_parts(counts=[10.0, 0.0])
+    states = exchange(parts["weights"], [2])
+    parts["weights"].prepare(make_statistics(2, 4.0), 0.0)
+    measure_travel(parts, absent=[2], step=0.0)
+    # Another sleeper makes the device store the first anchor again, now in the new scaling.
+    for absent in ([1, 2], [2]):
+        states |= exchange(parts["weights"], absent)
+    if restarts:
+        parts = make_parts(states=states)
+    assert measure_travel(parts, absent=[2]) < 4 / PULL
+    weights = parts["weights"].replica.weights
+    assert weights["intercept2"][0] < 4 / PULL
+    assert weights["intercept2"][1] == pytest.approx(UPDATES)
+    assert weights["coef2"][:, 1].mean() == pytest.approx(UPDATES, abs=1.0)
 
 
 def test_new_run_deletes_the_anchor():
