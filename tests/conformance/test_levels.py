@@ -44,6 +44,11 @@ def test_levels_are_reached_without_any_extension():
     assert list_reached(PASSED) == ["member", "open", "secure", "training"]
 
 
+def test_peer_without_tasks_of_one_class_reaches_every_level():
+    outcomes = [outcome for outcome in PASSED if outcome.case.clause != "12.2.4"]
+    assert list_reached(outcomes) == ["member", "open", "secure", "training"]
+
+
 @pytest.mark.parametrize(("missing", "other"), [(SECURE, TRAINING), (TRAINING, SECURE)])
 def test_secure_and_training_do_not_need_each_other(missing, other):
     outcomes = [outcome for outcome in PASSED if find_level(outcome.case) is not missing]
