@@ -172,10 +172,10 @@ def test_result_names_the_rows_that_an_owner_or_the_release_rule_keeps_out(chinw
             assert f"Pooled {340 - n_chosen - n_waiting} " in text
             assert "scored all" not in text
 
-        chooser(
-            *re.search(r"run: chinwag (task accept risk --holdout 0)", chosen)[1].split(), "--yes"
-        )
-        small(*re.search(r"run: chinwag (approve risk)", waiting)[1].split(), "--yes")
+        acceptance = re.search(r"run: chinwag --home \S+ (task accept risk --holdout 0)", chosen)
+        chooser(*acceptance[1].split(), "--yes")
+        approval = re.search(r"run: chinwag --home \S+ (approve risk)", waiting)
+        small(*approval[1].split(), "--yes")
         wait_for_text(small, "This device scored all of its 40 rows.")
         wait_for_text(author, "Pooled 340 ")
 
