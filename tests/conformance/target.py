@@ -17,8 +17,8 @@ from peer.cli.conformance_daemon import READY_S, DaemonProcess, make_target_home
 class Daemon(DaemonProcess):
     """A daemon that can run from another source `tree`, such as a mutated one."""
 
-    def __init__(self, home, tree=None):
-        super().__init__(home)
+    def __init__(self, home, tree=None, *, waits_for_rows=True):
+        super().__init__(home, waits_for_rows=waits_for_rows)
         if tree is not None:
             self._environment["PYTHONPATH"] = str(tree)
 

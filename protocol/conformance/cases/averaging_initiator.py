@@ -31,7 +31,13 @@ from ..case import Level, case
 from ..fixtures import STATISTICS, Kit
 from ..peer_test_harness import Trial, Wire
 from ..verdicts import Failed
-from .exchange_fixtures import ROWS, check_arrays_close, decode_payload, mix_states
+from .exchange_fixtures import (
+    ROWS,
+    check_arrays_close,
+    decode_payload,
+    expect_rejection,
+    mix_states,
+)
 
 EXCHANGE: Final = "exchange"
 
@@ -247,7 +253,7 @@ def refuse_keeps_state(t: Trial) -> None:
 def wrong_accept_size(t: Trial) -> None:
     exchange = start_responding(t)
     exchange.accept(size=80)
-    exchange.wire.expect(Aborted, xid=exchange.proposal.xid)
+    expect_rejection(exchange.wire, exchange.proposal.xid)
 
 
 @case("5.3.5", "a payload with NaN in answer", profile=EXCHANGE)

@@ -30,7 +30,13 @@ from protocol.tensors import Arrays
 from ..case import Level, add_case, case
 from ..peer_test_harness import Trial, Wire
 from ..verdicts import Failed
-from .exchange_fixtures import ScriptedExchange, check_arrays_close, make_exchange, mix_states
+from .exchange_fixtures import (
+    ScriptedExchange,
+    check_arrays_close,
+    expect_rejection,
+    make_exchange,
+    mix_states,
+)
 
 EXCHANGE: Final = "exchange"
 
@@ -229,7 +235,7 @@ def _add_bad_payload_case(
         digest = hashlib.sha256(payload).digest() if is_honest else exchange.digest
         accept = exchange.begin(digest=digest)
         exchange.send_payload(payload)
-        exchange.wire.expect(Aborted, xid=exchange.xid)
+        expect_rejection(exchange.wire, exchange.xid)
         exchange.expect_commit_aborted(hashlib.sha256(digest + accept.digest).digest())
         check_unchanged(exchange, dict(t.kit.statistics()))
 
@@ -266,7 +272,7 @@ def too_many_bytes(t: Trial) -> None:
     exchange = make_exchange(t)
     exchange.begin()
     exchange.send_payload(exchange.payload + bytes(8))
-    exchange.wire.expect(Aborted, xid=exchange.xid)
+    expect_rejection(exchange.wire, exchange.xid)
     check_unchanged(exchange, dict(t.kit.statistics()))
 
 

@@ -41,6 +41,9 @@ POLL_S: Final = 0.1
 READY_S: Final = 15.0
 """Time allowed for the target to load rows, recompute statistics or train."""
 
+ANSWER_S, PIECE_S = 3.0, 8.0
+"""The timeouts of SPEC 5.6.3 for an answer, and for a piece of a state or COMMIT."""
+
 RETRYABLE_REASONS: Final = ("not-taking-part", "busy", "nothing-yet", "epoch")
 """Refusal reasons that warrant a retry. `epoch` is included because the target may first have to
 fetch the epoch's initial state.
@@ -191,6 +194,17 @@ class ScriptedExchange:
         """Return another peer's exchange of the same subject, which has not been proposed yet."""
         me = me or self.trial.kit.new_member()
         return replace(self, wire=self.trial.handshake(me), me=me, xid=self.trial.kit.xid())
+
+
+def expect_rejection(wire: Wire, xid: bytes) -> None:
+    """Expect ABORTED in answer to invalid input.
+
+    A peer that accepts the input aborts too, but only when its wait for the next step runs out.
+    """
+    started = wire.clock()
+    wire.expect(Aborted, xid=xid)
+    if wire.clock() - started > PIECE_S - 1.0:
+        raise Failed("ABORTED came as late as the time-out of SPEC 5.6.3 sends it")
 
 
 def make_exchange(

@@ -26,7 +26,7 @@ from ..reference_statistics import Floats, build_manifest, check_statistics, com
 from ..reference_training import ReferenceTrainer, Scale, split_weights, stack_weights
 from ..sample_tables import CLASSES, Table, describe_open_task, make_table
 from ..verdicts import Failed
-from .exchange_fixtures import ScriptedExchange, fetch_arrays
+from .exchange_fixtures import ScriptedExchange, expect_rejection, fetch_arrays
 from .restarts.fixtures import restart_case, restart_target
 from .result_download import converge
 from .task_fixtures import OWNER, offer_task
@@ -235,7 +235,7 @@ def implausible_weights(t: Trial) -> None:
     probe = TrainingProbe(t)
     exchange = probe.prepare(probe.expected.weights + 2200.0)
     exchange.swap()
-    exchange.wire.expect(Aborted, xid=exchange.xid)
+    expect_rejection(exchange.wire, exchange.xid)
 
 
 @case("7.5.1", "a local update of constant columns follows the mean loss", profile=OWNER)

@@ -24,6 +24,7 @@ from ..verdicts import Hung, NotRecommended, Unclean
 from .connection_states import DEAD_S, GREETING_S, IDLE_S, SLACK_S
 from .data_changes_and_leaving import accept_and_exchange
 from .discovery import expect_dial, require_listening
+from .exchange_fixtures import ANSWER_S, PIECE_S
 from .framing import frame_header
 from .joiner import joiner_case, start_joiner
 from .several_partners import await_proposal
@@ -32,9 +33,6 @@ from .tls import require_tcp
 
 HANDSHAKE_S: Final = 2 * CONNECT_S + SLACK_S
 """Time allowed for giving up TLS. A peer may use one timer for connecting and the handshake."""
-
-ANSWER_S, PIECE_S = 3.0, 8.0
-"""The timeouts of SPEC 5.6.3 for an answer, and for a piece of a state or COMMIT."""
 
 TLS_OPENINGS: Final = {
     "before the TLS handshake": b"",

@@ -22,7 +22,7 @@ from ..reference_training import stack_weights
 from ..verdicts import Failed
 from .averaging_responder import PART_RULES, PartRule, check_unchanged
 from .data_changes_and_leaving import check_not_contributing
-from .exchange_fixtures import mix_states
+from .exchange_fixtures import expect_rejection, mix_states
 from .local_training import COPIES, N_ROWS, PARTNER_TABLE, TOLERANCES, VARIED_TABLE, TrainingProbe
 from .restarts.fixtures import RESTART, restart_target
 from .several_partners import await_proposal, resolve_doubt
@@ -92,7 +92,7 @@ def refuse_nan(t: Trial, probe: PartProbe) -> None:
     payload = exchange.payload[:-4] + np.array(np.nan, "<f4").tobytes()
     exchange.begin(digest=hashlib.sha256(payload).digest())
     exchange.send_payload(payload)
-    exchange.wire.expect(Aborted, xid=exchange.xid)
+    expect_rejection(exchange.wire, exchange.xid)
 
 
 def leave_epoch(t: Trial, probe: PartProbe) -> None:

@@ -15,14 +15,13 @@ from typing import Any, Final
 import numpy as np
 
 from protocol.cards.tasks import Settings, Target
-from protocol.messages import Aborted
 from protocol.tensors import Array, Arrays
 
 from ..case import case
 from ..peer_test_harness import Trial
 from ..reference_training import CONTROL_GAIN, Scale
 from ..verdicts import Failed
-from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange
+from .exchange_fixtures import POLL_S, READY_S, ScriptedExchange, expect_rejection
 from .result_download import converge
 from .task_fixtures import OWNER, TaskFixture, accept_task, make_manifest
 
@@ -170,7 +169,7 @@ def _add_invalid_int8_case(what: str, place: int, replacement: bytes) -> None:
         )
         exchange.begin(digest=hashlib.sha256(payload).digest())
         exchange.send_payload(payload)
-        exchange.wire.expect(Aborted, xid=exchange.xid)
+        expect_rejection(exchange.wire, exchange.xid)
 
     case("5.3.5", f"weights in int8 with {what}", profile=OWNER)(run)
 

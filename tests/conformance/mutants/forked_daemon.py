@@ -29,8 +29,8 @@ class ForkedDaemon(Daemon):
     source `tree`.
     """
 
-    def __init__(self, home, tree, mutant):
-        super().__init__(home, tree)
+    def __init__(self, home, tree, mutant, *, waits_for_rows=True):
+        super().__init__(home, tree, waits_for_rows=waits_for_rows)
         self._tree = tree
         self._mutant = mutant
 

@@ -104,9 +104,11 @@ def test_harmless_change_survives_in_a_forked_daemon(role, tmp_path):
 
 
 def start_daemon(mutant, home, tree, may_fork):
+    # A dial that the kit leaves waiting times out, and the mutant would look caught.
+    waits_for_rows = Role(mutant.role) is not Role.DIALER
     if may_fork and find_changed_function(mutant):
-        return ForkedDaemon(home, tree, mutant)
-    return Daemon(home, tree)
+        return ForkedDaemon(home, tree, mutant, waits_for_rows=waits_for_rows)
+    return Daemon(home, tree, waits_for_rows=waits_for_rows)
 
 
 def is_caught(mutant: Mutant, folder: Path, may_fork: bool = False) -> bool:
