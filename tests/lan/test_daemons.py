@@ -135,7 +135,7 @@ def test_eight_daemons_discover_each_other_without_configuration(
 
 TASKS = ("pumps", "pumps-sums")
 """The shared tasks: LDA by gossip averaging, and logistic regression by secure aggregation. Gossip
-SGD keeps the daemons busy, so only its own test starts it.
+SGD takes long, so only its own test starts it.
 """
 
 
@@ -252,16 +252,14 @@ def test_gossip_logistic_accuracy_is_within_one_point_of_pooled(
 
     pooled_accuracy = (logistic(rows, trial[1].X) == trial[1].y).mean()
     for device in devices:
-        wait_for_exchanges(device, 80)
+        device.chinwag("task", "wait", "pumps-sgd", "--devices", "3", timeout_s=280.0)
     for device, file in zip(devices, files, strict=True):
         scored = device.chinwag("evaluate", str(file), "--task", "pumps-sgd", "--json").json
         assert scored["score"] > pooled_accuracy - 0.01, (
             f"{device.host.name}: {scored['score']}, of all rows {pooled_accuracy}"
         )
         right = (predict_labels(device, file, "pumps-sgd") == trial[1].y).mean()
-        assert right == pytest.approx(scored["score"], abs=0.01), (
-            "the device goes on learning between the two commands, but not by much"
-        )
+        assert right == pytest.approx(scored["score"])
 
 
 @pytest.mark.timeout(300)
@@ -328,17 +326,3 @@ def wait_until_settled(device: Device, task: str, rows: int) -> None:
         return bool(shown["is_settled"] and shown["rows_total"] == rows)
 
     until(is_settled, lambda: device.status()["tasks"], every_s=0.3)
-
-
-def wait_for_exchanges(device: Device, count: int) -> None:
-    """Wait until the published weights result from at least `count` exchanges."""
-
-    def is_there() -> bool:
-        return any(
-            r.facts["exchanges"] >= count
-            for (_, part), r in device.saved().results.items()
-            if part == "weights"
-        )
-
-    # a busy computer trains slowly
-    until(is_there, lambda: device.status()["tasks"], patience_s=200.0, every_s=0.3)

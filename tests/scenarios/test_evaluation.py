@@ -9,10 +9,11 @@ import numpy as np
 import pytest
 
 from peer.core.events import Notify, Seconds
+from peer.core.jobs import ScoreModel
 from peer.core.tasks.score_tracker import compute_noise_margin, compute_reference_score
 from peer.learning.models import fit
 from protocol.exchange import Epoch
-from scenarios.sim.host import SimulatedHost
+from scenarios.sim.host import JOB_S, SimulatedHost
 from scenarios.sim.simulator import Fault, PeerPlan, Simulation, World
 from scenarios.soak import generate_rows
 
@@ -96,6 +97,16 @@ def test_evaluation_epoch_matches_model_epoch() -> None:
     done = run(FOUR)
     epochs: set[Epoch] = {host.disk.states[done.task_id, "evaluation"].epoch for host in done.hosts}
     assert epochs == {host.disk.results[done.task_id, "statistics"].epoch for host in done.hosts}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("scoring_s", "interval_s"), [(0.1, 1.0), (2.0, 8.0), (5.0, 15.0)])
+def test_slow_scoring_leaves_time_for_gossip_training(scoring_s, interval_s, monkeypatch):
+    monkeypatch.setitem(JOB_S, ScoreModel, scoring_s)
+    world = replace(FOUR, peers=FOUR.peers[:2], model="logistic", is_evaluated=False, seconds=40.0)
+    done = run(world)
+    times = [score.at for score in done.hosts[0].node._tasks[done.task_id].scoring.past]
+    assert np.diff(times).min() == pytest.approx(interval_s, abs=0.05)
 
 
 @pytest.mark.slow

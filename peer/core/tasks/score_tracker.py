@@ -31,6 +31,12 @@ SCORE_EVERY_S: Final = 1.0
 exchange.
 """
 
+PAUSE_FACTOR: Final = 3.0
+MAX_PAUSE_S: Final = 10.0
+"""The pause after scoring weights that are trained by gossip, as a multiple of the time that it
+took, and its limit. Without it, a slow trainer would score after every local update.
+"""
+
 EXPLAIN_EVERY_S: Final = 60.0
 """Minimum seconds between feature importance computations for continuously trained weights. Each
 may take a second.
@@ -88,6 +94,8 @@ class ScoreTracker:
         """True if the model or the held-out data has changed since the last score."""
         self.not_before = 0.0
         self.is_under_way = False
+        self._begun_at = 0.0
+        self._is_trained_by_gossip = "weights" in task.parts and not task.has_private_sums
         self._epoch: Epoch | None = None
         self._pending_evaluation: tuple[Epoch, Arrays] | None = None
 
@@ -107,16 +115,13 @@ class ScoreTracker:
         """
         self.defer(now)
         self.is_under_way, self._epoch = True, epoch
+        self._begun_at = now
 
     def may_explain(self, now: float) -> bool:
         """Return True if the rate limit allows computing feature importances now, and count that
         computation.
         """
-        if (
-            "weights" in self._task.parts
-            and not self._task.has_private_sums
-            and now < self._explained_at + EXPLAIN_EVERY_S
-        ):
+        if self._is_trained_by_gossip and now < self._explained_at + EXPLAIN_EVERY_S:
             return False
         self._explained_at = now
         return True
@@ -135,6 +140,9 @@ class ScoreTracker:
         the score of the local-only model.
         """
         self.is_under_way = False
+        if self._is_trained_by_gossip:
+            pause_s = min(PAUSE_FACTOR * (now - self._begun_at), MAX_PAUSE_S)
+            self.not_before = max(self.not_before, now + pause_s)
         scored = event.result
         if isinstance(scored, JobFailed):
             self._pending_evaluation = None
