@@ -20,8 +20,10 @@ from scenarios.sim.trainer import SimulatedTrainer
 
 from .joining_trials import JoiningTrial, train_securely
 
-GOSSIP_S: Final = 120.0
-"""Virtual seconds of gossip. Training usually ends within 30, and a resting model costs little."""
+GOSSIP_S: Final = 300.0
+"""Virtual seconds of gossip. Training usually ends within 30, but many tiny sites can disagree for
+over 200. A resting model costs little.
+"""
 
 
 def train_by_secure_aggregation(trial: JoiningTrial) -> list[Model]:
