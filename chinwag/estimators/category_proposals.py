@@ -11,6 +11,8 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
+
 from chinwag.dataframe_encoding import _to_strings
 from chinwag.estimators.backend_interface import NetworkUnavailable
 from peer.client.proposals import find_proposal, send_proposal
@@ -26,8 +28,9 @@ def propose_frame_values(home: Path, name: str, X: Any, y: Any) -> None:
     """Add the class labels of y and the frequent categories of X to a task's shared definition, and
     print those that were new.
 
-    Nothing is added if the owner has already accepted the task, because they may have chosen to
-    keep these values private. Raises ControlError if the daemon is unreachable or refuses.
+    A rare label is never added, because it could identify a person. Nothing is added if the owner
+    has already accepted the task, because they may have chosen to keep these values private. Raises
+    ControlError if the daemon is unreachable or refuses.
     """
     task_id, task, saved = load_saved_task(home, name)
     if not accepts_proposals(task) or saved.tasks[task_id].decision != "offered":
@@ -48,6 +51,8 @@ def propose_frame_values(home: Path, name: str, X: Any, y: Any) -> None:
         with path.open("w", newline="", encoding="utf-8") as file:
             csv.writer(file).writerows([list(columns), *zip(*columns.values(), strict=True)])
         proposal = find_proposal(control, card, str(path), {})
+    frequent = [label for label in proposal.classes if label not in proposal.rare]
+    proposal = msgspec.structs.replace(proposal, classes=frequent)
     if send_proposal(control, card, proposal):
         added = {task.target.name: proposal.classes, **proposal.categories}
         listing = "; ".join(

@@ -96,7 +96,7 @@ class TaskNetwork:
             raise NetworkUnavailable(str(error)) from None
 
     def propose_values(self, X: Any, y: Any) -> Task:
-        """Add the labels in y and the frequent categories in X to the federated task's definition,
+        """Add the frequent labels in y and categories in X to the federated task's definition,
         and return that definition.
 
         Nothing is added once this device has joined the task.

@@ -41,6 +41,7 @@ from .daemon_backend import TaskNetwork
 from .decision_thresholds import add_decision_rule, check_decision_rule
 from .input_validation import validate_sample_weight
 from .multi_model_task_builder import has_several_targets, match_labels, score_known_labels
+from .rare_labels import skip_rare_labels
 
 COUNT_MODELS = tuple(name for name, kind in KINDS.items() if not kind.has_negatives)
 """Models for count features such as word frequencies.
@@ -186,6 +187,8 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         When training with real devices, only boosted trees support `sample_weight`.
         """
         lookup = self._look_up_task(X, y)
+        if lookup.card is not None:
+            X, y, sample_weight = skip_rare_labels(lookup.card, X, y, sample_weight)
         if has_several_targets(y, lookup.card):
             self._fit_targets(lookup, X, y, sample_weight)
             return self
