@@ -156,7 +156,7 @@ class TaskHandler(ActivityHandler):
         tasks = [
             task for task in routes.STATUS.call(self._control).tasks if task.id == self._card.id
         ]
-        warn_of_sleepers(self._out, tasks, "Leave anyway?", is_sure=is_sure)
+        warn_of_sleepers(self._out, tasks)
         request = {"erase": erase}
         if at_once:
             self._confirm_waiver(is_sure)

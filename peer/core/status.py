@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Any
 
 from protocol.membership.identity import PeerId, format_short_id
@@ -34,7 +35,7 @@ from .tasks.cell_warnings import (
     list_file_messages,
     list_ignored_columns,
 )
-from .tasks.consent_text import FROZEN_REMOVAL, fit_to_members
+from .tasks.consent_text import FROZEN_REMOVAL, describe_removal, fit_to_members
 from .tasks.data_waits import find_file_wait, find_label_wait
 from .tasks.departure_advice import DepartureAdvisor
 from .tasks.lifecycle import TaskLifecycle
@@ -48,6 +49,7 @@ from .tasks.participation_status import (
 from .tasks.serving_revision import find_serving_revision, list_live_revisions
 from .tasks.shortage_advice import ShortageAdvisor
 from .tasks.status_fields import CoveredDevice, TaskStatus
+from .tasks.withdrawal import WithdrawalReporter, WithdrawalState
 
 
 class StatusReporter:
@@ -88,6 +90,8 @@ class StatusReporter:
             task_status |= self._describe_state(
                 p, now, diagnosis, needs_approval=task_status["approval"] is not None
             )
+            if p.decision == "left" or p.is_suspended:
+                task_status |= self._describe_withdrawal(p, task_status, now)
             former = self._table.lineage.list_former(p.task_id)
             task_status |= describe_stored_coverage(p, former, self._me, self._view, now)
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
@@ -184,6 +188,30 @@ class StatusReporter:
             status["other_waits"] = [describe_wait(each, subject, now) for each in other_waits]
         return status
 
+    def _describe_withdrawal(
+        self, participation: Participation, status: TaskStatus, now: Seconds
+    ) -> TaskStatus:
+        """Return the status field `withdrawal`, and the fields that follow from it."""
+        ledger = self._exchanges.secagg.ledger
+        is_frozen = ledger.open_revisions.keeps_own_rows(participation.task_id)
+        removal = FROZEN_REMOVAL if is_frozen else describe_removal(participation.task)
+        removal = fit_to_members(removal, self._list_capabilities())
+        reporter = WithdrawalReporter(ledger.state, participation, status, now)
+        withdrawal = reporter.describe(removal, is_frozen=is_frozen)
+        changes: TaskStatus = {"withdrawal": withdrawal}
+        if participation.decision != "left":
+            return changes
+        if withdrawal["state"] == WithdrawalState.REMOVED:
+            subject = Subject(participation.task.name, participation.task_id)
+            explanation = describe_wait(Wait(WaitCause.FORGOTTEN), subject)
+            return {**changes, **explanation, "is_forgotten": True}
+        if status["is_forgotten"]:
+            changes["is_forgotten"] = withdrawal["state"] == WithdrawalState.NEVER_SENT
+        return changes
+
+    def _list_capabilities(self) -> list[Collection[str]]:
+        return [member["capabilities"] for member in self._lifecycle.versions.describe()]
+
     def _add_advice(
         self, participation: Participation, wait: Wait | None, now: Seconds
     ) -> tuple[Wait | None, list[Wait]]:
@@ -231,7 +259,7 @@ class StatusReporter:
         participants = describe_participants(
             [self._view.name(peer) for peer in self._view.neighbours]
         )
-        capabilities = [member["capabilities"] for member in self._lifecycle.versions.describe()]
+        capabilities = self._list_capabilities()
         for known in self._table.list_newest():
             description = known.describe()
             if description["form"] is not None:

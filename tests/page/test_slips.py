@@ -45,7 +45,7 @@ def test_gross_cell_pause_and_lost_forwarder_are_shown(windows, devices):
 
     laptop.chinwag("pause")
     page.get_by_role("link", name="Sharing").first.click()
-    page.get_by_text("Your rows are still in Load").wait_for()
+    page.get_by_text("Load: The rows that this device contributed are still in").wait_for()
     assert audit_page(page, "paused-with-rows", schemes=("light",)) == []
     laptop.chinwag("resume")
 

@@ -13,16 +13,17 @@ from ...client import routes
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import format_time, get_output
 from ..activity_lists import describe_sharing
-from ..root_command import Command, yes_option
-from ..tasks.removal import Removal, describe_pause, warn_of_sleepers
+from ..membership.commands import unneeded_yes_option
+from ..root_command import Command
+from ..tasks.removal import Removal, describe_withdrawals, warn_of_sleepers
 
 if TYPE_CHECKING:
     from ...web.responses import Paused, Task, TaskStatus
 
 
 @click.command(cls=Command, short_help="Pause all sharing.")
-@yes_option
-def pause(is_sure: bool) -> None:
+@unneeded_yes_option
+def pause() -> None:
     """Stop sharing anything derived from this device's rows until `chinwag resume`. The pause
     persists across restarts.
 
@@ -31,7 +32,7 @@ def pause(is_sure: bool) -> None:
     withdrawing the rows, set sharing hours with `chinwag grant TASK --hours` instead.
     """
     out = get_output()
-    is_advised = warn_of_sleepers(out, _fetch_tasks(out.home), "Pause anyway?", is_sure=is_sure)
+    warn_of_sleepers(out, _fetch_tasks(out.home))
     since = _update_pause(
         out.home, routes.PAUSE, lambda since: time.time() if since is None else since
     )
@@ -47,7 +48,7 @@ def pause(is_sure: bool) -> None:
         tasks.append({"name": card.name, "is_removed": removal.is_removed, "why": removal.why})
     out.print_result({"paused_since": since, "tasks": tasks}, *lines)
     out.print_info(*describe_sharing(out.home, "Paused"))
-    if removals and not is_advised:
+    if removals:
         out.print_info(
             "To rest without withdrawing the rows, resume and set sharing hours: chinwag grant TASK --hours 22:00-06:00"
         )
@@ -72,7 +73,7 @@ def _fetch_removals(home: Path) -> list[tuple[Task, Removal]] | None:
             for card in routes.TASKS.call(control).tasks
             if card.decision == "accepted" and not (card.custom or card.is_closed or card.obstacle)
         ]
-        return list(zip(cards, describe_pause(control, cards), strict=True))
+        return list(zip(cards, describe_withdrawals(control, cards), strict=True))
     except ControlError:
         return None
 

@@ -40,6 +40,8 @@ def build_task_block(
         # A new class has revised the task, so this is not its first aggregate for the owner.
         devices = format_list(task.wait.devices)
         details = [f"the model keeps answering; its update with the new class waits for {devices}"]
+    if task.withdrawal and not task.is_forgotten:
+        details.append(f"{task.withdrawal.finding} {task.withdrawal.why}".strip())
     headline = build_headline(task, served)
     wait = task.wait
     is_running = task.state == "running" and not (wait and wait.cause in DOUBTFUL_CAUSES)

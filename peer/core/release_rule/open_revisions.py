@@ -19,7 +19,6 @@ from protocol.release_rule.waivers import WaiverGraph
 
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..events import TaskId
-from ..gossip.state.stored_statistics import StoredStatistics
 from ..tasks.participation import Participation
 from .ledger_state import LedgerState
 from .owner_approvals import PendingApproval
@@ -61,7 +60,8 @@ class OpenRevisionGuard:
         for task_id, participation in self._tasks.items():
             if participation.decision != "accepted" or not self.is_held(task_id):
                 continue
-            if self._has_shared(participation) or not self._find_awaited(participation):
+            # Release 0.10 held nothing back, so a held task may have shared already.
+            if participation.has_shared or not self._find_awaited(participation):
                 for scope in filter(self._hides_others, self._list_predecessors(task_id)):
                     self._ledger.datasets.get_record(scope).is_continued_openly = True
                 has_changed = True
@@ -73,11 +73,9 @@ class OpenRevisionGuard:
         """
         table = self._context.table
         secure = table.find_secure_predecessor(task_id)
-        revisions = filter(
-            None, map(self._tasks.get, [task_id, *table.lineage.list_former(task_id)])
-        )
+        revisions = table.list_revisions(task_id)
         if secure is None or any(
-            self._has_shared(each) for each in revisions if not each.task.has_private_sums
+            each.has_shared for each in revisions if not each.task.has_private_sums
         ):
             return None
         participation = self._tasks[task_id]
@@ -202,9 +200,3 @@ class OpenRevisionGuard:
     def _select_lost(self, inputs: Set[Input]) -> list[Input]:
         lost = [input_ for input_ in inputs if get_owner(input_) in self._ledger.absences.lost]
         return list(filter(self._ledger.graph.may_abandon, lost))
-
-    def _has_shared(self, participation: Participation) -> bool:
-        """Return True if this device has sent its sums. Release 0.10 held nothing back."""
-        part = participation.statistics
-        has_card = isinstance(part, StoredStatistics) and self._context.me in part.contributions
-        return has_card or participation.exchanges > 0

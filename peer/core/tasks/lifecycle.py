@@ -44,6 +44,7 @@ from ..signed_document_sync import CardSync
 from .known_task import KnownTask
 from .notices import CLUSTER_BYTES, NoticeBoard, amend_task, assign_cluster, merge_proposals
 from .participation import Participation
+from .superseded_revisions import erase_revision, list_replaced_revisions
 
 
 class TaskLifecycle(Extension):
@@ -385,6 +386,9 @@ class TaskLifecycle(Extension):
             actions += merge_persists(
                 self._apply_notices({TaskId(task) for task, _ in self._board.cards}, now)
             )
+        for revision in list_replaced_revisions(self.context):
+            self._exchanges.gossip.forget(revision.task_id)
+            actions.append(Persist(tuple(erase_revision(revision))))
         was_paused, self._was_paused = self._was_paused, self.context.gate.paused_since is not None
         if was_paused and not self._was_paused:
             actions += self._send_notices(self.links.values(), list(self._board.cards.values()))

@@ -34,7 +34,7 @@ from ..notifications import (
     TaskFailed,
     TaskOpened,
 )
-from ..persisted_records import Saved
+from ..persisted_records import Saved, StoreValue
 from .consent_text import has_exact_unlearning
 from .epoch_schedule import EpochSchedule
 from .removal_wait import RemovalWait
@@ -59,6 +59,9 @@ EPOCH_SLACK_S: Final = 86_400
 A network starts at most one epoch per second after task creation. Without this bound, a Byzantine
 peer could trap all peers in an epoch that has no successor.
 """
+
+SHARED_REVISIONS: Final = "shared-revisions"
+"""Store namespace of the erased revisions in which this device had shared, keyed by the task id."""
 
 
 class Participation:
@@ -150,6 +153,9 @@ class Participation:
         """The ids under which the other declared clusters, and the devices without a cluster, run
         this task.
         """
+        self._had_shared = task_id.hex() in saved.values.get(SHARED_REVISIONS, {})
+        self.is_erased = not (states or results)
+        """True if nothing that is derived from anybody's rows can be stored for this task."""
         self.is_closed = False
         """True if the author has closed the task or a revision has superseded it."""
 
@@ -157,6 +163,7 @@ class Participation:
 
     def accept(self) -> list[Action]:
         self.decision, self.problem = "accepted", None
+        self.is_erased = False
         self.unlearning.stop_tracking()
         return self.request_data_load()
 
@@ -185,12 +192,21 @@ class Participation:
         if self.removal_wait is not None:
             self.removal_wait.erase()
         self.scoring.forget()
+        self.is_erased = True
+
+    def remember_sharing(self) -> list[StoreValue]:
+        """Return the records that keep `has_shared` when the task's state is erased."""
+        if not self.has_shared:
+            return []
+        self._had_shared = True
+        return [StoreValue(SHARED_REVISIONS, self.task_id.hex(), b"\x01")]
 
     def retire(self) -> None:
         """Stop contributing to a task whose definition has been replaced by a newer revision. Its
         last model remains usable.
         """
         self.decision = "offered"
+        self.is_erased = False  # A model may have been carried over to it.
         self._withdraw()
 
     def suspend(self, reason: DenialReason) -> None:
@@ -242,6 +258,11 @@ class Participation:
     def may_share(self) -> bool:
         """True if the owner has accepted the task, and its terms do not forbid all sharing now."""
         return self.decision == "accepted" and self.denial is None
+
+    @property
+    def has_shared(self) -> bool:
+        """True if this device has exchanged its sums, or signed them as stored statistics."""
+        return self._had_shared or self.exchanges > 0 or self.statistics.has_own_card
 
     @property
     def is_away(self) -> bool:

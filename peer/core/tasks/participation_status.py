@@ -26,8 +26,6 @@ def find_state(participation: Participation, partners: int, now: float) -> TaskS
     """
     thresholds = participation.task.thresholds
     if participation.decision == "left":
-        if participation.unlearning.is_unlearned:
-            return TaskState("left", Wait(WaitCause.FORGOTTEN))
         if participation.unlearning.is_heard is False and not participation.is_alone:
             return TaskState("left", Wait(WaitCause.UNHEARD))
         return TaskState("left", Wait(WaitCause.LEFT))

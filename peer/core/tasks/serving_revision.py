@@ -65,7 +65,6 @@ def find_serving_revision(revisions: Sequence[RevisionState]) -> RevisionState:
 
 def list_live_revisions(context: NodeContext, task_id: TaskId) -> list[RevisionState]:
     """Return a built-in task of a running core and its earlier revisions, newest first."""
-    ids = [task_id, *context.table.lineage.list_former(task_id)]
     return [
         RevisionState(
             each.task_id,
@@ -74,5 +73,5 @@ def list_live_revisions(context: NodeContext, task_id: TaskId) -> list[RevisionS
             each.parts["weights"].result if "weights" in each.parts else None,
             context.gate.is_held(each.task_id),
         )
-        for each in filter(None, map(context.table.supported.get, ids))
+        for each in context.table.list_revisions(task_id)
     ]

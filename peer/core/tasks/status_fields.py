@@ -63,6 +63,16 @@ class LedgerStatus(TypedDict):
     snapshot: SnapshotFields | None
 
 
+class WithdrawalFields(TypedDict):
+    """The fate of the rows of a device that has left, is paused, or whose grant has expired."""
+
+    state: str
+    is_removed: bool | None
+    is_imminent: bool
+    finding: str
+    why: str
+
+
 class UnreadRows(TypedDict):
     """The appended rows that wait for an update, and when they are due."""
 
@@ -119,6 +129,7 @@ class TaskStatus(TypedDict, total=False):
     unreadable: list[str]
     suspect_cells: list[SuspectCellFields]
     is_forgotten: bool | None
+    withdrawal: WithdrawalFields
 
     rows: int | None
     test_rows: int | None

@@ -144,6 +144,11 @@ class TaskTable:
         for on_task in self._subscribers:
             on_task(self.supported[record.task])
 
+    def list_revisions(self, task: TaskId) -> list[Participation]:
+        """Return a built-in task and its earlier revisions, newest first."""
+        ids = [task, *self.lineage.list_former(task)]
+        return [self.supported[each] for each in ids if each in self.supported]
+
     def find_secure_predecessor(self, task: TaskId) -> Participation | None:
         """Return the newest secure revision before an open task, or None if it has none."""
         if self.supported[task].task.has_private_sums:

@@ -345,6 +345,21 @@ class TaskMessage(ResponseModel, frozen=True):
     doubt: Doubt | None
 
 
+class Withdrawal(ResponseModel, frozen=True):
+    """Whether the others' model holds the rows of this device after it has withdrawn them.
+
+    `is_removed` is true only on evidence, and null if a device has sent nothing for an open task.
+    `is_imminent` tells that the state is likely to change within seconds. `finding` and `why` are
+    sentences.
+    """
+
+    state: Literal["never-sent", "unheard", "heard", "removed", "kept"]
+    is_removed: bool | None
+    is_imminent: bool
+    finding: str
+    why: str
+
+
 class TaskStatus(ResponseModel, frozen=True):
     """The progress of one task on this device.
 
@@ -406,6 +421,8 @@ class TaskStatus(ResponseModel, frozen=True):
     """The completed share of the gossip training that is under way. `is_settled` is then false."""
     withdrawal_warning: str | UnsetType = UNSET
     """The warning that pausing or leaving now would drop sleeping devices from the model."""
+    withdrawal: Withdrawal | UnsetType = UNSET
+    """Present after leaving, during a pause, and once a grant has expired."""
     custom: CustomProgress | UnsetType = UNSET
     is_peers_estimated: bool | UnsetType = UNSET
     is_rows_estimated: bool | UnsetType = UNSET

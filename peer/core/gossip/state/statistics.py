@@ -122,6 +122,11 @@ class StatisticsPart(AveragedPart):
         return {}
 
     @property
+    def has_own_card(self) -> bool:
+        """True if this device's stored statistics have entered a result."""
+        return False
+
+    @property
     def number(self) -> int:
         """The sequence number of the current or most recent averaging period (epoch)."""
         return self._epoch.number

@@ -69,6 +69,10 @@ class StoredStatistics(StatisticsPart):
         return self.contributions if self.uses_cards else {}
 
     @property
+    def has_own_card(self) -> bool:
+        return self._me in self.contributions
+
+    @property
     def number(self) -> int:
         if self.uses_cards and self.result is not None:
             return self.result.epoch.number

@@ -1,4 +1,4 @@
-"""The report of `chinwag leave` on an open task."""
+"""`chinwag leave` and `pause` print the daemon's report on a withdrawal, and ask nothing."""
 
 from types import SimpleNamespace
 
@@ -7,59 +7,51 @@ import pytest
 from peer.cli.tasks import removal
 from peer.client.responses import view_response
 
-CARD = {
-    "id": "ab",
-    "name": "heat",
-    "privacy": "open",
-    "leaving": {"is_exact": True},
-    "removal": "The others rebuild their model.",
-}
+CARD = view_response({"id": "ab", "name": "heat", "removal": "The others rebuild their model."})
+
+
+def make_status(state, is_removed, *, is_imminent=False):
+    withdrawal = {"state": state, "is_removed": is_removed, "is_imminent": is_imminent}
+    return {"id": "ab", "withdrawal": withdrawal | {"finding": "Finding.", "why": "Reason."}}
+
+
+def report(*statuses, at_once=False):
+    """Return the report of `leave` beside a daemon that answers with each status in turn."""
+    answers = iter(statuses)
+    control = SimpleNamespace(get=lambda *request: {"tasks": [next(answers)]})
+    return removal.describe_removal(control, CARD, at_once=at_once)
+
+
+@pytest.fixture(autouse=True)
+def _no_pause(monkeypatch):
+    monkeypatch.setattr(removal, "POLL_INTERVAL_S", 0.0)
 
 
 @pytest.mark.parametrize(
-    ("partner_tasks", "cause", "is_removed", "must_stay_on"),
-    [
-        (["heat"], "unheard", False, True),
-        (["heat"], "left", False, False),
-        (["heat"], "forgotten", True, False),
-        ([], "left", None, False),
-    ],
+    ("state", "is_removed"), [("kept", False), ("removed", True), ("never-sent", None)]
 )
-def test_report_follows_the_status(monkeypatch, partner_tasks, cause, is_removed, must_stay_on):
-    monkeypatch.setattr(removal, "REMOVAL_WAIT_S", 0.0)
-    status = {"id": "ab", "state": "left", "wait": {"cause": cause}}
-    status["is_forgotten"] = cause == "forgotten"
-    responses = {
-        "/status": {"version": "0.7.0", "tasks": [status]},
-        "/peers": {"peers": [{"tasks": partner_tasks}]},
-    }
-    report = removal.describe_removal(
-        SimpleNamespace(get=responses.get), view_response(CARD), at_once=False
-    )
-    assert report.is_removed is is_removed
-    assert any("Keep this device on" in line for line in report.lines) == must_stay_on
-    assert (CARD["removal"] in report.lines) == (is_removed is False)
+def test_report_is_the_daemons(state, is_removed):
+    found = report(make_status(state, is_removed))
+    assert found.is_removed is is_removed
+    assert found.lines == ["Finding.", "Reason."]
 
 
-@pytest.mark.parametrize(("version", "is_heard"), [("0.6.0", False), ("0.7.0", True)])
-def test_only_a_daemon_that_tracks_it_says_that_another_has_heard(monkeypatch, version, is_heard):
-    monkeypatch.setattr(removal, "REMOVAL_WAIT_S", 0.0)
-    status = {"id": "ab", "state": "left", "wait": {"cause": "left"}}
-    responses = {
-        "/status": {"version": version, "tasks": [status]},
-        "/peers": {"peers": [{"tasks": ["heat"]}]},
-    }
-    report = removal.describe_removal(
-        SimpleNamespace(get=responses.get), view_response(CARD), at_once=False
-    )
-    assert report.is_removed is False
-    assert any("need not stay on" in line for line in report.lines) == is_heard
+def test_only_an_imminent_or_waived_removal_is_awaited():
+    heard = make_status("heard", False)
+    removed = make_status("removed", True)
+    assert report(make_status("heard", False, is_imminent=True), removed).is_removed
+    assert report(heard, removed, at_once=True).is_removed
+    assert report(heard, removed).is_removed is False
 
 
-def test_rows_in_a_frozen_secure_model_are_reported_as_included():
-    control = SimpleNamespace(get={"/status": {"tasks": []}}.get)
-    card = view_response(CARD | {"has_frozen_rows": True, "former_ids": ["cd"]})
-    left = removal.describe_removal(control, card, at_once=False)
-    [paused] = removal.describe_pause(control, [card])
-    assert left.lines == paused.lines == [removal.STILL_INCLUDED, CARD["removal"]]
-    assert left.is_removed is paused.is_removed is False
+def test_older_daemon_gives_no_claim_of_a_removal():
+    found = report({"id": "ab", "is_included": False})
+    assert found.is_removed is False
+    assert found.lines == [removal.OLDER_DAEMON, CARD.removal]
+
+
+def test_warning_of_sleepers_asks_nothing_on_a_terminal():
+    notes = []
+    out = SimpleNamespace(is_terminal=True, note=notes.append)
+    removal.warn_of_sleepers(out, view_response([{"withdrawal_warning": "c sleeps"}, {}]))
+    assert notes == ["Warning: c sleeps"]
