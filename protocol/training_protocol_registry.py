@@ -9,6 +9,6 @@ from typing import Final
 
 ROUNDS: Final[Mapping[str, str]] = {
     "gossip": "gossip:GossipRounds",
-    # The schedule is the same, but weights are combined by `gossip/state/robust_weights.py`.
+    # The schedule is the same, but weights are combined by `gossip/state/robust_rule.py`.
     "robust": "gossip:GossipRounds",
 }

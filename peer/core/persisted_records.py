@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -56,6 +56,10 @@ class KeepResult:
     epoch: Epoch
     arrays: Arrays
     facts: Mapping[str, Any]
+
+
+Record: TypeAlias = HoldState | KeepResult
+"""A write of one part of a task."""
 
 
 @dataclass(frozen=True, slots=True)

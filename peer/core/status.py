@@ -362,7 +362,10 @@ def describe_stored_coverage(
         clauses.append(clause)
     if missing:
         clauses.append(f"the model lacks the rows of {join_names(missing)}")
-    if participation.gossip_weights is not None and participation.gossip_weights.is_retraining:
+    if (
+        participation.gossip_weights is not None
+        and participation.gossip_weights.served.is_retraining
+    ):
         clauses = ["the model may hold deleted or withdrawn rows until it has been trained afresh"]
     status: TaskStatus = {
         "coverage": {
@@ -385,11 +388,13 @@ def _list_sleepers(participation: Participation, view: View, now: float) -> list
     weights = participation.gossip_weights
     if weights is None or not participation.would_contribute or participation.has_ended(now):
         return []
-    served = weights.served_contributors
+    served = weights.served.contributors
     # With no third device, nobody trains before the sleeper is back.
     if len(served) < 3:
         return []
-    return list(view.list_names(weights.absent.intersection(served) | weights.awaited))
+    return list(
+        view.list_names(weights.sleepers.absent.intersection(served) | weights.served.awaited)
+    )
 
 
 def _list_stored_devices(participation: Participation) -> dict[PeerId, int | None]:
@@ -409,9 +414,9 @@ def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId,
         return stored
     # Stored statistics only set the scaling of a trained model. A device is in it once it has
     # exchanged weights.
-    contributors = weights.served_contributors
-    is_left_alone = weights.is_local and weights.run.number > 0
-    is_known = participation.is_in_training_run or weights.handover.scaling or is_left_alone
+    contributors = weights.served.contributors
+    is_left_alone = weights.served.is_local and weights.state.run.number > 0
+    is_known = participation.is_in_training_run or weights.served.is_frozen or is_left_alone
     if not is_known or len(contributors) > MAX_LISTED_CONTRIBUTORS:
         return {}
     return {peer: stored.get(peer) for peer in (me, *contributors)}

@@ -274,11 +274,11 @@ class TrainerJobs:
         weights = participation.gossip_weights
         if weights is None or weights.result is None:
             return inputs
-        final_round = weights.result.facts["exchanges"] if weights.is_resting else None
-        is_starting = weights.is_local and not participation.is_alone
+        final_round = weights.result.facts["exchanges"] if weights.served.is_resting else None
+        is_starting = weights.served.is_local and not participation.is_alone
         is_training = is_starting or weights.progress is not None
         return inputs._replace(
-            run=weights.served_run, final_round=final_round, is_training=is_training
+            run=weights.served.run_number, final_round=final_round, is_training=is_training
         )
 
     def _build_settings(self, task: TaskId, table: TaskTable) -> ReadSettings:

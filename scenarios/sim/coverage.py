@@ -7,8 +7,8 @@ from statistics import fmean
 from typing import Any
 
 from peer.core.events import TaskId
+from peer.core.gossip.state.run_state import RUN_STORAGE_NAME
 from peer.core.gossip.state.training_run import TrainingRun
-from peer.core.gossip.state.weights import RUN_STORAGE_NAME
 from peer.core.persisted_records import Apply, KeepResult
 from peer.learning.stats.sufficient_statistics import pooled_rows
 from protocol.exchange import Epoch

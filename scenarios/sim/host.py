@@ -232,7 +232,7 @@ class SimulatedHost:
         if isinstance(event, ev.Trained) and isinstance(event.job, UpdateWeights):
             weights = self.node.ledger.context.table.supported[event.task].gossip_weights
             assert weights is not None
-            self.unsaved_weights[event.task] = add_prefix("weights/", weights.replica.weights)
+            self.unsaved_weights[event.task] = add_prefix("weights/", weights.state.replica.weights)
         self._execute_actions(coalesce_sends(actions), 0, self.boots)
 
     def _execute_actions(self, actions: list[Action], first: int, boots: int) -> None:
@@ -366,7 +366,7 @@ class SimulatedHost:
         """Make a gossip-trained model that has converged take a few more exchanges."""
         participation = self.node.ledger.context.table.supported.get(task) if self.node else None
         if participation is not None and participation.gossip_weights is not None:
-            participation.gossip_weights.request_check(self.now())
+            participation.gossip_weights.state.request_check(self.now())
 
     def accept(self, card: bytes, task: TaskId) -> None:
         """Make the simulated device join a task, given its signed definition `card`. Do nothing if

@@ -40,7 +40,7 @@ from typing import Any, Final
 import numpy as np
 
 from peer.core.events import TaskId
-from peer.core.gossip.state.weights import RUN_STORAGE_NAME
+from peer.core.gossip.state.run_state import RUN_STORAGE_NAME
 from peer.core.node import MAX_DIALS, MAX_LINKS
 from peer.core.overlay.partial_view import MAX_CANDIDATES, MAX_NEIGHBOURS
 from peer.core.persisted_records import (

@@ -37,7 +37,7 @@ def fuzz_training_runs(data: bytes) -> None:
     now = START + 1.0
     while provider:
         now += provider.choose([0.0, 1.0, 20.0])
-        before = (weights.run.number, weights.run.revision)
+        before = (weights.state.run.number, weights.state.run.revision)
         try:
             message = draw_message(provider, simulation.task_id, values)
         except WireError:
@@ -45,10 +45,13 @@ def fuzz_training_runs(data: bytes) -> None:
         sync.on_message(link, message, now)
         sync.advance(now)
         sync.on_other_scaling(simulation.task_id, link, now)
-        assert (weights.run.number, weights.run.revision) >= before
+        assert (weights.state.run.number, weights.state.run.revision) >= before
         assert all(
             np.isfinite(array).all()
-            for array in (*weights.replica.weights.values(), *weights.replica.control.values())
+            for array in (
+                *weights.state.replica.weights.values(),
+                *weights.state.replica.control.values(),
+            )
         )
 
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from peer.core.gossip.state.epoch_bound_weights import CompatibleWeights
+from peer.core.gossip.state.epoch_rule import EpochRule
 from scenarios import partition
 from scenarios.datasets import SYNTHETIC_SOURCE, load_dataset
 from scenarios.scenario import derive_rng
@@ -23,7 +23,7 @@ LOST_AT_S, JOIN_AT_S, ENDS_AT_S = 15.0, 45.0, 62.0
 
 @pytest.fixture(autouse=True)
 def _follow_epochs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(CompatibleWeights, "has_runs", False)
+    monkeypatch.setattr(EpochRule, "allows_runs", False)
 
 
 def world(seed: int) -> World:
@@ -96,7 +96,7 @@ def test_drift_correction_restores_zero_sum_and_keeps_accuracy(seed: int) -> Non
 
 @pytest.mark.slow
 def test_drift_persists_without_correction(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(CompatibleWeights, "recentre", lambda self, shift: [])
+    monkeypatch.setattr(EpochRule, "recentre", lambda self, shift: False)
     lost, after = sample_drift(
         Simulation(replace(world(1), seconds=JOIN_AT_S), 1), LOST_AT_S + 1.0, JOIN_AT_S - 1.0
     )

@@ -15,7 +15,7 @@ from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 from ...learning.training.revised_weights import ScaledWeights, convert_model
 from ..protocol_extension import NodeContext
 from ..tasks.participation import Participation
-from .state.run_handover import HANDOVER_EXCHANGES
+from .state.served_weights import HANDOVER_EXCHANGES, ServedPhase
 from .state.training_pace import RETRAIN_CHANGE
 from .state.weights import WeightsPart
 
@@ -32,7 +32,9 @@ def carry_model(old: Participation, new: Participation, now: float) -> list[Any]
     """Let a revision serve its predecessor's model if it can. Return the records to persist."""
     earlier = old.gossip_weights
     later = new.gossip_weights
-    if earlier is None or later is None or not later.has_runs or later.preparation is not None:
+    if earlier is None or later is None or not later.has_runs:
+        return []
+    if later.state.scaling is not None:
         return []
     arrays = earlier.get_model_arrays()
     if arrays is None or old.decision == "left" or not _is_worth_keeping(earlier):
@@ -45,15 +47,16 @@ def carry_model(old: Participation, new: Participation, now: float) -> list[Any]
     assert old.removal_wait is not None
     assert new.removal_wait is not None
     records = new.removal_wait.take_over(old.removal_wait)
-    deadline = earlier.handover.deadline or now + DEFAULT_WAIT_FOR_ABSENT_S
-    return records + later.carry_over(model, earlier, deadline)
+    deadline = earlier.served.deadline or now + DEFAULT_WAIT_FOR_ABSENT_S
+    later.served.carry_over(model, earlier.served, deadline)
+    return [*records, later.result, later.make_state_record()]
 
 
 def _is_worth_keeping(weights: WeightsPart) -> bool:
     # In a larger network somebody is always absent, and a few devices matter little.
-    if not 1 < len(weights.served_contributors) <= MAX_LISTED_CONTRIBUTORS:
+    if not 1 < len(weights.served.contributors) <= MAX_LISTED_CONTRIBUTORS:
         return False
-    return weights.handover.is_pending(0) or weights.age >= MIN_CARRIED_EXCHANGES
+    return weights.served.is_held(0) or weights.state.age >= MIN_CARRIED_EXCHANGES
 
 
 class EarlierModelWait:
@@ -66,35 +69,35 @@ class EarlierModelWait:
 
     def review(self, weights: WeightsPart, now: float) -> list[Any]:
         """End the wait if that is due, and return the records to persist."""
-        handover = weights.handover
-        is_without_run = weights.scale is None and not weights.is_local
-        if not (handover.is_carried or is_without_run):
+        served = weights.served
+        is_without_run = weights.scale is None and not served.is_local
+        if not (served.phase is ServedPhase.EARLIER_REVISION or is_without_run):
             return []
-        missing = set(filter(self._is_missing, handover.contributors))
+        missing = set(filter(self._is_missing, served.contributors))
         if not missing:
             self._missing_since = None
         elif self._missing_since is None:
             self._missing_since = now
         elif now >= self._missing_since + SWITCH_S:
             return self._note_departures(weights, missing, now)
-        if handover.deadline is None:
+        if served.deadline is None:
             return []
-        if not weights.awaited:
+        if not served.awaited:
             # The last of them has only begun to teach the new model.
-            handover.age = weights.age + HANDOVER_EXCHANGES
+            served.schedule_takeover(weights.state.age + HANDOVER_EXCHANGES)
             weights.resume_training(RETRAIN_CHANGE, now)
             return weights.stop_waiting()
-        return weights.stop_waiting() if now >= handover.deadline else []
+        return weights.stop_waiting() if now >= served.deadline else []
 
     def _note_departures(self, weights: WeightsPart, gone: set[PeerId], now: float) -> list[Any]:
-        handover = weights.handover
-        if self._participation.is_alone and set(handover.contributors) <= {self._context.me, *gone}:
+        served = weights.served
+        if self._participation.is_alone and set(served.contributors) <= {self._context.me, *gone}:
             # No exchange will come, so the local model takes over, as an epoch of one device shows.
-            handover.age = 0
+            served.schedule_takeover(0)
             self._participation.on_departure(now)
-        elif not handover.is_carried:
+        elif served.phase is not ServedPhase.EARLIER_REVISION:
             return []
-        handover.note_withdrawal()
+        served.note_withdrawal()
         return weights.stop_waiting()
 
     def _is_missing(self, peer: PeerId) -> bool:

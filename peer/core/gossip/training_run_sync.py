@@ -34,14 +34,15 @@ from protocol.training_runs import (
 from ...learning.stats.sufficient_statistics import estimate_peer_count
 from ...learning.training import shared_scaling
 from ..events import Action, LinkId, Notify, Persist, Seconds, TaskId
+from ..model_state.base import Scaling
 from ..notifications import TrainingRestarted
 from ..overlay.connection_table import Link
-from ..persisted_records import KeepResult, Saved
+from ..persisted_records import Saved
 from ..protocol_extension import Extension, NodeContext
 from ..tasks.participation import Participation
 from .earlier_model import EarlierModelWait
-from .state.run_handover import HANDOVER_EXCHANGES
-from .state.training_pace import FULL_RATE_EXCHANGES, NEWS_S
+from .state.served_weights import HANDOVER_EXCHANGES
+from .state.training_pace import FULL_RATE_EXCHANGES
 from .state.weights import WeightsPart
 
 REVIEW_EVERY_S: Final = 1.0
@@ -99,9 +100,9 @@ class TrainingRunSync(Extension):
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
         is_only_link = len(self.links) == 1
         for tracker in self._trackers.values():
-            pace = tracker.weights.pace
-            if is_only_link and tracker.weights.age >= FULL_RATE_EXCHANGES and pace.has_paused(now):
-                pace.not_before = now + NEWS_S
+            state = tracker.weights.state
+            if is_only_link and state.age >= FULL_RATE_EXCHANGES:
+                state.pace.await_news(now)
         return []
 
     def on_link_down(self, link: Link, now: Seconds) -> list[Action]:
@@ -159,7 +160,9 @@ class TrainingRunSync(Extension):
         news = tuple(entry for entry in self._list_contributors(tracker, link) if entry not in told)
         if news:
             told.update(news)
-            actions.append(self.send(link, TrainingState(task, tracker.weights.run.number, news)))
+            actions.append(
+                self.send(link, TrainingState(task, tracker.weights.state.run.number, news))
+            )
         return actions
 
     def on_other_scaling(self, task: bytes, link: Link, now: Seconds) -> list[Action]:
@@ -169,7 +172,7 @@ class TrainingRunSync(Extension):
             return []
         if link.id not in self.links:
             return self._add_older_partner(tracker, link)
-        run = tracker.weights.run
+        run = tracker.weights.state.run
         scaling = None
         if run.revision > 0 and tracker.weights.scale is not None:
             gate = self.context.gate
@@ -186,7 +189,7 @@ class TrainingRunSync(Extension):
     def _show_scaling(self, tracker: RunTracker, now: Seconds) -> list[Action]:
         """Send a resting peer's run and scaling to the participants that have not seen them."""
         task = tracker.participation.task_id
-        if not tracker.weights.pace.is_resting or not tracker.participation.may_share:
+        if not tracker.weights.state.pace.is_resting or not tracker.participation.may_share:
             return []
         actions: list[Action] = []
         for link in self.links.values():
@@ -201,12 +204,12 @@ class TrainingRunSync(Extension):
     def on_message(self, link: Link, message: Message, now: Seconds) -> list[Action]:
         assert isinstance(message, TrainingState)
         tracker = self._get_tracker(message.task, now)
-        if tracker is None or message.run < tracker.weights.run.number:
+        if tracker is None or message.run < tracker.weights.state.run.number:
             return []
         actions: list[Action] = []
         if message.scaling is not None:
             actions += self._receive_scaling(tracker, message.run, message.scaling, now)
-        run = tracker.weights.run
+        run = tracker.weights.state.run
         if message.run != run.number:
             return actions
         if self.context.me not in run.contributors:
@@ -225,7 +228,7 @@ class TrainingRunSync(Extension):
         self, tracker: RunTracker, number: int, scaling: SharedScaling, now: Seconds
     ) -> list[Action]:
         weights = tracker.weights
-        run = weights.run
+        run = weights.state.run
         current = weights.scale if number == run.number and run.revision > 0 else None
         if number == run.number and run.follows_epochs:
             return []
@@ -271,7 +274,7 @@ class TrainingRunSync(Extension):
     # Contributors
 
     def _add_self(self, tracker: RunTracker) -> list[Action]:
-        run = tracker.weights.run
+        run = tracker.weights.state.run
         known = run.contributors.get(self.context.me)
         if known is not None and _is_self_announced(known):
             return []
@@ -296,15 +299,17 @@ class TrainingRunSync(Extension):
             if not neighbour.takes_part_in(tracker.participation.task_id):
                 return []
             sequence = neighbour.record.sequence
-        is_changed = tracker.weights.run.add_contributors([Contributor(link.peer, sequence, True)])
+        is_changed = tracker.weights.state.run.add_contributors(
+            [Contributor(link.peer, sequence, True)]
+        )
         return self._save_contributors(tracker) if is_changed else []
 
     def _save_contributors(self, tracker: RunTracker) -> list[Action]:
-        tracker.weights.run.follows_epochs = self._has_older_contributor(tracker)
-        return [Persist((tracker.weights.make_run_record(),))]
+        tracker.weights.state.run.follows_epochs = self._has_older_contributor(tracker)
+        return [Persist((tracker.weights.state.make_run_record(),))]
 
     def _has_older_contributor(self, tracker: RunTracker) -> bool:
-        contributors = tracker.weights.run.contributors.values()
+        contributors = tracker.weights.state.run.contributors.values()
         return any(
             entry.follows_epochs and not self._has_departed(tracker, entry)
             for entry in contributors
@@ -314,7 +319,7 @@ class TrainingRunSync(Extension):
         """Return all contributors or, if they do not fit a message, those that the neighbour has to
         know.
         """
-        entries = tuple(tracker.weights.run.contributors.values())
+        entries = tuple(tracker.weights.state.run.contributors.values())
         if len(entries) <= MAX_LISTED_CONTRIBUTORS:
             return entries
         ends = [entry for entry in entries if entry.peer in (self.context.me, link.peer)]
@@ -347,7 +352,7 @@ class TrainingRunSync(Extension):
         such a device. Its neighbours know sooner.
         """
         statistics = tracker.participation.statistics
-        is_conclusive = statistics.rounds.is_settled or peer in tracker.weights.absent
+        is_conclusive = statistics.rounds.is_settled or peer in tracker.weights.sleepers.absent
         if is_conclusive and statistics.devices.lacks(peer):
             return True
         neighbour = self.context.view.neighbours.get(peer)
@@ -362,17 +367,18 @@ class TrainingRunSync(Extension):
 
     def _review(self, tracker: RunTracker, now: Seconds) -> list[Action]:
         """Start the next run or revise the scaling, if either is due."""
-        run = tracker.weights.run
+        run = tracker.weights.state.run
         if run.follows_epochs != self._has_older_contributor(tracker):
             return self._save_contributors(tracker)
         if run.follows_epochs or run.revision == 0:
             return []
         devices = {*run.contributors, *tracker.participation.statistics.stored}
-        tracker.weights.absent = frozenset(p for p in devices if self._is_absent(tracker, p))
-        tracker.weights.has_departures = any(
-            self._has_departed(tracker, entry) for entry in run.contributors.values()
-        )
-        if not (run.is_damaged or tracker.weights.has_departures):
+        absent = [peer for peer in devices if self._is_absent(tracker, peer)]
+        tracker.weights.sleepers.note_absent(absent)
+        entries = run.contributors.values()
+        has_departures = any(self._has_departed(tracker, entry) for entry in entries)
+        tracker.weights.served.note_departures(has_departures=has_departures)
+        if not (run.is_damaged or has_departures):
             tracker.restart_at = None
         elif tracker.restart_at is None:
             tracker.restart_at = now + RESTART_DELAY_S
@@ -382,7 +388,7 @@ class TrainingRunSync(Extension):
 
     def _propose_first_scaling(self, tracker: RunTracker, now: Seconds) -> list[Action]:
         weights = tracker.weights
-        run = weights.run
+        run = weights.state.run
         if run.follows_epochs:
             return []
         if weights.scale is not None and weights.scale.epoch.number > 0:
@@ -395,7 +401,7 @@ class TrainingRunSync(Extension):
         """Continue with weights that have followed the epochs so far. Any participant may have
         contributed to them.
         """
-        run = tracker.weights.run
+        run = tracker.weights.state.run
         peers = self.context.view.list_participants(tracker.participation.task_id)
         result = tracker.participation.statistics.result
         if result is not None:
@@ -408,10 +414,20 @@ class TrainingRunSync(Extension):
         weights = tracker.weights
         participation = tracker.participation
         if participation.is_alone and not participation.statistics.is_shared:
-            return [Persist(tuple(weights.restart_alone(now))), self._note_restart(tracker)]
-        if weights.run.number > 0 and weights.age < MIN_RUN_EXCHANGES:
+            return self._restart_alone(tracker, now)
+        if weights.state.run.number > 0 and weights.state.age < MIN_RUN_EXCHANGES:
             return []
-        return self._begin_run(tracker, weights.run.number + 1, now)
+        return self._begin_run(tracker, weights.state.run.number + 1, now)
+
+    def _restart_alone(self, tracker: RunTracker, now: Seconds) -> list[Action]:
+        """Train afresh on the local rows, because all other devices have left."""
+        weights = tracker.weights
+        statistics = tracker.participation.statistics.result
+        assert statistics is not None
+        weights.begin_run(weights.state.run.number + 1)
+        weights.served.schedule_takeover(0)
+        records = weights.adopt_scaling(Scaling.of(statistics), now)
+        return [Persist((*records, weights.state.make_run_record())), self._note_restart(tracker)]
 
     def _begin_run(self, tracker: RunTracker, number: int, now: Seconds) -> list[Action]:
         estimate = tracker.participation.statistics.estimate_pooled()
@@ -425,7 +441,7 @@ class TrainingRunSync(Extension):
 
     def _revise(self, tracker: RunTracker, now: Seconds) -> list[Action]:
         task = tracker.participation.task
-        run = tracker.weights.run
+        run = tracker.weights.state.run
         current = tracker.weights.scale
         estimate = tracker.participation.statistics.estimate_pooled()
         if current is None or estimate is None or not shared_scaling.is_usable(estimate.arrays):
@@ -462,19 +478,16 @@ class TrainingRunSync(Extension):
         """Train in the given run and scaling from now on."""
         participation = tracker.participation
         weights = tracker.weights
-        is_restart = number > weights.run.number
-        if is_restart or weights.run.revision == 0:
+        is_restart = number > weights.state.run.number
+        if is_restart or weights.state.run.revision == 0:
             weights.begin_run(number)
         tracker.adopted_at = now
-        weights.run.revision = revision
-        weights.run.is_converged = is_converged
+        weights.state.run.note_scaling(revision, is_converged=is_converged)
         values = self.context.gate.encode_scaling(participation, statistics)
         epoch = derive_epoch(number, SharedScaling(revision, is_converged, values))
-        facts = {"is_settled": True, "exchanges": 0, "peers": estimate_peer_count(statistics)}
-        records = weights.prepare(
-            KeepResult(participation.task_id, "statistics", epoch, dict(statistics), facts), now
-        )
-        actions: list[Action] = [Persist((*records, weights.make_run_record()))]
+        peers = estimate_peer_count(statistics) or 1.0
+        records = weights.adopt_scaling(Scaling(epoch, dict(statistics), peers), now)
+        actions: list[Action] = [Persist((*records, weights.state.make_run_record()))]
         if is_restart:
             actions.append(self._note_restart(tracker))
         return actions
@@ -482,11 +495,11 @@ class TrainingRunSync(Extension):
     def _note_restart(self, tracker: RunTracker) -> Notify:
         tracker.told.clear()
         tracker.restart_at = None
-        return TrainingRestarted(tracker.participation.task.name, tracker.weights.run.number)
+        return TrainingRestarted(tracker.participation.task.name, tracker.weights.state.run.number)
 
 
 def _is_training(tracker: RunTracker, now: Seconds) -> bool:
-    return tracker.weights.rows > 0 and not tracker.participation.has_ended(now)
+    return tracker.weights.state.rows > 0 and not tracker.participation.has_ended(now)
 
 
 def _is_self_announced(entry: Contributor) -> bool:

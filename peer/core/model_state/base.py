@@ -58,6 +58,23 @@ class Snapshot:
     """Local values that are stored with the update and never sent (`Offer.terms`)."""
 
 
+class Scaling(NamedTuple):
+    """The mean statistics of `peers` devices, with which a trained model standardizes features."""
+
+    epoch: Epoch
+    arrays: Arrays
+    peers: float
+
+    @classmethod
+    def of(cls, statistics: KeepResult) -> Scaling:
+        return cls(statistics.epoch, statistics.arrays, statistics.facts["peers"])
+
+    @property
+    def is_shared(self) -> bool:
+        """True if the statistics include more than one device."""
+        return self.peers > 1.5
+
+
 class ModelInUse(NamedTuple):
     """The arrays of a task's current model, grouped by component ("statistics", "weights").
 
@@ -111,7 +128,7 @@ class Part(ABC):
         self.manifest: Manifest = layout(context.task, self.name)
         self.schema = self.manifest.digest(context.task_id, self.name)
         self.rounds = self._create_rounds(period_s, random)
-        self.result = context.results.get(self.name)
+        self._result = context.results.get(self.name)
         self.devices = DeviceSketch.from_peer(context.me)
         """The devices whose data has reached this state, if `sketch_epoch` is not None."""
 
@@ -165,7 +182,7 @@ class Part(ABC):
         """Delete the computed statistics or model weights from memory when the device's owner
         erases the task.
         """
-        self.result = None
+        self._result = None
 
     def synchronize(self, now: float) -> list[Any]:
         """React to changes elsewhere in the task's state, for example by rescaling weights to new
@@ -243,7 +260,12 @@ class Part(ABC):
     # Results
 
     @property
-    def scale(self) -> KeepResult | None:
+    def result(self) -> KeepResult | None:
+        """The stored outcome of this part, from which the model is built."""
+        return self._result
+
+    @property
+    def scale(self) -> Scaling | None:
         """The federated statistics with which this component standardizes features, or None if it
         uses none.
         """

@@ -104,9 +104,10 @@ class SecureWeights(Part):
         """
         scale = self.statistics.result
         assert scale is not None
-        self.result = KeepResult(self._task_id, self.name, scale.epoch, weights, dict(scale.facts))
+        result = KeepResult(self._task_id, self.name, scale.epoch, weights, dict(scale.facts))
+        self._result = result
         self.has_new_model = True
-        return self.result
+        return result
 
     @property
     def published(self) -> KeepResult | None:
@@ -124,7 +125,7 @@ class SecureWeights(Part):
             and "unfinished_after" not in self.result.facts
         ):
             return []
-        self.result = KeepResult(
+        self._result = KeepResult(
             self._task_id, self.name, epoch, dict(arrays), dict(statistics.facts)
         )
         self.has_new_model = True

@@ -143,8 +143,8 @@ def _find_trained_total(weights: WeightsPart, stored: Mapping[PeerId, Arrays]) -
     if model is None:
         return None
     counts = model["statistics"]["counts"]
-    contributors = weights.served_contributors
-    if contributors and not weights.run.follows_epochs:
+    contributors = weights.served.contributors
+    if contributors and not weights.state.run.follows_epochs:
         taught = sum(stored[peer]["counts"] for peer in stored if peer in contributors)
         untaught = sum(stored[peer]["counts"] for peer in stored if peer not in contributors)
         counts = counts * ((taught > 0.0) | (untaught <= 0.0))

@@ -249,7 +249,7 @@ class TaskLifecycle(Extension):
         if removal is not None and removal.is_waiting(now):
             return [Persist(tuple(removal.end(now)))]
         weights = self._tasks[task_id].gossip_weights if verb == "start" else None
-        if weights is not None and weights.awaited:
+        if weights is not None and weights.served.awaited:
             return [Persist(tuple(weights.stop_waiting()))]
         author_name = self.context.view.name(PeerId(task.author))
         if verb == "take-over":

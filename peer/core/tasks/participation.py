@@ -22,10 +22,10 @@ from protocol.tensors import Arrays
 from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
 from ..events import Action, Notify, Persist, TaskId, Train, Trained
-from ..gossip.state.epoch_bound_weights import CompatibleWeights
 from ..gossip.state.evaluation import EvaluationPart
 from ..gossip.state.gossip_average import EPOCH_S
 from ..gossip.state.iterative_statistics import IterativeStatistics
+from ..gossip.state.weights import WeightsPart
 from ..jobs import JobFailed, LoadRows, RowsOpened, ScoreModel
 from ..model_state import Part, TaskContext
 from ..notifications import (
@@ -99,7 +99,7 @@ class Participation:
         """
         self.statistics.restore_erased_epoch(saved)
         weights = self.parts.get("weights")
-        self.gossip_weights = weights if isinstance(weights, CompatibleWeights) else None
+        self.gossip_weights = weights if isinstance(weights, WeightsPart) else None
         """The weights part, if the model is trained by gossip SGD."""
         self._model = next(part for part in reversed(self.parts.values()) if part.makes_model)
         self.unlearning = UnlearningTracker(is_exact=has_exact_unlearning(task))
@@ -109,7 +109,7 @@ class Participation:
         if isinstance(self.statistics, IterativeStatistics):
             self.removal_wait = RemovalWait(context, self.statistics, self.statistics)
         elif self.gossip_weights is not None and self.gossip_weights.has_runs:
-            self.removal_wait = RemovalWait(context, self.gossip_weights, self.statistics)
+            self.removal_wait = RemovalWait(context, self.gossip_weights.served, self.statistics)
         self.epochs = EpochSchedule(self.statistics, random)
         self._by_precedence = sorted(self.parts.values(), key=lambda part: part.precedence)
         self.fetches = ResultFetches(context, self.statistics, self.unlearning)
@@ -278,7 +278,9 @@ class Participation:
     def is_in_training_run(self) -> bool:
         """True if this peer trains weights independently of the epochs of the statistics."""
         weights = self.gossip_weights
-        return weights is not None and weights.run.revision > 0 and not weights.run.follows_epochs
+        if weights is None:
+            return False
+        return weights.state.run.revision > 0 and not weights.state.run.follows_epochs
 
     @property
     def n_train_rows(self) -> int:
@@ -395,7 +397,7 @@ class Participation:
         """
         self.epochs.request_own(now)
         if self.gossip_weights is not None and self.is_in_training_run:
-            self.gossip_weights.request_refit()
+            self.gossip_weights.served.request_refit()
 
     def is_epoch_due(self, partners: int, now: float, *, is_cut_off: bool) -> bool:
         """Return True if averaging should restart now. It never does while this device is away."""
@@ -411,7 +413,7 @@ class Participation:
             self.statistics.rounds.start(now)
             self.fetches.schedule_catch_up(0)
             if self.gossip_weights is not None:
-                self.gossip_weights.request_check(now)
+                self.gossip_weights.state.request_check(now)
 
     @stops_on_fault
     def on_job_done(self, event: Trained, now: float) -> list[Action]:
@@ -492,10 +494,10 @@ class Participation:
         if self.removal_wait is None:
             return records
         weights = self.gossip_weights
-        if has_lost_rows and weights is not None and weights.is_local:
+        if has_lost_rows and weights is not None and weights.served.is_local:
             # No other device has these weights, so no run needs to be agreed on.
-            weights.begin_run(weights.run.number)
-            records.append(weights.make_run_record())
+            weights.begin_run(weights.state.run.number)
+            records.append(weights.state.make_run_record())
             has_lost_rows = False
         return records + self.removal_wait.on_rows_loaded(arrays, now, has_lost_rows=has_lost_rows)
 
@@ -578,7 +580,7 @@ class Participation:
     def _score(self, now: float) -> list[Action]:
         """Request a scoring job if the current model has changed since it was last scored."""
         weights = self.gossip_weights
-        if weights is not None and weights.is_resting and self.statistics.has_new_model:
+        if weights is not None and weights.served.is_resting and self.statistics.has_new_model:
             self.statistics.has_new_model = False  # The hourly epoch must not start the trainer.
             self._reuse_scores()
         for part in self.parts.values():
@@ -632,7 +634,7 @@ class Participation:
             waits.append(self.scoring.not_before)
         rest_at = None
         if self.gossip_weights is not None and self.opened is not None and not self.problem:
-            rest_at = self.gossip_weights.rest_at
+            rest_at = self.gossip_weights.rule.rest_at
         waits += [w for w in (self.epochs.restart_at, self.fetches.due, rest_at) if w]
         return min(waits, default=None)
 

@@ -72,11 +72,11 @@ def find_removal_wait(participation: Participation, view: View, now: float) -> W
 def find_earlier_model_wait(participation: Participation, view: View) -> Wait | None:
     """Return the reason why the model of an earlier revision is still served, if any."""
     weights = participation.gossip_weights
-    if weights is None or not weights.awaited or not participation.may_share:
+    if weights is None or not weights.served.awaited or not participation.may_share:
         return None
-    names = view.list_names(weights.awaited)
+    names = view.list_names(weights.served.awaited)
     action = Remedy(RemedyKind.START_WITHOUT)
-    return Wait(WaitCause.EARLIER_MODEL, names, weights.handover.deadline, action=action)
+    return Wait(WaitCause.EARLIER_MODEL, names, weights.served.deadline, action=action)
 
 
 def explain_denial(denial: DenialReason) -> Wait:
@@ -151,7 +151,7 @@ def _describe_result(participation: Participation) -> TaskStatus:
     if count.is_rows_estimated:
         status["is_rows_estimated"] = True
     progress = None if weights is None else weights.progress
-    is_final = progress is None and not (weights and weights.awaited)
+    is_final = progress is None and not (weights and weights.served.awaited)
     status["is_settled"] = bool(result.facts["is_settled"]) and is_final
     if progress is not None:
         status["training_progress"] = min(round(progress, 2), 0.99)

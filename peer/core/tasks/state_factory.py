@@ -11,12 +11,11 @@ from random import Random
 from typing import Final
 
 from ..gossip.state.control_variate_correction import DriftPart
-from ..gossip.state.epoch_bound_weights import CompatibleWeights
 from ..gossip.state.evaluation import EvaluationPart
 from ..gossip.state.iterative_statistics import IterationParametersPart, IterativeStatistics
-from ..gossip.state.robust_weights import RobustWeights
 from ..gossip.state.statistics import StatisticsPart
 from ..gossip.state.stored_statistics import StoredStatistics, uses_stored_statistics
+from ..gossip.state.weights import WeightsPart
 from ..model_state.base import Part, TaskContext
 from ..secagg.model_weights import SecureWeights
 from ..secagg.statistics import SecureEvaluation, SecureIterativeStatistics, SecureStatistics
@@ -26,7 +25,7 @@ PARTS: Final[Mapping[str, type[Part]]] = {
     for part in (
         StatisticsPart,
         IterationParametersPart,
-        CompatibleWeights,
+        WeightsPart,
         DriftPart,
         EvaluationPart,
     )
@@ -49,9 +48,7 @@ def create_parts(context: TaskContext, period_s: float | None, random: Random) -
         }
     elif is_stepwise:
         classes["statistics"] = IterativeStatistics
-    elif context.task.protocol == "robust":
-        classes["weights"] = RobustWeights
-    elif uses_stored_statistics(context.task):
+    elif context.task.protocol != "robust" and uses_stored_statistics(context.task):
         classes["statistics"] = StoredStatistics
     for name in context.task.parts:
         context.parts[name] = classes[name](context, period_s, random)

@@ -30,7 +30,7 @@ def list_replaced_revisions(context: NodeContext) -> list[Participation]:
             continue
         served = find_serving_revision(later)
         weights = context.table.supported[served.task_id].gossip_weights
-        is_carried = weights is not None and bool(weights.handover.scaling)
+        is_carried = weights is not None and weights.served.is_frozen
         if (served.has_joint_model or served.is_left_alone) and not is_carried:
             replaced.append(revision)
     return replaced

@@ -15,8 +15,8 @@ TRAINING_RUN_MUTANTS = (
     Mutant(
         "keeps-weights-across-runs",
         "peer/core/gossip/state/weights.py",
-        "self.run = TrainingRun(number, first_round=self.round)",
-        "self.run = TrainingRun(number, first_round=self.round); return",
+        "self.state.run = TrainingRun(number, first_round=self.state.n_exchanges)",
+        "self.state.run = TrainingRun(number, first_round=self.state.n_exchanges); return",
         ("7.9.4",),
     ),
     Mutant(
@@ -29,7 +29,7 @@ TRAINING_RUN_MUTANTS = (
     Mutant(
         "departure-keeps-run",
         SYNC,
-        "if not (run.is_damaged or tracker.weights.has_departures):",
+        "if not (run.is_damaged or has_departures):",
         "if not run.is_damaged:",
         ("7.9.8",),
     ),

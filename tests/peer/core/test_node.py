@@ -705,14 +705,18 @@ def test_erasing_task_clears_memory() -> None:
     assert node is not None
     held = node._tasks[group.task].parts["weights"]
     assert held is not None
-    assert any(array.any() for array in held.replica.weights.values())
+    assert any(array.any() for array in held.state.replica.weights.values())
     group.hosts[0].feed(ev.LeaveTask(group.task, erase=True))
     assert not any(
         array.any()
-        for part in (held.replica.weights, held.replica.control, held.replica.average)
+        for part in (
+            held.state.replica.weights,
+            held.state.replica.control,
+            held.state.replica.average,
+        )
         for array in part.values()
     )
-    assert held.preparation is None
+    assert held.state.scaling is None
     group.run(5.0)
     assert not group.hosts[0].disk.states
 

@@ -5,7 +5,7 @@ import pytest
 
 from peer.core import events as ev
 from peer.core.gossip.state.disagreement import MAX_EXTRA_EXCHANGES, Disagreement
-from peer.core.gossip.state.run_handover import HANDOVER_EXCHANGES
+from peer.core.gossip.state.served_weights import HANDOVER_EXCHANGES
 from peer.core.gossip.state.training_pace import FULL_RATE_EXCHANGES
 from peer.core.jobs import ComputeStatistics
 from peer.learning.encoded_dataset import Rows
@@ -81,7 +81,8 @@ def test_single_update_that_is_not_finite_is_discarded(monkeypatch):
     assert gossip_sgd.train is train
     assert [get_status(simulation, number)["state"] for number in range(3)] == ["running"] * 3
     assert all(
-        np.isfinite(get_weights(simulation, k).replica.weights["coef"]).all() for k in range(3)
+        np.isfinite(get_weights(simulation, k).state.replica.weights["coef"]).all()
+        for k in range(3)
     )
 
 
@@ -96,8 +97,8 @@ def test_fault_stops_only_its_task_and_says_why(fault, monkeypatch):
         snapshot = weights.snapshot
 
         def spoil():
-            weights.replica.weights = {
-                name: a * np.nan for name, a in weights.replica.weights.items()
+            weights.state.replica.weights = {
+                name: a * np.nan for name, a in weights.state.replica.weights.items()
             }
             return snapshot()
 
@@ -113,7 +114,7 @@ def test_fault_stops_only_its_task_and_says_why(fault, monkeypatch):
     assert reason in status["why"]
     assert host.node.is_linked(simulation.hosts[1].peer)
     assert get_status(simulation, 1)["state"] == "running"
-    assert np.isfinite(get_weights(simulation, 1).replica.weights["coef"]).all()
+    assert np.isfinite(get_weights(simulation, 1).state.replica.weights["coef"]).all()
 
 
 def test_diverged_weights_of_an_older_release_are_reset():
@@ -122,7 +123,7 @@ def test_diverged_weights_of_an_older_release_are_reset():
     host.power_off(is_silent=False, is_durable=True)
     host.disk.states[simulation.task_id, "weights"].arrays["weights/coef"] = np.full((2, 1), np.nan)
     simulation.start(host)
-    assert np.isfinite(get_weights(simulation).replica.weights["coef"]).all()
+    assert np.isfinite(get_weights(simulation).state.replica.weights["coef"]).all()
 
 
 def test_only_a_lasting_pull_counts_as_disagreement():
@@ -145,10 +146,12 @@ def test_only_a_lasting_pull_counts_as_disagreement():
 def test_tuned_network_shortens_its_updates_until_the_devices_agree():
     simulation = start_regression(model="mlp-regressor", settings=Settings(auto_tune=True))
     weights = get_weights(simulation)
-    weights.round += FULL_RATE_EXCHANGES
-    weights.pace.eager = 0
-    weights.pace.disagreement = Disagreement(squares=20.0)
-    pull = {name: np.full_like(value, 0.05) for name, value in weights.replica.weights.items()}
+    weights.state.n_exchanges += FULL_RATE_EXCHANGES
+    weights.state.pace.n_due = 0
+    weights.state.pace.disagreement = Disagreement(squares=20.0)
+    pull = {
+        name: np.full_like(value, 0.05) for name, value in weights.state.replica.weights.items()
+    }
 
     def count_steps_after(n_exchanges):
         for _ in range(n_exchanges):
@@ -164,29 +167,31 @@ def test_tuned_network_shortens_its_updates_until_the_devices_agree():
 
 def test_run_does_not_slow_down_while_devices_disagree():
     weights = get_weights(start_regression())
-    weights.round += FULL_RATE_EXCHANGES
-    weights.pace.eager = 0
-    pull = {name: np.full_like(value, 0.05) for name, value in weights.replica.weights.items()}
+    weights.state.n_exchanges += FULL_RATE_EXCHANGES
+    weights.state.pace.n_due = 0
+    pull = {
+        name: np.full_like(value, 0.05) for name, value in weights.state.replica.weights.items()
+    }
     for _ in range(20):
         weights.apply_exchange(pull, 0.01, START + 1.0)
-    assert not weights.has_plateaued
+    assert not weights.state.has_plateaued
     for _ in range(200):
         weights.apply_exchange(
             {name: 0.0 * value for name, value in pull.items()}, 0.01, START + 1.0
         )
-    assert weights.has_plateaued
+    assert weights.state.has_plateaued
 
 
 @pytest.mark.parametrize("has_deleted_rows", [False, True])
 def test_next_run_is_served_only_after_the_handover(has_deleted_rows):
     weights = get_weights(start_regression())
-    weights.round += FULL_RATE_EXCHANGES
+    weights.state.n_exchanges += FULL_RATE_EXCHANGES
     scaling = weights.scale
     weights.publish()
-    weights.run.is_damaged = has_deleted_rows
+    weights.state.run.is_damaged = has_deleted_rows
     weights.begin_run(1)
     weights.prepare(scaling, START + 1.0)
-    weights.round += 20
+    weights.state.n_exchanges += 20
     assert weights.publish() is None
-    weights.round += HANDOVER_EXCHANGES
+    weights.state.n_exchanges += HANDOVER_EXCHANGES
     assert weights.publish() is not None

@@ -74,8 +74,6 @@ class AbsenceAnchors:
         self._context = context
         self._anchors: list[Anchor] = []
         self._is_changed = False
-        self.strength = 1.0
-        """The factor on `PULL` for the running local update."""
 
     @property
     def devices(self) -> frozenset[PeerId]:
@@ -98,10 +96,12 @@ class AbsenceAnchors:
         self._anchors.append(Anchor(devices, weights, scaling, np.where(counts > 0.0, 1.0, 0.0)))
         self._is_changed = True
 
-    def pull(self, weights: Arrays, scaling: Arrays, n_contributors: int) -> Arrays:
-        """Return `weights` after one step towards each anchor."""
+    def pull(
+        self, weights: Arrays, scaling: Arrays, n_contributors: int, strength: float
+    ) -> Arrays:
+        """Return `weights` after one step towards each anchor. `strength` multiplies `PULL`."""
         for anchor in self._convert(scaling):
-            fraction = self.strength * PULL * len(anchor.devices) / n_contributors
+            fraction = strength * PULL * len(anchor.devices) / n_contributors
             steps = {name: fraction * (anchor.weights[name] - weights[name]) for name in weights}
             for name in layer_names(len(weights) // 2)[-1]:
                 steps[name] *= anchor.learned
@@ -152,7 +152,7 @@ class AbsenceAnchors:
             devices = frozenset(PeerId(bytes.fromhex(name)) for name in names)
             weights = select_prefix(saved.arrays, f"{index}/weights/")
             scaling = select_prefix(saved.arrays, f"{index}/scaling/")
-            learned = saved.arrays.get(f"{index}/learned", np.ones(1))
+            learned = saved.arrays[f"{index}/learned"]
             self._anchors.append(Anchor(devices, weights, scaling, learned))
         if saved.epoch.number != run:
             self.keep_only(())  # An earlier release has begun another run in this home folder.

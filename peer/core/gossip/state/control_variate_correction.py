@@ -10,7 +10,7 @@ exchanges stay within an epoch and preserve the sum of n * h, so the contributio
 while training continues.
 
 When the average converges, each peer subtracts it. If it changes later, because a peer joins or
-data changes, each peer subtracts the difference (`CompatibleWeights.recentre`). Both happen in the
+data changes, each peer subtracts the difference (`EpochRule.recentre`). Both happen in the
 exchange's transaction, so nothing is subtracted twice.
 
 As part of the statistics, this average would miscount weight exchanges that straddle a restart.
@@ -32,8 +32,8 @@ from ....learning.training.control_variate_drift import (
     weighted_control,
 )
 from ...model_state.base import TaskContext
-from .epoch_bound_weights import CompatibleWeights
 from .gossip_average import AveragedPart
+from .weights import WeightsPart
 
 DRIFT_TOLERANCE: Final = 1e-4
 """Relative change below which the drift counts as converged. Errors cancel across peers, leaving
@@ -58,12 +58,12 @@ class DriftPart(AveragedPart):
         self.tolerance = DRIFT_TOLERANCE
 
     @property
-    def weights(self) -> CompatibleWeights:
+    def weights(self) -> WeightsPart:
         """The component of the task's state that holds the model weights and the control variate to
         be corrected.
         """
         part = self._context.parts["weights"]
-        assert isinstance(part, CompatibleWeights)
+        assert isinstance(part, WeightsPart)
         return part
 
     def synchronize(self, now: float) -> list[Any]:
@@ -72,12 +72,12 @@ class DriftPart(AveragedPart):
 
         The caller must store them in the same transaction as the new standardization.
         """
-        if not self.weights.run.follows_epochs:
+        if not self.weights.state.run.follows_epochs:
             return []
         epoch = self.weights.epoch
-        if epoch is None or self.weights.rows == 0 or self._epoch == epoch:
+        if epoch is None or self.weights.state.rows == 0 or self._epoch == epoch:
             return []
-        return self.begin(self.weights.rows, self.weights.replica.control, epoch, now)
+        return self.begin(self.weights.state.rows, self.weights.state.replica.control, epoch, now)
 
     def begin(self, rows: int, control: Arrays, epoch: Epoch, now: float) -> list[Any]:
         """Start a new network average of the control variates with this peer's row-weighted value.
@@ -92,16 +92,18 @@ class DriftPart(AveragedPart):
         """
         if self.own is None or self.mixed is None or float(self.own["rows"]) == rows:
             return []
-        added_rows, uncentred = rows - float(self.own["rows"]), self.weights.uncentred
+        added_rows = rows - float(self.own["rows"])
+        uncentred = self.weights.epoch_rule.uncentred
         before = weighted_control(self.own)
         weighted = {n: value + added_rows * uncentred[n] for n, value in before.items()}
         return self.set_local_input(from_weighted_control(rows, weighted), now)
 
     def apply_exchange(self, delta: Arrays, took_s: float, now: float) -> list[Any]:
         records = super().apply_exchange(delta, took_s, now)
-        return (
-            records if (shift := self.shift) is None else [*records, *self.weights.recentre(shift)]
-        )
+        shift = self.shift
+        if shift is not None and self.weights.epoch_rule.recentre(shift):
+            records.append(self.weights.make_state_record())
+        return records
 
     def _measure_change(self, delta: Arrays) -> float:
         assert self.mixed is not None
@@ -116,13 +118,15 @@ class DriftPart(AveragedPart):
         spreads to all peers.
         """
         return (
-            self.weights.run.follows_epochs and self.mixed is not None and bool(self.mixed["size"])
+            self.weights.state.run.follows_epochs
+            and self.mixed is not None
+            and bool(self.mixed["size"])
         )
 
     @property
     def shift(self) -> dict[str, Array] | None:
         """Correction to subtract from the control variate, or None until the average converges."""
-        if not self.weights.run.follows_epochs:
+        if not self.weights.state.run.follows_epochs:
             return None
         if self.mixed is not None and self.rounds.is_settled:
             return compute_correction(self.mixed)

@@ -74,7 +74,7 @@ class EvaluationPart(AveragedPart):
     def wants_exchange(self) -> bool:
         """False once the scores of a resting model have converged. Partners are still answered."""
         weights = self._context.parts.get("weights")
-        is_resting = isinstance(weights, WeightsPart) and weights.is_resting
+        is_resting = isinstance(weights, WeightsPart) and weights.served.is_resting
         return self.is_taking_part and not (is_resting and self.rounds.is_settled)
 
     def synchronize(self, now: float) -> list[Any]:

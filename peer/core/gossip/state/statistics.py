@@ -358,7 +358,9 @@ class StatisticsPart(AveragedPart):
         )
 
     def _use(self, result: KeepResult) -> None:
-        self.result, self._seen, self.has_new_model = result, None, True
+        self._result = result
+        self._seen = None
+        self.has_new_model = True
         if self.is_shared:
             self._shared = result
 
@@ -416,10 +418,10 @@ class StatisticsPart(AveragedPart):
         For a gradient-trained model, these are the statistics with which its features were
         standardized (SPEC 5.7.2).
         """
-        return next(
-            (scale for part in self._context.parts.values() if (scale := part.scale) is not None),
-            self._shared,
-        )
+        for part in self._context.parts.values():
+            if part.scale is not None:
+                return KeepResult(self._task_id, self.name, part.scale.epoch, part.scale.arrays, {})
+        return self._shared
 
     def get_current_model(self) -> ModelInUse | None:
         if self.result is None:

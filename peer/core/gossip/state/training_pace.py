@@ -49,7 +49,7 @@ tell what has happened meanwhile.
 class TrainingPace:
     """The recent and the due exchanges of a run. `age` is always the number of its exchanges."""
 
-    eager: int = 0
+    n_due: int = 0
     """The exchanges that are still due, because the data has changed."""
     disagreement: Disagreement = field(default_factory=Disagreement)
     is_stale: bool = False
@@ -57,13 +57,15 @@ class TrainingPace:
     needs_check: bool = False
     """True if this peer or a partner has been out of contact since the last exchange."""
     not_before: float = 0.0
+    is_awaiting_news: bool = False
+    """True until `not_before`, while the partner's statistics may still be on their way."""
     _n_done: int = 0
     """The exchanges since the last rest."""
     _was_stale: bool = False
     _exchanged_at: float = 0.0
 
     def is_due_to_slow_down(self, age: int) -> bool:
-        return age >= FULL_RATE_EXCHANGES and self.eager == 0
+        return age >= FULL_RATE_EXCHANGES and self.n_due == 0
 
     def has_plateaued(self, age: int) -> bool:
         return self.is_due_to_slow_down(age) and not self.disagreement.needs_full_rate
@@ -71,13 +73,13 @@ class TrainingPace:
     def measure_progress(self, age: int) -> float:
         """Return the completed share of the exchanges between two rests. It stays below 1."""
         n_done = age if age < FULL_RATE_EXCHANGES else self._n_done
-        n_due = max(FULL_RATE_EXCHANGES - age, self.eager, 1)
-        return n_done / (n_done + n_due)
+        n_left = max(FULL_RATE_EXCHANGES - age, self.n_due, 1)
+        return n_done / (n_done + n_left)
 
     def add_change(self, change: float) -> None:
         """Add the exchanges for a relative change of the data. Even the smallest gets one."""
         n_exchanges = math.ceil(RETRAIN_EXCHANGES * change / RETRAIN_CHANGE)
-        self.eager = min(self.eager + n_exchanges, MAX_RETRAIN_EXCHANGES)
+        self.n_due = min(self.n_due + n_exchanges, MAX_RETRAIN_EXCHANGES)
         self.disagreement.extra_exchanges = 0
         self.is_resting = False
 
@@ -94,20 +96,25 @@ class TrainingPace:
     def is_behind(self, age: int) -> bool:
         """Return True if the others are likely to have trained on while this peer was away."""
         has_restarted = self._exchanged_at == 0.0
-        return age < FULL_RATE_EXCHANGES or (has_restarted and self.eager >= RETRAIN_EXCHANGES)
+        return age < FULL_RATE_EXCHANGES or (has_restarted and self.n_due >= RETRAIN_EXCHANGES)
 
     def has_paused(self, now: float) -> bool:
         # Long pauses in a row are this device's usual pace, for example under a rate limit.
         return now - self._exchanged_at > STALE_AFTER_S and not self._was_stale
 
+    def await_news(self, now: float) -> None:
+        """Hold back the first exchange after a long pause until the statistics can have arrived."""
+        if self.has_paused(now):
+            self.not_before = now + NEWS_S
+
     def record_exchange(self, now: float) -> None:
         if self.needs_check:
-            self.eager = max(self.eager, CHECK_EXCHANGES)
+            self.n_due = max(self.n_due, CHECK_EXCHANGES)
         self.needs_check = False
         # A single exchange does not end a rest. Releases up to 0.11 propose one every minute.
-        if self.eager or self.disagreement.needs_full_rate or now < self._exchanged_at + QUIET_S:
+        if self.n_due or self.disagreement.needs_full_rate or now < self._exchanged_at + QUIET_S:
             self.is_resting = False
-        self.eager = max(self.eager - 1, 0)
+        self.n_due = max(self.n_due - 1, 0)
         self._n_done += 1
         self._exchanged_at = now
         self._was_stale = self.is_stale

@@ -38,6 +38,10 @@ class TrainingRun:
     """
     contributors: dict[PeerId, Contributor] = field(default_factory=dict)
 
+    def note_scaling(self, revision: int, *, is_converged: bool) -> None:
+        self.revision = revision
+        self.is_converged = is_converged
+
     def add_contributors(self, entries: Iterable[Contributor]) -> bool:
         """Keep the newest entry of each device, and return True if anything changed."""
         is_changed = False

@@ -203,9 +203,9 @@ def test_gossip_crosses_a_hub_that_is_outside_its_sharing_hours():
     opening = (utc_minute(hub.now()) + 600) % DAY_MIN
     hub.feed(ev.SetGrant(run.task_id, Grant(hours=(opening, (opening + 60) % DAY_MIN))))
     weights = run.hosts[1].node._tasks[run.task_id].gossip_weights
-    n_exchanges = weights.round
+    n_exchanges = weights.state.n_exchanges
     run.queue.run(SETTLED_S + 20.0)
-    assert weights.round > n_exchanges + 20
+    assert weights.state.n_exchanges > n_exchanges + 20
 
 
 def test_offence_inside_a_stream_is_not_held_against_the_forwarder():

@@ -40,7 +40,7 @@ def test_model_rests_and_an_update_costs_in_proportion(stores_statistics, monkey
 
     network.set_rows(second, draw_rows(1, 202))
     network.run(30.0)
-    assert 4 <= network.get_weights(0).round - state.facts["round"] <= 20
+    assert 4 <= network.get_weights(0).state.n_exchanges - state.facts["round"] <= 20
     assert find_wait_obstacle(network) is None
 
 

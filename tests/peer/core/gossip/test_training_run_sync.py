@@ -9,7 +9,7 @@ import pytest
 
 from peer.client.models import find_published_result
 from peer.core import events as ev
-from peer.core.gossip.state.weights import RUN_STORAGE_NAME
+from peer.core.gossip.state.run_state import RUN_STORAGE_NAME
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import LEARNERS, fit
 from peer.learning.stats.sufficient_statistics import pooled_rows
@@ -92,7 +92,7 @@ def test_new_rows_keep_what_a_sleeping_device_taught(stores_statistics):
     network.switch_off(2)
     network.set_rows(network.devices[0], draw_rows(0, 45))
     network.run(90.0)
-    assert network.get_weights(0).rows == 45
+    assert network.get_weights(0).state.rows == 45
     assert network.predict_centres() == [0, 1, 2]
     held = [(device["name"], device["is_online"]) for device in network.get_coverage()["devices"]]
     assert held == [("a", True), ("b", True), ("c", False)]
@@ -115,13 +115,13 @@ def test_departed_device_is_forgotten_while_the_old_model_is_served(departure, s
     network.switch_off(0)
     network.wake(founder)
     network.run(1.0)
-    assert network.get_weights(0).run.number == 1
-    assert network.get_weights(0).served_run == 0
+    assert network.get_weights(0).state.run.number == 1
+    assert network.get_weights(0).served.run_number == 0
     assert network.predict_centres() == [0, 1, 2]
     assert "withdrawn rows" in network.get_coverage()["summary"]
     assert len(network.get_coverage()["devices"]) == 3
     network.run(15.0)
-    assert network.get_weights(0).run.number == network.get_weights(0).served_run == 1
+    assert network.get_weights(0).state.run.number == network.get_weights(0).served.run_number == 1
     assert network.predict_centres() == [0, 1, 1]
     assert network.get_coverage()["summary"] is None
     assert [device["name"] for device in network.get_coverage()["devices"]] == ["a", "b"]
@@ -135,7 +135,7 @@ def test_changed_labels_keep_what_a_sleeping_device_taught():
     rows.y[:3] = 1
     network.set_rows(network.devices[0], rows)
     network.run(8.0)
-    assert network.get_weights(0).run.number == 0
+    assert network.get_weights(0).state.run.number == 0
     assert network.predict_centres() == [0, 1, 2]
 
 
@@ -145,9 +145,9 @@ def test_device_that_deletes_rows_serves_the_old_model_until_the_new_one_is_trai
     network.set_rows(network.devices[0], draw_rows(0, 25))
     network.run(13.0)  # A new epoch first shows that all devices are present.
     weights = network.get_weights(0)
-    assert weights.run.number == 1
-    assert weights.age > 10
-    assert weights.is_retraining
+    assert weights.state.run.number == 1
+    assert weights.state.age > 10
+    assert weights.served.is_retraining
 
 
 @pytest.mark.slow
@@ -162,12 +162,11 @@ def test_model_counts_a_single_new_row():
 @pytest.mark.slow
 def test_much_wider_scaling_does_not_inflate_a_young_model():
     weights = Network().get_weights(0)
-    before = np.linalg.norm(weights.replica.weights["coef"])
+    before = np.linalg.norm(weights.state.replica.weights["coef"])
     wider = {**weights.scale.arrays, "squares": 1e4 * weights.scale.arrays["squares"]}
-    weights.prepare(
-        replace(weights.scale, epoch=weights.epoch._replace(starter=bytes(32)), arrays=wider), 0.0
-    )
-    assert np.linalg.norm(weights.replica.weights["coef"]) < 2.0 * before
+    epoch = weights.epoch._replace(starter=bytes(32))
+    weights.adopt_scaling(weights.scale._replace(epoch=epoch, arrays=wider), 0.0)
+    assert np.linalg.norm(weights.state.replica.weights["coef"]) < 2.0 * before
 
 
 @pytest.mark.slow
@@ -189,7 +188,7 @@ def test_device_that_sleeps_through_a_departure_is_missing_until_it_joins_the_ne
     network.wake(network.devices[1])
     network.run(20.0)
     assert network.get_coverage()["missing"] == []
-    assert network.get_weights(0).run.number == 1
+    assert network.get_weights(0).state.run.number == 1
     assert network.predict_centres(0) == network.predict_centres(1) == [0, 1, 1]
 
 
@@ -206,9 +205,9 @@ def test_old_task_follows_drift_and_becomes_quiet_again():
     network.run(120.0)
     assert network.predict_centres(2) == [1, 0, 2]
     network.run(300.0)  # The exchanges slow down gradually.
-    exchanges = network.get_weights(0).round
+    exchanges = network.get_weights(0).state.n_exchanges
     network.run(300.0)
-    assert network.get_weights(0).round - exchanges <= 20
+    assert network.get_weights(0).state.n_exchanges - exchanges <= 20
 
 
 @pytest.mark.slow
@@ -224,10 +223,10 @@ def test_device_without_enough_rows_fetches_the_model():
 def test_older_release_learns_with_the_others_and_is_forgotten_after_leaving():
     network = Network(factories={2: make_released_device})
     assert [network.predict_centres(number) for number in range(3)] == [[0, 1, 2]] * 3
-    assert network.get_weights(0).run.follows_epochs
+    assert network.get_weights(0).state.run.follows_epochs
     network.devices[2].feed(ev.LeaveTask(network.id, erase=False))
     network.run(22.0)
-    assert not network.get_weights(0).run.follows_epochs
+    assert not network.get_weights(0).state.run.follows_epochs
     assert network.predict_centres() == [0, 1, 1]
 
 

@@ -8,9 +8,10 @@ import numpy as np
 import pytest
 
 from peer.core.gossip.state.absence_anchor import ANCHOR_STORAGE_NAME, PULL
+from peer.core.gossip.state.sleepers import MIN_ANCHORED_EXCHANGES
 from peer.core.gossip.state.training_pace import FULL_RATE_EXCHANGES
-from peer.core.gossip.state.weights import MIN_ANCHORED_EXCHANGES
 from peer.core.model_state import TaskContext
+from peer.core.model_state.base import Scaling
 from peer.core.tasks.state_factory import create_parts
 from protocol.exchange import TERMS_PREFIX
 from protocol.membership.identity import PeerId
@@ -32,17 +33,17 @@ def make_parts(model="mlp-classifier", age=FULL_RATE_EXCHANGES, states=None, **s
     create_parts(context, 1.0, Random(1))
     weights = context.parts["weights"]
     weights.on_data_loaded({}, 10, 0.0)
-    weights.round = age
-    weights.run.add_contributors(Contributor(peer, 1, False) for peer in PEERS[:4])
-    weights.prepare(make_statistics(1, 4.0, **statistics), 0.0)
+    weights.state.n_exchanges = age
+    weights.state.run.add_contributors(Contributor(peer, 1, False) for peer in PEERS[:4])
+    weights.adopt_scaling(Scaling.of(make_statistics(1, 4.0, **statistics)), 0.0)
     return context.parts
 
 
 def exchange(weights, absent):
     """Apply an exchange with an equal partner, and return the stored states by their names."""
-    weights.absent = frozenset(PEERS[number] for number in absent)
-    delta = {name: np.zeros_like(value) for name, value in weights.replica.weights.items()}
-    records = [*weights.apply_exchange(delta, 0.01, 0.0), weights.make_run_record()]
+    weights.sleepers.note_absent(PEERS[number] for number in absent)
+    delta = {name: np.zeros_like(value) for name, value in weights.state.replica.weights.items()}
+    records = [*weights.apply_exchange(delta, 0.01, 0.0), weights.state.make_run_record()]
     return {record.part: record for record in records}
 
 
@@ -52,12 +53,12 @@ def measure_travel(parts, absent=(2, 3), step=1.0):
     """
     weights = parts["weights"]
     exchange(weights, absent)
-    start = weights.replica.weights["intercept"][0]
+    start = weights.state.replica.weights["intercept"][0]
     for _ in range(UPDATES):
-        weights.is_trained = False
+        weights.updates.request()
         job = weights.next_job()
         weights.on_job_done({name: value + step for name, value in job.arrays.items()}, 0.0)
-    return weights.replica.weights["intercept"][0] - start
+    return weights.state.replica.weights["intercept"][0] - start
 
 
 def test_network_is_held_until_the_absent_devices_return():
@@ -83,7 +84,7 @@ def test_anchor_outlasts_a_restart_and_another_absence():
 def test_output_of_a_class_that_the_anchor_lacks_moves_freely(restarts):
     parts = make_parts(counts=[10.0, 0.0])
     states = exchange(parts["weights"], [2])
-    parts["weights"].prepare(make_statistics(2, 4.0), 0.0)
+    parts["weights"].adopt_scaling(Scaling.of(make_statistics(2, 4.0)), 0.0)
     measure_travel(parts, absent=[2], step=0.0)
     # Another sleeper makes the device store the first anchor again, now in the new scaling.
     for absent in ([1, 2], [2]):
@@ -91,7 +92,7 @@ def test_output_of_a_class_that_the_anchor_lacks_moves_freely(restarts):
     if restarts:
         parts = make_parts(states=states)
     assert measure_travel(parts, absent=[2]) < 4 / PULL
-    weights = parts["weights"].replica.weights
+    weights = parts["weights"].state.replica.weights
     assert weights["intercept2"][0] < 4 / PULL
     assert weights["intercept2"][1] == pytest.approx(UPDATES)
     assert weights["coef2"][:, 1].mean() == pytest.approx(UPDATES, abs=1.0)
@@ -101,7 +102,7 @@ def test_new_run_deletes_the_anchor():
     weights = make_parts()["weights"]
     assert exchange(weights, [2])[ANCHOR_STORAGE_NAME].arrays
     weights.begin_run(1)
-    records = weights.prepare(make_statistics(2, 3.0), 0.0)
+    records = weights.adopt_scaling(Scaling.of(make_statistics(2, 3.0)), 0.0)
     assert [each.arrays for each in records if each.part == ANCHOR_STORAGE_NAME] == [{}]
 
 
@@ -110,7 +111,7 @@ def test_new_run_deletes_the_anchor():
 )
 def test_steps_grow_as_the_rate_decays_unless_a_device_is_absent(age, n_absent, steps):
     weights = make_parts(age=age)["weights"]
-    weights.absent = frozenset(PEERS[1 : 1 + n_absent])
+    weights.sleepers.note_absent(PEERS[1 : 1 + n_absent])
     assert weights.next_job().job.steps == steps
 
 
@@ -122,18 +123,20 @@ def test_linear_and_young_models_move_freely(settings):
 def test_anchor_is_converted_to_a_new_scaling():
     parts = make_parts()
     measure_travel(parts, step=0.0)
-    parts["weights"].prepare(make_statistics(3, 4.0, sums=[5.0, -2.0], squares=[40.0, 11.0]), 0.0)
+    parts["weights"].adopt_scaling(
+        Scaling.of(make_statistics(3, 4.0, sums=[5.0, -2.0], squares=[40.0, 11.0])), 0.0
+    )
     assert measure_travel(parts, step=0.0) == pytest.approx(0.0)
 
 
 @pytest.mark.parametrize(("follows_epochs", "steps"), [(False, 10), (True, 40)])
 def test_control_gain_matches_the_local_steps(follows_epochs, steps):
     weights = make_parts(age=0)["weights"]
-    weights.run.follows_epochs = follows_epochs
+    weights.state.run.follows_epochs = follows_epochs
     job = weights.next_job()
     weights.on_job_done(job.arrays, 0.0)
-    delta = {name: np.ones_like(value) for name, value in weights.replica.weights.items()}
+    delta = {name: np.ones_like(value) for name, value in weights.state.replica.weights.items()}
     terms = {TERMS_PREFIX + name: value for name, value in (weights.snapshot().terms or {}).items()}
     weights.apply_exchange(delta | terms, 0.01, 0.0)
     assert (job.job.steps or 40) == steps
-    np.testing.assert_allclose(weights.replica.control["coef"], 0.5 / (0.2 * steps))
+    np.testing.assert_allclose(weights.state.replica.control["coef"], 0.5 / (0.2 * steps))

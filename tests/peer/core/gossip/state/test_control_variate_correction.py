@@ -16,6 +16,7 @@ from peer.core.gossip.state.control_variate_correction import DriftPart
 from peer.core.gossip.state.training_pace import FULL_RATE_EXCHANGES, RETRAIN_EXCHANGES
 from peer.core.gossip.state.weights import WeightsPart
 from peer.core.model_state import Part, Snapshot, TaskContext
+from peer.core.model_state.base import Scaling
 from peer.core.persisted_records import HoldState, KeepResult
 from peer.core.tasks.state_factory import create_parts
 from peer.learning.local_statistics import StateRefused, validate
@@ -72,8 +73,8 @@ class Peer:
         assert isinstance(weights, WeightsPart)
         assert isinstance(drift, DriftPart)
         self.weights, self.drift = weights, drift
-        self.weights.rows = rows
-        self.weights.run.follows_epochs = True
+        self.weights.state.rows = rows
+        self.weights.state.run.follows_epochs = True
 
     def keep(self, records: list[Any]) -> None:
         self.saved |= {record.part: record for record in records}
@@ -82,7 +83,9 @@ class Peer:
         settled = KeepResult(
             TASK_ID, "statistics", epoch, STATISTICS, {"is_settled": True, "peers": 5.0}
         )
-        self.keep([*self.weights.prepare(settled, 0.0), *self.drift.synchronize(0.0)])
+        self.keep(
+            [*self.weights.adopt_scaling(Scaling.of(settled), 0.0), *self.drift.synchronize(0.0)]
+        )
 
     def moved(self, delta: Any) -> None:
         self.keep(self.drift.apply_exchange(delta, 0.0, 0.0))
@@ -104,9 +107,10 @@ def exchange(a: Any, b: Any) -> None:
 
 def exchange_weights(a: Peer, b: Peer, random: np.random.Generator) -> None:
     """Apply a weight exchange with a random difference between the peers."""
-    n, m = a.weights.rows, b.weights.rows
+    n, m = a.weights.state.rows, b.weights.state.rows
     apart = {
-        name: random.normal(size=value.shape) for name, value in a.weights.replica.weights.items()
+        name: random.normal(size=value.shape)
+        for name, value in a.weights.state.replica.weights.items()
     }
     a.keep(a.weights.apply_exchange({name: m / (n + m) * d for name, d in apart.items()}, 0.0, 0.0))
     b.keep(
@@ -117,7 +121,8 @@ def exchange_weights(a: Peer, b: Peer, random: np.random.Generator) -> None:
 def compute_relative_drift(peers: list[Peer]) -> float:
     """Return the norm of the sum of n * h, relative to the sum of the norms."""
     each = [
-        p.weights.rows * np.concatenate([np.ravel(v) for v in p.weights.replica.control.values()])
+        p.weights.state.rows
+        * np.concatenate([np.ravel(v) for v in p.weights.state.replica.control.values()])
         for p in peers
     ]
     return float(np.linalg.norm(sum(each)) / sum(np.linalg.norm(v) for v in each))
@@ -127,8 +132,8 @@ def make_peers(count: int, random: np.random.Generator) -> list[Peer]:
     """Create peers whose control variates do not sum to zero, as after a departure."""
     peers = [Peer(k + 1, int(random.integers(2, 60))) for k in range(count)]
     for peer in peers:
-        peer.weights.replica.control = {
-            n: random.normal(size=v.shape) for n, v in peer.weights.replica.control.items()
+        peer.weights.state.replica.control = {
+            n: random.normal(size=v.shape) for n, v in peer.weights.state.replica.control.items()
         }
     return peers
 
@@ -167,8 +172,8 @@ def test_drift_correction_handles_staggered_epoch_entry() -> None:
     peers[6].enter_epoch()
     average(peers[:7], random)
     # This peer is new.
-    peers[7].weights.replica.control = {
-        n: np.zeros_like(v) for n, v in peers[7].weights.replica.control.items()
+    peers[7].weights.state.replica.control = {
+        n: np.zeros_like(v) for n, v in peers[7].weights.state.replica.control.items()
     }
     peers[7].enter_epoch()
     average(peers, random)
@@ -181,7 +186,7 @@ def test_drift_correction_follows_row_count_changes() -> None:
     for peer in peers:
         peer.enter_epoch()
     average(peers, random)
-    peers[0].weights.rows = 90
+    peers[0].weights.state.rows = 90
     peers[0].keep(peers[0].drift.on_data_loaded({}, 90, 0.0))
     assert compute_relative_drift(peers) > 1e-3
     average(peers, random)
@@ -196,7 +201,7 @@ def test_restarted_peer_does_not_subtract_drift_twice() -> None:
         peer.enter_epoch()
     average(peers, random)
     for k in range(len(peers)):
-        peers[k] = Peer(k + 1, peers[k].weights.rows, peers[k].saved)
+        peers[k] = Peer(k + 1, peers[k].weights.state.rows, peers[k].saved)
     average(peers, random)
     assert compute_relative_drift(peers) < 1e-5
 
@@ -205,19 +210,19 @@ def test_zero_drift_converges_without_changing_control_variates() -> None:
     random = np.random.default_rng(5)
     peers = make_peers(6, random)
     rest = {
-        n: -sum(p.weights.rows * p.weights.replica.control[n] for p in peers[1:])
-        / peers[0].weights.rows
-        for n in peers[0].weights.replica.control
+        n: -sum(p.weights.state.rows * p.weights.state.replica.control[n] for p in peers[1:])
+        / peers[0].weights.state.rows
+        for n in peers[0].weights.state.replica.control
     }
-    peers[0].weights.replica.control = rest
-    before = [dict(p.weights.replica.control) for p in peers]
+    peers[0].weights.state.replica.control = rest
+    before = [dict(p.weights.state.replica.control) for p in peers]
     for peer in peers:
         peer.enter_epoch()
     average(peers, random, are_weights_exchanged=False)
     assert all(p.drift.shift is not None for p in peers)
     for peer, control in zip(peers, before, strict=True):
         for name, value in control.items():
-            np.testing.assert_allclose(peer.weights.replica.control[name], value, atol=1e-2)
+            np.testing.assert_allclose(peer.weights.state.replica.control[name], value, atol=1e-2)
 
 
 def test_new_epoch_corrects_remaining_drift() -> None:
@@ -226,11 +231,11 @@ def test_new_epoch_corrects_remaining_drift() -> None:
     for peer in peers:
         peer.enter_epoch()
     average(peers, random)
-    assert any(float(np.abs(v).max()) > 0.0 for v in peers[0].weights.taken.values())
+    assert any(float(np.abs(v).max()) > 0.0 for v in peers[0].weights.epoch_rule.taken.values())
     stay = peers[:4]
     for peer in stay:
         peer.enter_epoch(Epoch(4, PeerId(bytes(32))))
-    assert all(float(np.abs(v).max()) == 0.0 for v in stay[0].weights.taken.values())
+    assert all(float(np.abs(v).max()) == 0.0 for v in stay[0].weights.epoch_rule.taken.values())
     assert compute_relative_drift(stay) > 0.01
     average(stay, random)
     assert compute_relative_drift(stay) < 1e-5
@@ -301,25 +306,27 @@ def test_only_changed_data_restores_full_training_rate() -> None:
     a, b = make_peers(2, random)
     for peer in (a, b):
         peer.enter_epoch()
-        peer.weights.round = FULL_RATE_EXCHANGES
-    assert a.weights.has_plateaued
+        peer.weights.state.n_exchanges = FULL_RATE_EXCHANGES
+    assert a.weights.state.has_plateaued
     a.enter_epoch(Epoch(4, PeerId(bytes(32))))
-    assert a.weights.has_plateaued
+    assert a.weights.state.has_plateaued
     fewer = {**STATISTICS, "rows": np.array(8.0), "counts": np.array([4.0, 3.0, 1.0])}
     a.keep(
-        a.weights.prepare(
-            KeepResult(
-                TASK_ID,
-                "statistics",
-                Epoch(5, EPOCH.starter),
-                fewer,
-                {"is_settled": True, "peers": 4.0},
+        a.weights.adopt_scaling(
+            Scaling.of(
+                KeepResult(
+                    TASK_ID,
+                    "statistics",
+                    Epoch(5, EPOCH.starter),
+                    fewer,
+                    {"is_settled": True, "peers": 4.0},
+                )
             ),
             0.0,
         )
     )
-    assert not a.weights.has_plateaued
-    assert Peer(1, 5, a.saved).weights.pace.eager == RETRAIN_EXCHANGES
+    assert not a.weights.state.has_plateaued
+    assert Peer(1, 5, a.saved).weights.state.pace.n_due == RETRAIN_EXCHANGES
     for _ in range(RETRAIN_EXCHANGES):
         exchange_weights(a, b, random)
-    assert a.weights.has_plateaued
+    assert a.weights.state.has_plateaued

@@ -11,6 +11,7 @@ from peer.client.models import find_published_result
 from peer.core.events import TaskId
 from peer.core.gossip.state.weights import WeightsPart
 from peer.core.model_state import TaskContext
+from peer.core.model_state.base import Scaling
 from peer.core.persisted_records import HoldState, KeepResult, Saved
 from peer.core.tasks.state_factory import create_parts
 from peer.learning.fitted_models import Classifier
@@ -56,15 +57,18 @@ def test_rescaling_preserves_published_predictions() -> None:
     create_parts(context, 1.0, Random(1))
     part = context.parts["weights"]
     assert isinstance(part, WeightsPart)
-    part.rows = 10
+    part.state.rows = 10
     saved = Saved()
     first = make_statistics(1, 2.0)
-    persist([first, *part.prepare(first, 0.0)], saved)
+    persist([first, *part.adopt_scaling(Scaling.of(first), 0.0)], saved)
     assert find_published_result(saved, TASK_ID, TASK) is None, "nothing was learned yet"
     random = np.random.default_rng(1)
     persist(
         part.apply_exchange(
-            {name: random.normal(size=value.shape) for name, value in part.replica.weights.items()},
+            {
+                name: random.normal(size=value.shape)
+                for name, value in part.state.replica.weights.items()
+            },
             0.0,
             0.0,
         ),
@@ -77,7 +81,7 @@ def test_rescaling_preserves_published_predictions() -> None:
     X = random.normal(size=(20, 2))
     predictions = []
     for after in (first, make_statistics(2, 3.0, sums=[5.0, -2.0], squares=[40.0, 11.0])):
-        persist([after, *part.prepare(after, 1.0)], saved)
+        persist([after, *part.adopt_scaling(Scaling.of(after), 1.0)], saved)
         found = find_published_result(saved, TASK_ID, TASK)
         assert found is not None
         assert found[0].epoch == after.epoch

@@ -1,0 +1,81 @@
+"""Byzantine-robust gossip training of a built-in model's weights (the `robust` protocol,
+SPEC 14.6).
+
+Exchanges are those of gossip SGD, but a peer does not move halfway to its partner. It keeps the
+latest weights of its recent partners and adopts their robust aggregate. Row counts and control
+variates are not used, because an attacker could claim any value for them.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from protocol.membership.identity import PeerId
+from protocol.tensors import Arrays
+
+from ....learning.local_statistics import layout
+from ....learning.stats.sufficient_statistics import Floats
+from ....learning.training.robust_aggregation import aggregate_robustly
+from ..rounds.gossip import GossipRounds
+from .epoch_rule import EpochRule
+from .run_state import RunState
+from .sleepers import Sleepers
+from .training_rule import ExchangeOffer
+
+MAX_PARTNERS: Final = 9
+"""The number of partners whose weights are kept. Older weights would slow down training more than
+they protect it.
+"""
+
+ATTACKERS: Final = 1
+"""The number of aggregated models that may be poisoned. Allowing for more costs several points of
+accuracy on skewed data.
+"""
+
+
+class RobustRule(EpochRule):
+    """Updates the weights by robust aggregation of recent partners' instead of averaging."""
+
+    allows_runs = False
+    """Any member can restart a run or set its scaling, so one attacker could prevent training."""
+
+    def __init__(self, state: RunState, sleepers: Sleepers) -> None:
+        super().__init__(state, sleepers)
+        self._manifest = layout(state.task, "weights")
+
+    def begin_epoch(self, taken: Arrays | None = None) -> None:
+        super().begin_epoch(taken)
+        # The partners' weights are in the previous scaling, and some of them may have left.
+        self._partners: dict[PeerId | None, Floats] = {}
+
+    def recentre(self, shift: Arrays) -> bool:
+        return False
+
+    def offer(self) -> ExchangeOffer:
+        return ExchangeOffer(1)
+
+    def check_weight(self, weight: int) -> str | None:
+        return None if weight == 1 else "weight"
+
+    def mix(self, delta: Arrays) -> None:
+        rounds = self._state.rounds
+        replica = self._state.replica
+        assert isinstance(rounds, GossipRounds)
+        own = self._flatten(replica.weights)
+        self._partners.pop(rounds.partner_now, None)
+        self._partners[rounds.partner_now] = own + 2 * self._flatten(delta)
+        if len(self._partners) > MAX_PARTNERS:
+            del self._partners[next(iter(self._partners))]
+        if len(self._partners) == 1 and rounds.company > 1:
+            return  # A single partner cannot be outvoted, so wait for another.
+        models = [own, *self._partners.values()]
+        mixed = aggregate_robustly(models, own, ATTACKERS)
+        replica.weights = {
+            spec.name: mixed[start:stop].reshape(spec.shape)
+            for spec, start, stop in self._manifest.pieces
+        }
+
+    def _flatten(self, arrays: Arrays) -> Floats:
+        return np.concatenate([np.ravel(arrays[spec.name]) for spec in self._manifest.tensors])
