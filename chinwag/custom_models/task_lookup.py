@@ -25,6 +25,9 @@ SETTINGS_VARIABLE: Final = "CHINWAG_SETTINGS"
 settings.
 """
 
+MAX_TWIN_GAP_S: Final = 60
+"""Seconds between the creation of two equal tasks within which a script may join either."""
+
 
 @dataclass(frozen=True, slots=True)
 class FoundTask:
@@ -118,6 +121,8 @@ def find_task(home: Path, name: str) -> FoundTask | None:
         for card in matches
         if card.get("custom", {}).get("earlier_rounds", 0) >= extended.get(card["author"], 0)
     ]
+    if matches and all(_may_be_twins(card, matches[0]) for card in matches):
+        matches = [min(matches, key=lambda card: (card["decision"] != "accepted", card["id"]))]
     if len(matches) > 1:
         ids = ", ".join(f"{card['id'][:8]} by {card['author_name']}" for card in matches)
         raise ModelError(
@@ -132,6 +137,12 @@ def find_task(home: Path, name: str) -> FoundTask | None:
             f"The task {name!r} trains the built-in model {card['model']}. Choose another name."
         )
     return FoundTask(card["id"], card["custom"]["protocol"])
+
+
+def _may_be_twins(card: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
+    """Return True if scripts seem to have created two tasks at once (`twin_tasks.py`)."""
+    is_simultaneous = abs(card["created"] - other["created"]) <= MAX_TWIN_GAP_S
+    return is_simultaneous and "custom" in card and card["custom"] == other.get("custom")
 
 
 def fetch_peer_id(home: Path) -> bytes:

@@ -57,7 +57,15 @@ from .stored_tensors import (
     save_tensor_list,
 )
 from .task_lookup import SETTINGS_VARIABLE as SETTINGS_VARIABLE
-from .task_lookup import Reporter, count_members, create_task, find_task, resolve_settings
+from .task_lookup import (
+    Reporter,
+    count_members,
+    create_task,
+    fetch_peer_id,
+    find_task,
+    resolve_settings,
+)
+from .twin_tasks import list_twins
 
 RoundCallback = Callable[[dict[str, Any]], object]
 
@@ -117,7 +125,8 @@ def participate(
     home : path
         The daemon's home folder, by default that of the `chinwag` command.
     create : bool
-        If False, wait for another device to create the task.
+        If False, wait for another device to create the task. Scripts that create equal tasks at
+        the same time move to one of them once their owners have accepted it.
     cluster : str
         The cluster of the device that creates the task. Other owners choose theirs when they
         accept.
@@ -668,6 +677,9 @@ class TrainingRun:
         self._reporter.start_waiting()
         while True:
             turn = self._client.poll(self._version, last, self._change.data)
+            may_move = self._n_turns <= 1 and turn.action != "train" and turn.state != "left"
+            if may_move and self._move_to_twin():
+                continue
             if turn.action in ("train", "stop"):
                 break
             if turn.action == "seed":
@@ -682,6 +694,26 @@ class TrainingRun:
             if turn.round:
                 self._announce_round(self._earlier_rounds + turn.round, turn)
         return turn
+
+    def _move_to_twin(self) -> bool:
+        """Change to an equal task that another script has created at the same time, and close this
+        device's own. Return True if the task has changed.
+        """
+        twins = list_twins(self._home, self._task)
+        if not twins or twins[0] == self._task_id or self._name != self._task.name:
+            return False
+        if self._read_status().get("round") != self._earlier_rounds:
+            return False  # A round has been completed in this task.
+        abandoned_id = self._task_id
+        is_own = self._task.author == fetch_peer_id(self._home)
+        self.close()
+        self._attach(twins[0])
+        if is_own:
+            Control.of(self._home).post(f"/tasks/{abandoned_id}/close")
+        self._reporter.report(
+            f"moved to the equal task {twins[0][:8]}, which was created at the same time"
+        )
+        return True
 
     def _announce_round(self, number: int, turn: Instruction) -> None:
         metrics = "".join(f"  {name} {value:.4g}" for name, value in turn.metrics.items())

@@ -31,6 +31,7 @@ from chinwag.estimators.backend_interface import (
 from chinwag.estimators.category_proposals import propose_frame_values
 from peer.client import routes
 from peer.client.models import find_published_result
+from peer.client.served_records import read_served
 from peer.client.task_lookup import fetch_task, load_saved_task, open_data_sources
 from peer.core.events import TaskId
 from peer.core.persisted_records import Saved
@@ -460,7 +461,7 @@ class _FitMonitor:
         is_reading = any(each.wait.cause == "file-changed" for each in now.other_waits or ())
         is_trained = "weights" in self._task.parts and not self._task.has_private_sums
         is_current = now.state == "running" and not (is_reading or now.unread)
-        return is_trained and is_current and now.is_settled and (now.peers or 1) > 1
+        return is_trained and is_current and now.is_settled and read_served(now).is_converged
 
     def _is_done(self, before: Saved | None) -> bool:
         if "weights" in self._task.parts:

@@ -306,11 +306,7 @@ class ConnectionManager:
         """Sign and broadcast the record that advertises this peer's name, addresses and tasks, if
         it has changed.
         """
-        tasks = [
-            p.task_id
-            for p in self._table.supported.values()
-            if p.would_contribute and not p.has_ended(now)
-        ]
+        tasks = [p.task_id for p in self._table.supported.values() if p.is_announced(now)]
         if self._table.custom:
             tasks += [task for task, run in self._table.custom.items() if run.takes_part]
         actions = self._membership.sign_record(tasks, now)

@@ -154,9 +154,14 @@ class StateDisclosure:
         averaging, or None if they are valid.
         """
         participation = self._tasks.get(TaskId(subject.task))
-        if participation:
-            return participation.check_state(subject.part, arrays, weight)
-        return "unknown-task"
+        if participation is None:
+            return "unknown-task"
+        objection = participation.check_state(subject.part, arrays, weight)
+        weights = participation.gossip_weights
+        if weights is not None and subject.part == weights.name:
+            # Too large a claim of rows ends with the next statistics, so it is no lasting fault.
+            weights.state.note_partner_weights(is_valid=objection in (None, "weight"))
+        return objection
 
     def _part(self, subject: Subject) -> Part | None:
         participation = self._tasks.get(TaskId(subject.task))

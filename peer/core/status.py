@@ -44,9 +44,12 @@ from .tasks.participation_status import (
     describe_status,
     find_earlier_model_wait,
     find_removal_wait,
+    find_restore_wait,
+    find_stall,
     find_state,
 )
-from .tasks.serving_revision import find_serving_revision, list_live_revisions
+from .tasks.served_record import Origin, ServedRecord
+from .tasks.served_recorder import ServedRecorder
 from .tasks.shortage_advice import ShortageAdvisor
 from .tasks.status_fields import CoveredDevice, TaskStatus
 from .tasks.withdrawal import WithdrawalReporter, WithdrawalState
@@ -99,9 +102,9 @@ class StatusReporter:
             ignored = list_ignored_columns(p, self._gate.get_restrictions(p.task_id))
             task_status |= add_messages(task_status, [*scales, *list_file_messages(p), *ignored])
             task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
-            served = find_serving_revision(list_live_revisions(self._lifecycle.context, p.task_id))
-            if served.task_id != p.task_id:
-                task_status["served_id"] = served.task_id.hex()
+            ledger = self._exchanges.secagg.ledger.state
+            record = ServedRecorder(ledger, p, task_status, now).build()
+            task_status |= describe_record(p, record)
             tasks.append(task_status)
         empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}
         tasks += [
@@ -150,10 +153,14 @@ class StatusReporter:
         if task.has_private_sums and state == "listening" and participation.has_rows:
             waits.append(find_legacy_shortage(secagg.ledger.context, participation))
         waits.append(find_removal_wait(participation, self._view, now))
+        waits.append(find_restore_wait(participation, self._view, now))
         if not participation.has_ended(now):
             waits.append(secagg.ledger.open_revisions.find_wait(participation))
         if state == "ended" and own_wait is not None:
-            own_wait = own_wait._replace(is_kept=self._holds_deleted_rows(participation))
+            own_wait = own_wait._replace(
+                is_kept=self._holds_deleted_rows(participation),
+                is_final=not participation.follows_signed_withdrawals,
+            )
         wait = choose_wait([own_wait, *waits])
         if own_wait is not None and own_wait.cause == WaitCause.FEW_ROWS and not needs_approval:
             # This device's own rows are what the aggregate lacks.
@@ -173,6 +180,8 @@ class StatusReporter:
         other_waits: list[Wait] = []
         if not participation.has_ended(now):
             wait, other_waits = self._add_advice(participation, wait, now)
+        elif (file_wait := find_file_wait(participation)) is not None:
+            other_waits = [file_wait]
         blocked = describe_block(wait, subject, now)
         if other_waits and _is_displaced(wait, other_waits[0]):
             wait = other_waits.pop(0)
@@ -225,6 +234,7 @@ class StatusReporter:
         others = [
             *departures.list_waits(wait, maintainer),
             find_file_wait(participation),
+            find_stall(participation, self._view, shortage.name_maintainer()),
             find_earlier_model_wait(participation, self._view),
             find_label_wait(participation, shortage.name_maintainer()),
             shortage.find_alternative(wait, self._lifecycle.versions, now),
@@ -235,9 +245,8 @@ class StatusReporter:
 
     def _holds_deleted_rows(self, participation: Participation) -> bool:
         """Return True if a task's model holds rows that this device has deleted or edited."""
-        if participation.removal_wait is not None:
-            return participation.removal_wait.holds_deleted_rows
-        return self._exchanges.secagg.ledger.state.holds_deleted_rows(participation.task_id)
+        ledger = self._exchanges.secagg.ledger.state
+        return participation.holds_deleted_rows or ledger.holds_deleted_rows(participation.task_id)
 
     def _describe_lost_forwarders(self, diagnosis: LinkDiagnosis) -> list[WaitExplanation]:
         subject = Subject("", b"", self._name)
@@ -281,12 +290,30 @@ class StatusReporter:
         return descriptions
 
 
+def describe_record(participation: Participation, record: ServedRecord) -> TaskStatus:
+    """Return the status field `served`, and the older fields that follow from it."""
+    status: TaskStatus = {"served": record.to_fields()}
+    is_changing = record.progress is not None or participation.awaits_refit
+    is_carried = (
+        record.origin is Origin.EARLIER_REVISION and record.revision == participation.task_id
+    )
+    is_finished = participation.task.has_private_sums or participation.statistics.is_finished
+    has_result = participation.statistics.result is not None
+    status["is_settled"] = has_result and is_finished and not (is_changing or is_carried)
+    if record.progress is not None:
+        status["training_progress"] = record.progress
+    if record.revision != participation.task_id:
+        status["served_id"] = record.revision.hex()
+    return status
+
+
 def _is_displaced(wait: Wait | None, other: Wait) -> bool:
     """Return True if an accompanying wait is shown in the place of a task's main one."""
     if wait is None:
         return other.cause in (
             WaitCause.REPLACED,
             WaitCause.ERROR,
+            WaitCause.STALLED,
             WaitCause.UNKNOWN_LABELS,
             WaitCause.EARLIER_MODEL,
         )
@@ -366,7 +393,8 @@ def describe_stored_coverage(
         participation.gossip_weights is not None
         and participation.gossip_weights.served.is_retraining
     ):
-        clauses = ["the model may hold deleted or withdrawn rows until it has been trained afresh"]
+        limit = "" if participation.has_ended(now) else " until it has been trained afresh"
+        clauses = [f"the model may hold deleted or withdrawn rows{limit}"]
     status: TaskStatus = {
         "coverage": {
             "devices": devices,

@@ -27,6 +27,9 @@ POLL_S: Final = 5.0
 half-written file is not read.
 """
 
+STILL_S: Final = 0.3
+"""Seconds without a change after which a file that its owner awaits counts as complete."""
+
 MAX_DEBOUNCE_S: Final = 30.0
 """Seconds after which a constantly changing file, such as a log, is read anyway, up to its last
 complete line.
@@ -76,8 +79,8 @@ class LastRead:
 class DataFileWatcher:
     """Polling detector of changes to the tasks' data files since they were last read.
 
-    `begin_read`, `poll`, `list_unread` and `observe` read files, so the daemon calls them in other
-    threads.
+    `begin_read`, `poll`, `list_unread`, `list_changed` and `observe` read files, so the daemon
+    calls them in other threads.
     """
 
     def __init__(
@@ -182,6 +185,28 @@ class DataFileWatcher:
         with self._lock:
             events = [self._find_appended_rows(task, table) for task, table in tables.items()]
         return [event for event in events if event is not None]
+
+    def list_changed(self, tables: Mapping[TaskId, TaskTable]) -> list[TaskId]:
+        """Return the tasks whose files hold anything that they have not read, without the usual
+        delay. A file that is being written will be read up to its last complete line.
+        """
+        stamps = {task: _read_stamps(table) for task, table in tables.items()}
+        with self._lock:
+            changed = [
+                task
+                for task in tables
+                if task in self._has_unread_rows
+                or self._read.get(task, stamps[task]) != stamps[task]
+            ]
+        if changed:
+            time.sleep(STILL_S)
+        for task in changed:
+            is_growing = _read_stamps(tables[task]) != stamps[task]
+            with self._lock:
+                self._changing.pop(task, None)
+                if is_growing:
+                    self._changing[task] = self._clock()
+        return changed
 
     def has_unseen_change(self, task: TaskId) -> bool:
         """Return True if a task's file has changed, and no poll has reported that yet. Folders and

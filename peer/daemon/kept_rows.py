@@ -21,6 +21,8 @@ def find_kept_rows(
     is_joined = participation.decision == "accepted" and participation.statistics.result is not None
     if not source or not (is_joined or has_stored_model):
         return None
+    if participation.may_share and participation.file_problem is None:
+        return None  # The next read reports the repair, which must come first.
     is_short = is_joined and get_cause(participation.file_problem) == TOO_FEW_ROWS
     if not is_short and not _is_gone(Source.parse(source)):
         return None

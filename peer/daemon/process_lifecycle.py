@@ -316,6 +316,13 @@ class Daemon:
         """Start reading all appended rows that wait for more, and return their tasks."""
         return await self._active_runtime.jobs.read_appended_rows()
 
+    async def read_source(self, task: TaskId) -> None:
+        """Bring a task's feed up to date, and start reading whatever the task has not read yet."""
+        jobs = self._active_runtime.jobs
+        if self._feeds is not None:
+            await self._feeds.catch_up(jobs.find_source(task))
+        await jobs.read_source(task)
+
     async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | None:
         """Answer a query with a task's current model, or return None if there is no model yet.
         Raises ControlError on failure.

@@ -125,6 +125,10 @@ class ServedModels:
         """Stop following the trainer's rows, which a paused task does not replace after an edit."""
         self._get_state(task).read = None
 
+    def skip_pause(self, task: TaskId) -> None:
+        """Let the next renewals of a task's model run at once, because its owner awaits them."""
+        self._get_state(task).next_renewal = -math.inf
+
     def delete_outdated(self, accepted: Collection[TaskId]) -> None:
         """Delete the models of left and revised tasks once their rows or settings have changed.
 

@@ -27,7 +27,7 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
     if assessment and assessment["default"] != "shared" and status["serving"]["use"] == "shared":
         status = _add_message(status, "notice", REPLACED_NOTICE)
         return status | {"serving": status["serving"] | {"use": assessment["default"]}}
-    if assessment and "training_progress" in status:
+    if assessment and _is_training(status):
         return status | {"assessment": assessment | {"better": None}}  # The model is not final.
     if not assessment or assessment["versus_local"] != "worse":
         return status
@@ -85,7 +85,7 @@ def add_stored_model_notices(
     index = models.get_file(TaskId(bytes.fromhex(status["id"]))).read_index()
     if index is None or index.basis.serving.use != status["serving"]["use"]:
         return status
-    gain = index.gain if index.problem is None and "training_progress" not in status else None
+    gain = index.gain if index.problem is None and not _is_training(status) else None
     if gain is not None and gain.favours_network and (advice := advise_network(status["id"])):
         status = status | {"network_advice": advice}
     if gain is not None and gain.is_clear and index.basis.serving.use != "auto":
@@ -102,6 +102,12 @@ def add_stored_model_notices(
         return status
     notice = f"the stored {index.variant} model predicts while the file cannot be used"
     return _add_message(status, "notice", notice)
+
+
+def _is_training(status: dict[str, Any]) -> bool:
+    """Return True while gossip changes the model. Advice does not wait for a stalled training."""
+    served = status.get("served")
+    return served is not None and served["progress"] is not None and served["phase"] == "working"
 
 
 def _add_message(status: dict[str, Any], field: MessageField, text: str) -> dict[str, Any]:

@@ -62,6 +62,8 @@ from .trainer import Trainer
 NO_TASK: Final = TaskId(b"")
 """Placeholder id for jobs that belong to no task."""
 
+READ_POLL_S: Final = 0.1
+
 FILE_CHANGED: Final = describe_wait(Wait(WaitCause.FILE_CHANGED), Subject("", b""))
 
 Publish = Callable[[str, Mapping[str, Any]], None]
@@ -163,6 +165,25 @@ class TrainerJobs:
             self._tried.pop(event.task, None)
             await self._submit(replace(event, is_urgent=True))
         return [event.task for event in events]
+
+    async def read_source(self, task: TaskId) -> None:
+        """Return once the core is reading what a task's source holds now, or has read it.
+
+        The other tasks on that source read it too, because the release rule expects them to hold
+        the same rows.
+        """
+        supported = self._node.ledger.context.table.supported
+        # A read that is under way may have begun before the change, and would absorb a request.
+        while any(each.is_reading for each in supported.values()):  # noqa: ASYNC110 (The core has no events to await.)
+            await asyncio.sleep(READ_POLL_S)
+        source = self.find_source(task)
+        tables = self._list_tables(self._node.tasks())
+        readers = {each: table for each, table in tables.items() if table.source == source}
+        for changed in await asyncio.to_thread(self._watch.list_changed, readers):
+            self._tried.pop(changed, None)
+            self.served.forget_read(changed)
+            await self._submit(RowsChanged(changed))
+        self.served.skip_pause(task)
 
     def add_data_status(self, statuses: list[dict[str, Any]]) -> list[dict[str, Any]]:
         """Return the task statuses with their forecasts, and with the entries `unread`,
@@ -414,6 +435,9 @@ class TrainerJobs:
         self._publish(
             "task.reading", {"task": self.find_name(task), "per_cent": round(100 * fraction)}
         )
+
+    def find_source(self, task: TaskId) -> str | None:
+        return self._sources.table(task, self.find_name(task)).source
 
     def find_name(self, task: TaskId) -> str:
         """Return the name of a task or of its latest revision."""

@@ -55,7 +55,7 @@ def _is_configured(home: Path, source: str) -> bool:
 
 
 def _check_tasks(home: Path) -> list[Check]:
-    """Return a failed check for each error that a running daemon reports for a task."""
+    """Return a failed check for each error or stalled training that a running daemon reports."""
     try:
         tasks = Control.of(home).get("/status", timeout_s=3.0)["tasks"]
     except ControlError:
@@ -64,5 +64,5 @@ def _check_tasks(home: Path) -> list[Check]:
         Check(f"task {task['name']}", False, entry["why"], entry["next"])
         for task in tasks
         for entry in (task, *task.get("other_waits", ()))
-        if entry.get("wait") and entry["wait"]["cause"] == WaitCause.ERROR
+        if entry.get("wait") and entry["wait"]["cause"] in (WaitCause.ERROR, WaitCause.STALLED)
     ]

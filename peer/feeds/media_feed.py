@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shlex
 import time
+from contextlib import suppress
 from typing import Final
 
 from ..learning.errors import DataError
@@ -34,6 +35,7 @@ class MediaFeed:
         self.settings = settings
         self.state = feed.load_state()
         self._feed = feed
+        self._lock = asyncio.Lock()
         self._scan_s = 0.0
         self._taught = TaughtExamples.of_feed(feed, settings)
         self._seen_taught = ""
@@ -49,7 +51,7 @@ class MediaFeed:
             try:
                 stamp = await self._scan()
                 if self.state.error is None:
-                    is_due = stamp != self.state.stamp or self._seen_taught != self._encoded_taught
+                    is_due = self._is_outdated(stamp)
                 else:
                     is_due = stamp != attempted or time.monotonic() >= retry_at
                 if is_due:
@@ -62,6 +64,15 @@ class MediaFeed:
             except ControlError as error:
                 self._record_failure(error.sentence, error.next)
             await asyncio.sleep(max(POLL_S, self._scan_s / MAX_SCAN_SHARE))
+
+    async def catch_up(self) -> None:
+        # The regular loop meets the same error, and reports it.
+        with suppress(DataError, ControlError):
+            if self.state.error is None and self._is_outdated(await self._scan()):
+                await self._update()
+
+    def _is_outdated(self, stamp: str) -> bool:
+        return stamp != self.state.stamp or self._seen_taught != self._encoded_taught
 
     async def _scan(self) -> str:
         def scan() -> str:
@@ -85,10 +96,11 @@ class MediaFeed:
 
     async def _update(self) -> None:
         process = get_encoder_process(self._feed.folder.parent.parent)
-        taught = self._seen_taught
-        self.state = await process.update(self._feed, self.settings)
-        self._encoded_taught = taught
-        self._feed.save_state(self.state)
+        async with self._lock:
+            taught = self._seen_taught
+            self.state = await process.update(self._feed, self.settings)
+            self._encoded_taught = taught
+            self._feed.save_state(self.state)
 
     def _record_failure(self, problem: str, advice: str | None) -> None:
         if problem == self.state.error:

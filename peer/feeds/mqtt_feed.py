@@ -88,6 +88,7 @@ class MqttFeed:
         self._client = MqttClient(settings.broker, ignores_retained=True)
         self._client.on_connect = lambda: self._client.subscribe(settings.topics)
         self._client.on_message = self._receive
+        self._lock = asyncio.Lock()
         self._flood = asyncio.Event()
         self._flood_ends_at = 0.0
         self._write_error: OSError | None = None
@@ -104,7 +105,7 @@ class MqttFeed:
             while not listening.done():
                 await asyncio.sleep(WRITE_INTERVAL_S)
                 self._rows.close_period(time.time())
-                writing = asyncio.ensure_future(self._write())
+                writing = asyncio.ensure_future(self.catch_up())
                 # Its thread cannot be cancelled, and two writers would corrupt the log.
                 await asyncio.shield(writing)
             listening.result()
@@ -113,6 +114,10 @@ class MqttFeed:
             await asyncio.wait([listening] if writing is None else [listening, writing])
             self._rows.close_period(time.time(), is_final=True)
             self._saved = ()
+            await self.catch_up()
+
+    async def catch_up(self) -> None:
+        async with self._lock:
             await self._write()
 
     async def _listen(self) -> None:

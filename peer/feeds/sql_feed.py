@@ -290,6 +290,7 @@ class SqlFeed:
         self.settings = settings
         self.state = feed.load_state()
         self._feed = feed
+        self._lock = asyncio.Lock()
 
     async def run(self) -> None:
         """Update the table whenever that is due."""
@@ -301,12 +302,18 @@ class SqlFeed:
                     stored = current
                     self.state = msgspec.structs.replace(current)
                 if self.is_due(time.time()):
-                    await self.update()
+                    async with self._lock:
+                        await self.update()
                     stored = self._feed.load_state()
                 await asyncio.sleep(POLL_S)
         finally:
             if stored != self.state and stored == self._feed.load_state():
                 self._feed.save_state(self.state)
+
+    async def catch_up(self) -> None:
+        async with self._lock:
+            if self.state.error is None:  # Further failed logins could lock the account.
+                await self.update()
 
     def is_due(self, now: float) -> bool:
         """Return True if the next update should start."""

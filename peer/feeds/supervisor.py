@@ -44,6 +44,9 @@ class Runner(Protocol):
 
     async def run(self) -> None: ...
 
+    async def catch_up(self) -> None:
+        """Add whatever the source holds now to the table, unless the feed is failing."""
+
 
 @dataclass(slots=True)
 class _Running:
@@ -94,6 +97,13 @@ class FeedSupervisor:
             for feed in feeds:
                 dataset = find_by_source(datasets, str(feed.table))
                 await self._keep_running(feed, feed.table.stem if dataset is None else dataset.name)
+
+    async def catch_up(self, source: str | None) -> None:
+        """Bring the table `source` up to date, if a feed keeps it."""
+        for feed, running in list(self._running.items()):
+            if str(feed.table) == source:
+                # An update must not be torn by a client that gives up.
+                await asyncio.shield(running.runner.catch_up())
 
     async def close(self) -> None:
         """Stop all feeds, after they have written what they hold."""

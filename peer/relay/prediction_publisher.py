@@ -375,12 +375,13 @@ class _TaskPublisher:
             return
         # The score is computed from local rows without noise.
         score = None if self.card.get("epsilon") else result["now"]
+        served = result["served"]
         payload = {
-            "is_ready": result["rows_total"] is not None or "served_id" in result,
+            "is_ready": served["n_rows"] is not None,
             "score": score,
             "metric": result["metric"],
         }
-        payload |= {"devices": result["peers"], "rows": result["rows_total"]}
+        payload |= {"devices": served["n_devices"], "rows": served["n_rows"]}
         if payload == self._model:
             return
         discovery = self._build_discovery() if self._model is None else {}

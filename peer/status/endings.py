@@ -65,6 +65,7 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.ABSENT_TOTAL
             | WaitCause.WAIVING
             | WaitCause.REMOVAL
+            | WaitCause.RESTORED_RUN
             | WaitCause.EARLIER_MODEL
             | WaitCause.PARTY_OFFLINE
             | WaitCause.BROKER
@@ -74,6 +75,8 @@ def describe_ending(cause: WaitCause) -> str | None:
             return "the devices are connected again"
         case WaitCause.REPLACED | WaitCause.GONE | WaitCause.FOUNDER_GONE:
             return "that device returns or is revoked"
+        case WaitCause.STALLED:
+            return "the model is trained afresh"
         case WaitCause.NO_MAINTAINER:
             return "a member takes the task over"
         case (

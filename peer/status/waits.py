@@ -72,6 +72,9 @@ class WaitCause(StrEnum):
     REMOVAL = "removal"
     ROLLING_LOG = "rolling-log"
 
+    # This device was restored from a backup, and the fresh run would lose a sleeping device.
+    RESTORED_RUN = "restored-run"
+
     ALONE = "alone"
 
     # These accompany a task's other waits, and do not compete with them.
@@ -88,6 +91,7 @@ class WaitCause(StrEnum):
     KEPT_ROWS = "kept-rows"
     KEPT_MODEL = "kept-model"
     EARLIER_MODEL = "earlier-model"
+    STALLED = "stalled"
 
     # The task is running.
     TRAINING = "training"
@@ -224,6 +228,7 @@ class RemedyKind(StrEnum):
     REVISE_TO_OPEN = "revise-to-open"
     REVISE_TO_SECURE = "revise-to-secure"
     TRAIN_AGAIN = "train-again"
+    TRAIN_AFRESH = "train-afresh"
     LOWER_MINIMUM = "lower-minimum"
     PROPOSE_CLASSES = "propose-classes"
     REVISE_CLASSES = "revise-classes"
@@ -299,6 +304,8 @@ class Wait(NamedTuple):
     """The declared cluster that the wait concerns, or "" for the devices outside all clusters."""
     is_kept: bool = False
     """True if earlier rows or an earlier model stay in use."""
+    is_final: bool = False
+    """True if the model of an ended task no longer follows withdrawals."""
     needs_refresh: bool = False
     """True if the waiting rows enter only once a study's analyst refreshes it."""
     precedes_approval: bool = False

@@ -34,7 +34,10 @@ NEEDS_UPDATE: Final = "made with a newer Chinwag; update to take part"
 
 _BOUNDED: Final = "[, so it waits for up to {remaining} more]"
 
-_DELETED_ROWS: Final = "[{if_kept}, but rows that were deleted or edited here stay in it for good]"
+_DELETED_ROWS: Final = (
+    "[{if_kept}, but rows that were deleted or edited here stay in it for good]"
+    "[{if_final}; rows that an owner has withdrawn may remain in it]"
+)
 
 _BATCH_CLAUSES: Final = (
     "[ {cluster}][ (still lacking: {lacking})][ after a repair of the data file on {unreadable}]"
@@ -153,6 +156,14 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.ROLLING_LOG: (
         "rows that were deleted or edited here are still in the model: a log that drops its oldest rows has it fitted afresh "
         "once a day[, next in {remaining}]"
+    ),
+    WaitCause.RESTORED_RUN: (
+        "this device was restored from a backup, so the model has to be trained afresh. That would lose the rows of "
+        "{devices} (away)[, so it waits for up to {remaining} more]; keep this device on"
+    ),
+    WaitCause.STALLED: (
+        "training cannot advance, because the devices refuse each other's weights as too large. That follows a large change of a "
+        "column's range, so check the units on all devices, and then train afresh[. The new model lacks the rows of {devices} (away) for as long as the absence lasts]"
     ),
     WaitCause.ALONE: "no neighbour takes part yet",
     WaitCause.REPLACED: (
@@ -317,6 +328,9 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
     ),
     RemedyKind.TRAIN_AGAIN: Instruction(
         "chinwag task revise {reference}", "choose “Revise” under Sharing"
+    ),
+    RemedyKind.TRAIN_AFRESH: Instruction(
+        "chinwag task start {reference}", "choose “Train afresh” on Home"
     ),
     RemedyKind.LOWER_MINIMUM: Instruction(
         "chinwag task revise {reference} --min-peers {values}", "choose “Revise” under Sharing"
@@ -549,6 +563,8 @@ def _format_fields(wait: Wait, subject: Subject, now: float | None) -> dict[str,
     if "total" not in values:
         values["unless_total"] = ""
     values["if_kept" if wait.is_kept else "unless_kept"] = ""
+    if wait.is_final:
+        values["if_final"] = ""
     if wait.precedes_approval:
         values["if_approval_follows"] = ""
     return values

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from .responses.model_report import ModelReport
     from .responses.task_status import Assessment, TaskStatus
 
-DOUBTFUL_CAUSES: Final = ("error", "replaced", "unknown-labels")
+DOUBTFUL_CAUSES: Final = ("error", "replaced", "stalled", "unknown-labels")
 """The causes for which the model of a running task may not match the files."""
 
 LARGE_LOSS: Final = 0.1

@@ -118,12 +118,15 @@ class TaskDataset:
         """True if the test rows are separate from the training rows."""
         return self.test is not self.train
 
-    def initial_arrays(self, statistics: Arrays | None = None) -> dict[str, NDArray[Any]]:
+    def initial_arrays(
+        self, statistics: Arrays | None = None, table: Rows | None = None
+    ) -> dict[str, NDArray[Any]]:
         """Return the sufficient statistics of a newly loaded training set, as named arrays.
 
         Iterative models such as k-means add the result of training on these rows alone. Secure
         aggregation tasks, and open ones that are trained in steps, add row hashes for detecting
-        later edits. The `statistics` are computed unless they are given.
+        later edits. The `statistics` are computed unless they are given. `table` has all rows in
+        the order of their file.
         """
         arrays = dict(statistics or compute_statistics(self.task, self.train))
         if self.task.is_stepwise:
@@ -137,7 +140,7 @@ class TaskDataset:
                 # The stored contributions of forecasts are identified by the hash of this digest.
                 arrays["marks"] = digest_fingerprints(arrays["marks"])
         elif self.task.is_stepwise or "weights" in self.task.parts:
-            arrays |= fingerprint_split(self.train, self.test)
+            arrays |= fingerprint_split(self.train, self.test, table)
         return arrays
 
     def score_baseline(self, own: Arrays | None = None) -> float | None:
@@ -405,7 +408,7 @@ class JobRunner:
                 )
             )
         dataset = TaskDataset(task, split.train, split.test if len(split.test) else split.train)
-        arrays = self._fit_locally(dataset, opened.view, job.earlier, earlier_arrays)
+        arrays = self._fit_locally(dataset, opened, job.earlier, earlier_arrays)
         baselines = dataset.fit_baselines(arrays)
         scored = select_target(task, dataset.test)
         baseline = baselines.get(0) if scored else None
@@ -443,11 +446,16 @@ class JobRunner:
         return arrays, result
 
     def _fit_locally(
-        self, dataset: TaskDataset, view: str | None, earlier: EarlierRead | None, known: Arrays
+        self,
+        dataset: TaskDataset,
+        opened: OpenedRows[DatasetSplit],
+        earlier: EarlierRead | None,
+        known: Arrays,
     ) -> dict[str, Array]:
         """Return the arrays of a read. Those of the `earlier` one are `known`, and are reused as
         far as its rows are the same.
         """
+        view = opened.view
         if earlier is not None and earlier.view == view:
             return dict(known)
         trees = None
@@ -455,7 +463,7 @@ class JobRunner:
             trees = carry_trees(
                 open_built_in_task(earlier.card), known, dataset.task, dataset.train
             )
-        arrays = dataset.initial_arrays(trees)
+        arrays = dataset.initial_arrays(trees, opened.data.rows)
         return arrays | dataset.fit_local_weights(arrays)
 
     def _free_rows(self, task: bytes) -> None:

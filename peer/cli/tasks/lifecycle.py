@@ -11,6 +11,7 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
+from ...client.served_records import read_served
 from ...client.task_lookup import fetch_task
 from ...local_api.api_client import Control
 from ...terminal.output import get_output
@@ -36,7 +37,8 @@ def start(name: str, is_sure: bool) -> None:
 
     Only its author can start it for the first time. Any member can end a later wait for absent
     devices, and an owner who has deleted rows can end the wait for their removal. After a revision
-    of a gossip-trained model, this device then stops serving the earlier one.
+    of a gossip-trained model, this device then stops serving the earlier one. A gossip training
+    that cannot advance begins afresh.
     """
     out = get_output()
     control = Control.of(out.home)
@@ -46,11 +48,14 @@ def start(name: str, is_sure: bool) -> None:
             "A device that joins later must wait until others have new rows, or approve exposing its own statistics."
         )
         require_consent(out, is_sure, "Start now?")
+    before = routes.STATUS.call(control).tasks
     answer = routes.START_TASK.call(control, card.id)
-    out.print_result(
-        unwrap_response(answer),
-        f"{card.name} no longer waits for absent devices. It needs {card.thresholds.min_peers} to take part.",
+    outcome = (
+        f"no longer waits for absent devices. It needs {card.thresholds.min_peers} to take part"
     )
+    if any(task.id == card.id and read_served(task).phase == "stalled" for task in before):
+        outcome = "is being trained afresh"
+    out.print_result(unwrap_response(answer), f"{card.name} {outcome}.")
     if card.updates == "batched":
         # Another task on the same file may have used the rows that this update was waiting with.
         blockers = [
@@ -102,9 +107,9 @@ def _warn_of_deleted_rows(control: Control, card: Task) -> str:
         if is_correction or task.wait.precedes_approval or task.wait.cause in removal_causes:
             return (
                 "Warning: rows that were deleted or edited here are still in the model, and closing "
-                f"keeps them there for good. To remove them first, run: {task.next}"
+                f"keeps them there for good, as it may keep withdrawn rows. To remove them first, run: {task.next}"
             )
-    return "Rows that an owner has deleted, but that are still in the model, stay in it for good."
+    return "Rows that an owner has deleted or withdrawn, now or later, may remain in the model for good."
 
 
 @click.command("take-over", cls=Command, short_help="Take over the task of a revoked author.")

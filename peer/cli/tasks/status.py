@@ -47,11 +47,13 @@ def build_task_block(
     is_running = task.state == "running" and not (wait and wait.cause in DOUBTFUL_CAUSES)
     if wait and wait.until and not is_running and not (wait.action or wait.deadline):
         details.append(f"this lasts until {wait.until}")
-    for other in task.other_waits or ():
-        details += [
-            other.why,
-            *("  " + line.lstrip() for line in format_commands(out, [other.next])),
-        ]
+    commands = [task.next]
+    others = task.other_waits or []
+    if any(other.wait.action and other.wait.action.kind == "erase" for other in others):
+        # The task's own step usually ends the block, but a repair must precede a destructive one.
+        details += _format_step(out, commands.pop())
+    for other in others:
+        details += [other.why, *_format_step(out, other.next)]
     if task.submodels:
         details += task.submodels.summary
     if task.forecast:
@@ -64,7 +66,6 @@ def build_task_block(
         result = out.strong(result)
         details = [*lines, *details]
         score_details = _list_model_advice(task)
-    commands = [task.next]
     if task.classes:
         waiting, command = describe_waiting_classes(task, task.classes)
         details.append(waiting)
@@ -89,6 +90,10 @@ def build_task_block(
             f"{plural(task.in_doubt, 'exchange')} in doubt, to be resolved at the next contact"
         )
     return StatusBlock("task", task.name, qualifier, headline.state, result, details, commands)
+
+
+def _format_step(out: CommandOutput, command: str | None) -> list[str]:
+    return ["  " + line.lstrip() for line in format_commands(out, [command])]
 
 
 def list_task_details(task: TaskStatus, served: ModelReport | None) -> list[str]:

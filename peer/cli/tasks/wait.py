@@ -9,6 +9,7 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...client.served_records import read_served
 from ...client.task_lookup import fetch_task
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import get_output
@@ -22,11 +23,15 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 0.5
 
-BUSY_CAUSES: Final = (
-    "file-changed", "reading", "loading", "forming", "turn", "training", "groups-forming",
-    "groups-training", "earlier-model",
-)  # fmt: skip
-"""The waits during which the model is about to be replaced."""
+MIN_READ_TIMEOUT_S: Final = 5.0
+"""Seconds for the examination of the source, so that a short timeout can still report a model."""
+
+OWN_ROWS_NOTES: Final = {
+    "absent": "The model does not hold this device's rows.",
+    "outdated": "The model does not reflect the latest changes to this device's rows yet.",
+}
+
+REMOVED_ROWS_NOTE: Final = "The model may hold rows that were deleted or withdrawn."
 
 
 @click.command(cls=Command, short_help="Wait until the joint model has converged.")
@@ -49,6 +54,11 @@ BUSY_CAUSES: Final = (
 def wait(name: str, devices: int, timeout_s: int) -> None:
     """Wait until this device serves a converged joint model of TASK.
 
+    The model covers what this device's data held when the command began, and all work that the
+    device has heard of and that proceeds by itself. If a change awaits a sleeping device, a
+    deadline, more rows, an approval or budget, the command returns with a note. It forces no
+    release and spends no budget. Custom models, vertical tasks and studies cannot be awaited.
+
     After the timeout, the command names the cause and exits with 8. It fails at once if the task
     was left or has ended without such a model.
     """
@@ -59,9 +69,10 @@ def wait(name: str, devices: int, timeout_s: int) -> None:
         raise ControlError(sentence, "chinwag watch", Exit.USAGE)
     deadline = time.monotonic() + timeout_s
     with out.busy(f"Waiting for {name}") as show:
-        task = _fetch_confirmed_status(control, name, devices)
+        _read_source(control, name, timeout_s)
+        task = _fetch_renewed_status(control, name, devices)
         while obstacle := find_obstacle(task, devices):
-            if task.state in ("left", "ended"):
+            if read_served(task).phase == "ended":
                 raise ControlError(f"{task.name} has stopped: {obstacle}.", task.next, Exit.FAILED)
             if time.monotonic() >= deadline:
                 sentence = (
@@ -70,26 +81,33 @@ def wait(name: str, devices: int, timeout_s: int) -> None:
                 raise ControlError(sentence, task.next or "chinwag status", Exit.TIMEOUT)
             show(f"{task.name}: {obstacle}")
             time.sleep(POLL_S)
-            task = _fetch_confirmed_status(control, name, devices)
+            task = _fetch_renewed_status(control, name, devices)
     out.print_result(
         unwrap_response(task),
         f"{task.name} has converged, with the rows of {plural(task.peers or 0, 'device')}.",
     )
-    if task.why:
-        out.note(task.why)
-    if task.coverage and task.coverage.summary:
-        out.note(task.coverage.summary)
+    for note in list_notes(task):
+        out.note(note)
 
 
-def _fetch_confirmed_status(control: Control, name: str, n_devices: int) -> TaskStatus:
-    """Return a task's status. If it looks ready, renew the served model and look again.
+def _read_source(control: Control, name: str, timeout_s: float) -> None:
+    """Have the daemon begin to read whatever the task's source holds now."""
+    card = fetch_task(control, name)
+    try:
+        routes.READ_SOURCE.call(control, card.id, timeout_s=max(timeout_s, MIN_READ_TIMEOUT_S))
+    except ControlError as error:
+        if error.exit == Exit.TIMEOUT:
+            sentence = f"{card.name} is not ready after {format_duration(timeout_s)}: its data is still being read."
+            raise ControlError(sentence, "chinwag status", Exit.TIMEOUT) from None
+        if error.exit != Exit.USAGE:  # The daemon of an earlier release lacks the route.
+            raise
 
-    A task also looks ready for a moment between reading new rows and training on them.
-    """
+
+def _fetch_renewed_status(control: Control, name: str, n_devices: int) -> TaskStatus:
+    """Return a task's status. If it is ready, first renew the stored variant that answers."""
     task = _fetch_status(control, name)
     if find_obstacle(task, n_devices):
         return task
-    time.sleep(POLL_S)
     routes.RENEW_MODEL.call(control, task.id)
     return _fetch_status(control, name)
 
@@ -105,15 +123,30 @@ def _fetch_status(control: Control, name: str) -> TaskStatus:
 
 def find_obstacle(task: TaskStatus, n_devices: int) -> str | None:
     """Return the reason why a task has no converged model of `n_devices` yet, or None if it has."""
-    others = task.other_waits or []
-    causes = [wait.cause for wait in (task.wait, *(each.wait for each in others)) if wait]
-    reasons = [why.rstrip(".") for why in (task.why, *(each.why for each in others)) if why]
-    if (task.peers or 0) < n_devices:
-        reasons.insert(0, f"the model holds {task.peers or 0} of {n_devices} devices")
-    elif isinstance(task.training_progress, float):
-        reasons.insert(0, f"training {100 * task.training_progress:.0f} %")
-    elif not task.is_settled or task.served_id or (task.coverage and task.coverage.is_unfinished):
-        reasons.insert(0, "the model has not converged")
-    elif not any(cause in BUSY_CAUSES for cause in causes):
+    served = read_served(task)
+    reasons = [why.rstrip(".") for why in _list_reasons(task)]
+    if (served.n_devices or 0) < n_devices:
+        reasons.insert(0, f"the model holds {served.n_devices or 0} of {n_devices} devices")
+    elif served.is_converged:
         return None
+    elif served.phase == "working" and served.progress is not None:
+        reasons.insert(0, f"training {100 * served.progress:.0f} %")
+    else:
+        reasons.insert(0, "the model has not converged")
     return "; ".join(reasons)
+
+
+def list_notes(task: TaskStatus) -> list[str]:
+    """Return the limits of a converged model: what it awaits, lacks or cannot erase."""
+    served = read_served(task)
+    notes = [*_list_reasons(task), OWN_ROWS_NOTES.get(served.own_rows), task.notice]
+    if task.coverage:
+        notes.append(task.coverage.summary)
+    if served.may_hold_removed_rows:
+        notes.append(REMOVED_ROWS_NOTE)
+    return [note for note in notes if note]
+
+
+def _list_reasons(task: TaskStatus) -> list[str]:
+    reasons = [task.why, *(each.why for each in task.other_waits or ())]
+    return [why for why in reasons if why]

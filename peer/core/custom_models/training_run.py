@@ -22,6 +22,7 @@ from ...consent.custom_disclosures import derive_custom_record
 from ...consent.grants import DenialReason
 from ...consent.short_forms import build_custom_form
 from ...privacy.device_level import compute_epsilon, compute_rho
+from ...status.references import SHORT_ID_DIGITS
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ...status.wording import Subject, describe_wait
 from ...text.formatting import format_bytes, join_names
@@ -256,7 +257,7 @@ class CustomRun:
                 for s in history
             ],
         }
-        status = build_empty_status(self.task_id, self.task, state, explain(wait))
+        status = build_empty_status(self.task_id, self.task, state, explain(wait), self._reference)
         return {
             **status,
             "notice": self.notice,
@@ -270,12 +271,21 @@ class CustomRun:
             "custom": training,
         }
 
+    @property
+    def _reference(self) -> str | None:
+        """The beginning of the task's id, if another open task has the same name."""
+        others = (run for run in self.all_runs if run is not self and not run.is_closed)
+        is_ambiguous = any(run.task.name == self.task.name for run in others)
+        return self.task_id.hex()[:SHORT_ID_DIGITS] if is_ambiguous else None
+
     def describe_state(self) -> tuple[str, str | None, str | None]:
         """Return the task's state for display (such as "running" or "paused"), an explanation and a
         suggested next command.
         """
         state, wait = self._find_state()
-        described = describe_wait(wait, Subject(self.task.name, self.task_id))
+        described = describe_wait(
+            wait, Subject(self.task.name, self.task_id, reference=self._reference)
+        )
         return state, described["why"], described["next"]
 
     def _find_state(self) -> TaskState:

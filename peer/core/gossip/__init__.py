@@ -13,6 +13,8 @@ so repeated exchanges bring every peer to it. One exchange of a task's part pass
 6. On each side, `exchanges.py` passes the update to the part in `state/`. Statistics simply add
    it. Trained weights also update their control variate, and then take further gradient steps.
 
+`state/served_weights.py` says which trained model answers meanwhile, as after a departure.
+
 Three extensions keep the peers' averages comparable. `training_run_sync.py` agrees on the feature
 scaling, `device_count_sync.py` counts the devices in an average, and `statistics_forwarding.py`
 stores the statistics of devices that may go offline. Nothing here performs I/O.

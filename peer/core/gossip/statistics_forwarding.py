@@ -8,6 +8,7 @@ card without values, which replaces its statistics everywhere. One that is only 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from protocol.cards.task_requirements import STORED_STATISTICS
@@ -161,7 +162,17 @@ class StatisticsForwarding(Extension):
 
     def _add_task(self, participation: Participation) -> None:
         if isinstance(participation.statistics, StoredStatistics):
-            self._tables[participation.task_id] = CardTable(participation, participation.statistics)
+            table = CardTable(participation, participation.statistics)
+            self._tables[participation.task_id] = table
+            participation.statistics.is_forwarding = partial(self._is_busy, table)
+
+    def _is_busy(self, table: CardTable) -> bool:
+        grant = self.context.gate.grant(table.participation)
+        may_sign = grant is not None and grant.only is None
+        if table.requests or (may_sign and table.part.own is not table.signed_input):
+            return True
+        offers = [offer for versions in table.offered.values() for offer in versions.items()]
+        return any(self._is_wanted(table, *offer) for offer in offers)
 
     def _update_own_card(self, table: CardTable, now: Seconds) -> list[Action]:
         """Sign a new card if this device's statistics, participation or recipients have changed.
@@ -180,7 +191,9 @@ class StatisticsForwarding(Extension):
         if grant.only is not None:
             table.signed_input = None
             return self._sign(table, RESTRICTED, None, now) if state != RESTRICTED else []
-        if own is table.signed_input or not self._may_share(table, now):
+        # A new card begins an epoch of the joint score, even if its values are the same.
+        is_renewal = table.part.uses_cards and participation.needs_score_epoch
+        if (own is table.signed_input and not is_renewal) or not self._may_share(table, now):
             return []
         values = self.context.gate.encode_stored_statistics(
             participation, own, table.signed_at, now
@@ -188,7 +201,7 @@ class StatisticsForwarding(Extension):
         if values is None:
             return []
         table.signed_input = own
-        if card is not None and card.content.values == values:
+        if card is not None and card.content.values == values and not is_renewal:
             return []
         return self._sign(table, SHARED, values, now)
 
@@ -233,6 +246,7 @@ class StatisticsForwarding(Extension):
         table.cards[signer] = card
         table.is_changed = True
         table.informed.clear()
+        table.participation.note_activity(now)
         self._schedule(now)
         return [Persist((StoreValue(NAMESPACE, _make_key(table, signer), card.encoded),))]
 

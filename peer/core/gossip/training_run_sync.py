@@ -216,13 +216,22 @@ class TrainingRunSync(Extension):
             own_entries = [entry for entry in message.contributors if entry.peer == self.context.me]
             # This device has announced itself in the run but does not remember it, so its state was
             # erased or restored.
-            run.is_damaged |= any(map(_is_self_announced, own_entries))
+            if any(map(_is_self_announced, own_entries)):
+                self._replace_lost_state(tracker, now)
         if run.add_contributors(message.contributors):
             actions += self._save_contributors(tracker)
         told = tracker.told.setdefault(link.id, set())
         told.update(message.contributors)
         told.intersection_update(run.contributors.values())
         return actions
+
+    def _replace_lost_state(self, tracker: RunTracker, now: Seconds) -> None:
+        """Ask for the next run. An erasure has withdrawn rows, but a restore can wait."""
+        wait = tracker.participation.restore_wait
+        if wait is not None and self.context.membership.restored_at is not None:
+            wait.begin(now)
+        else:
+            tracker.weights.served.request_refit()
 
     def _receive_scaling(
         self, tracker: RunTracker, number: int, scaling: SharedScaling, now: Seconds
@@ -415,7 +424,8 @@ class TrainingRunSync(Extension):
         participation = tracker.participation
         if participation.is_alone and not participation.statistics.is_shared:
             return self._restart_alone(tracker, now)
-        if weights.state.run.number > 0 and weights.state.age < MIN_RUN_EXCHANGES:
+        is_recent = weights.state.run.number > 0 and weights.state.age < MIN_RUN_EXCHANGES
+        if is_recent and not weights.state.is_stalled:
             return []
         return self._begin_run(tracker, weights.state.run.number + 1, now)
 

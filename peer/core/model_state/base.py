@@ -265,6 +265,11 @@ class Part(ABC):
         return self._result
 
     @property
+    def has_work(self) -> bool:
+        """True if further gossip would change the result."""
+        return False
+
+    @property
     def scale(self) -> Scaling | None:
         """The federated statistics with which this component standardizes features, or None if it
         uses none.

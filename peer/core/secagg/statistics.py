@@ -183,6 +183,10 @@ class SecureStatistics(StatisticsPart):
         """
         return self.result is not None and "unfinished_after" in self.result.facts
 
+    @property
+    def is_finished(self) -> bool:
+        return not self.is_unfinished
+
     def store_aggregate(self, cohort: Cohort, mean: Arrays, facts: Mapping[str, Any]) -> list[Any]:
         """Store a cohort's aggregate, given as a per-peer mean, and return the records to persist.
         `facts` lists its contributors.

@@ -245,12 +245,8 @@ class TaskLifecycle(Extension):
         if verb == "start" and (ended := self._exchanges.secagg.end_wait(task_id)):
             # Any member can end the wait for absent devices, because the author may be among them.
             return ended
-        removal = self._tasks[task_id].removal_wait if verb == "start" else None
-        if removal is not None and removal.is_waiting(now):
-            return [Persist(tuple(removal.end(now)))]
-        weights = self._tasks[task_id].gossip_weights if verb == "start" else None
-        if weights is not None and weights.served.awaited:
-            return [Persist(tuple(weights.stop_waiting()))]
+        if verb == "start" and (records := self._tasks[task_id].end_waits(now)):
+            return [Persist(tuple(records))]
         author_name = self.context.view.name(PeerId(task.author))
         if verb == "take-over":
             if not self.context.membership.is_known_revoked(PeerId(task.author)):

@@ -21,6 +21,7 @@ from protocol.tensors import Arrays
 
 from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
+from ...learning.training.shared_scaling import has_new_target_unit
 from ..events import Action, Notify, Persist, TaskId, Train, Trained
 from ..gossip.state.evaluation import EvaluationPart
 from ..gossip.state.gossip_average import EPOCH_S
@@ -37,7 +38,7 @@ from ..notifications import (
 from ..persisted_records import Saved, StoreValue
 from .consent_text import has_exact_unlearning
 from .epoch_schedule import EpochSchedule
-from .removal_wait import RemovalWait
+from .removal_wait import RESTORE_STORAGE_NAME, RemovalWait
 from .removed_rows import RemovedRowDetector, drop_row_fingerprints
 from .result_fetches import ResultFetches
 from .score_history import HISTORY_PART
@@ -106,10 +107,15 @@ class Participation:
         self._removed_rows = RemovedRowDetector(context)
         self.removal_wait: RemovalWait | None = None
         """The wait after a deletion of rows, if the model has to be fitted afresh to lose them."""
+        self.restore_wait: RemovalWait | None = None
+        """The wait after a restore from a backup, which has lost a run's control variate."""
         if isinstance(self.statistics, IterativeStatistics):
             self.removal_wait = RemovalWait(context, self.statistics, self.statistics)
         elif self.gossip_weights is not None and self.gossip_weights.has_runs:
-            self.removal_wait = RemovalWait(context, self.gossip_weights.served, self.statistics)
+            served = self.gossip_weights.served
+            self.removal_wait = RemovalWait(context, served, self.statistics)
+            self.restore_wait = RemovalWait(context, served, self.statistics, RESTORE_STORAGE_NAME)
+        self.refit_waits = [wait for wait in (self.removal_wait, self.restore_wait) if wait]
         self.epochs = EpochSchedule(self.statistics, random)
         self._by_precedence = sorted(self.parts.values(), key=lambda part: part.precedence)
         self.fetches = ResultFetches(context, self.statistics, self.unlearning)
@@ -156,6 +162,9 @@ class Participation:
         self._had_shared = task_id.hex() in saved.values.get(SHARED_REVISIONS, {})
         self.is_erased = not (states or results)
         """True if nothing that is derived from anybody's rows can be stored for this task."""
+        self.active_at = -math.inf
+        """The time of the last exchange, job or news that can have moved the model."""
+        self._has_ended = False
         self.is_closed = False
         """True if the author has closed the task or a revision has superseded it."""
 
@@ -189,8 +198,8 @@ class Participation:
         self._removed_rows.erase()
         for part in self.parts.values():
             part.erase()
-        if self.removal_wait is not None:
-            self.removal_wait.erase()
+        for wait in self.refit_waits:
+            wait.erase()
         self.scoring.forget()
         self.is_erased = True
 
@@ -200,6 +209,19 @@ class Participation:
             return []
         self._had_shared = True
         return [StoreValue(SHARED_REVISIONS, self.task_id.hex(), b"\x01")]
+
+    def end_waits(self, now: float) -> list[Any]:
+        """Go on without absent devices, or train a stalled model afresh. Return the records to
+        persist, which are none if nothing was waiting.
+        """
+        records = [record for wait in self.refit_waits for record in wait.end(now)]
+        weights = self.gossip_weights
+        if records or weights is None:
+            return records
+        if self.is_in_training_run and weights.state.is_stalled:
+            weights.served.request_refit()
+            return [weights.state.make_run_record()]
+        return weights.stop_waiting() if weights.served.awaited else []
 
     def retire(self) -> None:
         """Stop contributing to a task whose definition has been replaced by a newer revision. Its
@@ -254,6 +276,15 @@ class Participation:
     def has_ended(self, now: float) -> bool:
         return self.is_closed or (self.task.ends is not None and now >= self.task.ends)
 
+    def is_announced(self, now: float) -> bool:
+        """Return True if this device's record names the task.
+
+        That outlasts the end date. A device whose clock is slow would otherwise take the end for
+        the departure of all others, and replace the joint model by its own.
+        """
+        is_over = self.task.ends is not None and now >= self.task.ends + EPOCH_SLACK_S
+        return self.would_contribute and not self.is_closed and not is_over
+
     @property
     def may_share(self) -> bool:
         """True if the owner has accepted the task, and its terms do not forbid all sharing now."""
@@ -263,6 +294,13 @@ class Participation:
     def has_shared(self) -> bool:
         """True if this device has exchanged its sums, or signed them as stored statistics."""
         return self._had_shared or self.exchanges > 0 or self.statistics.has_own_card
+
+    @property
+    def follows_signed_withdrawals(self) -> bool:
+        """True if the model is computed from stored statistics, which a withdrawal or a revocation
+        changes even after the end of the task.
+        """
+        return bool(self.statistics.stored) and has_exact_unlearning(self.task)
 
     @property
     def is_away(self) -> bool:
@@ -281,6 +319,28 @@ class Participation:
         if weights is None:
             return False
         return weights.state.run.revision > 0 and not weights.state.run.follows_epochs
+
+    @property
+    def is_reading(self) -> bool:
+        return self._is_opening
+
+    @property
+    def holds_deleted_rows(self) -> bool:
+        """True if an open task's model holds rows that this device has deleted or edited."""
+        return self.removal_wait is not None and self.removal_wait.holds_deleted_rows
+
+    @property
+    def awaits_refit(self) -> bool:
+        """True from a departure or a request until the model of an open task has been replaced."""
+        if self.gossip_weights is not None:
+            return self.gossip_weights.served.awaits_run
+        return self.statistics.holds_departed
+
+    @property
+    def needs_score_epoch(self) -> bool:
+        """True if the joint score holds sums of a discarded run, which only a new epoch removes."""
+        evaluation = self.parts.get("evaluation")
+        return isinstance(evaluation, EvaluationPart) and evaluation.needs_epoch
 
     @property
     def n_train_rows(self) -> int:
@@ -351,6 +411,9 @@ class Participation:
 
     # Events
 
+    def note_activity(self, now: float) -> None:
+        self.active_at = now
+
     @stops_on_fault
     def apply_exchange(self, part: str, delta: Arrays, took_s: float, now: float) -> list[Any]:
         """Apply a pairwise averaging update to the state named `part`, such as "weights".
@@ -358,6 +421,8 @@ class Participation:
         Return the records to persist before any further message is sent.
         """
         self.exchanges += 1
+        if self.parts[part].has_work:
+            self.note_activity(now)
         return self.parts[part].apply_exchange(delta, took_s, now)
 
     def enter(self, epoch: Epoch, now: float) -> list[Action]:
@@ -365,6 +430,7 @@ class Participation:
         device's own statistics.
         """
         self.epochs.on_entered()
+        self.note_activity(now)
         return self._announce_epoch(epoch, self.statistics.enter(epoch, now))
 
     def restart(self, part: Part, epoch: Epoch, own: Arrays, now: float) -> list[Action]:
@@ -385,8 +451,10 @@ class Participation:
 
     def on_departure(self, now: float) -> None:
         """Begin to remove the rows of a participant that has left, paused or been revoked."""
-        if isinstance(self.statistics, IterativeStatistics):
-            self.statistics.request_refit()
+        if self.has_ended(now):
+            return
+        self.statistics.note_departure()
+        self.note_activity(now)
         self.epochs.request(now)
 
     def request_own_epoch(self, now: float) -> None:
@@ -396,11 +464,16 @@ class Participation:
         Without a restart, its data could be missing from the average or counted twice.
         """
         self.epochs.request_own(now)
-        if self.gossip_weights is not None and self.is_in_training_run:
-            self.gossip_weights.served.request_refit()
+        if self.restore_wait is not None and self.is_in_training_run:
+            self.restore_wait.begin(now)
 
     def is_epoch_due(self, partners: int, now: float, *, is_cut_off: bool) -> bool:
-        """Return True if averaging should restart now. It never does while this device is away."""
+        """Return True if averaging should restart now. It never does while this device is away, or
+        once the task has ended.
+        """
+        if self.has_ended(now):
+            self.epochs.cancel()
+            return False
         return not self.is_away and self.epochs.is_due(partners, now, is_cut_off=is_cut_off)
 
     def on_partner_seen(self, now: float, *, is_new: bool) -> None:
@@ -410,6 +483,7 @@ class Participation:
         The two sides of a network partition may have converged to different averages.
         """
         if is_new and self.statistics.is_taking_part:
+            self.note_activity(now)
             self.statistics.rounds.start(now)
             self.fetches.schedule_catch_up(0)
             if self.gossip_weights is not None:
@@ -423,6 +497,8 @@ class Participation:
         been erased.
         """
         is_wanted = self.may_share
+        if not isinstance(event.job, ScoreModel):
+            self.note_activity(now)
         match event.job:
             case LoadRows():
                 self._is_opening = False
@@ -479,7 +555,7 @@ class Participation:
             # Gossip weights each device's model by its rows, which count with their sample weights.
             rows = max(round(float(arrays["rows"])), 1)
             # Corrected labels may leave all statistics as they were.
-            if edits := self._removed_rows.measure_edits(arrays):
+            if not self.has_ended(now) and (edits := self._removed_rows.measure_edits(arrays)):
                 records += self.gossip_weights.resume_training(edits, now)
         records += self._note_removed_rows(arrays, now)
         own = drop_row_fingerprints(arrays)
@@ -488,10 +564,21 @@ class Participation:
         return [Persist(tuple(records)), notice] if records else [notice]
 
     def _note_removed_rows(self, arrays: Arrays, now: float) -> list[Any]:
-        """Arrange a fresh fit if the table has lost rows. Return the records to persist."""
-        has_lost_rows = self._removed_rows.has_lost_rows(arrays)
-        records: list[Any] = [*self._removed_rows.remember(arrays)]
+        """Arrange a fresh fit if the table has lost rows, or if its target has another unit. Return
+        the records to persist.
+        """
+        detector = self._removed_rows
+        own = self.statistics.own
+        is_rescaled = False
+        if self.gossip_weights is not None and own is not None:
+            is_rescaled = has_new_target_unit(own, arrays, detector.measure_edits(arrays))
+        has_lost_rows = detector.has_lost_rows(arrays)
+        is_corrected = detector.keeps_first_rows(arrays) or not has_lost_rows
+        has_lost_rows |= is_rescaled
+        records: list[Any] = [*detector.remember(arrays)]
         if self.removal_wait is None:
+            if has_lost_rows and is_corrected:
+                self.epochs.request(now)  # Without runs, only a new epoch renews the scaling.
             return records
         weights = self.gossip_weights
         if has_lost_rows and weights is not None and weights.served.is_local:
@@ -499,7 +586,9 @@ class Participation:
             weights.begin_run(weights.state.run.number)
             records.append(weights.state.make_run_record())
             has_lost_rows = False
-        return records + self.removal_wait.on_rows_loaded(arrays, now, has_lost_rows=has_lost_rows)
+        return records + self.removal_wait.on_rows_loaded(
+            arrays, now, has_lost_rows=has_lost_rows, may_roll=not is_corrected
+        )
 
     def _on_scored(self, event: Trained, now: float, *, is_wanted: bool) -> list[Action]:
         if not is_wanted:
@@ -518,6 +607,7 @@ class Participation:
         evaluation jobs that are due.
         """
         self.is_alone = is_alone
+        self._has_ended = self.has_ended(now)
         actions = self._start_due_work(partners, now)
         if self._fault_notice is not None:
             actions.append(self._fault_notice)
@@ -530,9 +620,9 @@ class Participation:
             return []
         records: list[Any] = []
         # A task that has ended trains no more, so a fresh fit would remove nothing.
-        if self.removal_wait is not None and not self.has_ended(now):
-            records += self.removal_wait.advance(now)
-        if self.epochs.restart_at is None and self._needs_epoch(now):
+        for wait in () if self._has_ended else self.refit_waits:
+            records += wait.advance(now)
+        if not self._has_ended and self.epochs.restart_at is None and self._needs_epoch(now):
             # Another peer's epoch cancels the request even if it does not start from step 0.
             self.epochs.request(now)
         actions = self._publish(partners, now) if self.statistics.is_taking_part else []
@@ -549,12 +639,20 @@ class Participation:
         return actions + self._score(now)
 
     def _needs_epoch(self, now: float) -> bool:
-        if self.removal_wait is not None and self.removal_wait.needs_epoch(now):
+        if any(wait.needs_epoch(now) for wait in self.refit_waits):
             return True
-        return isinstance(self.statistics, IterativeStatistics) and self.statistics.needs_refit
+        if self.needs_score_epoch and not self.statistics.stored:
+            return True
+        return self.statistics.needs_epoch
 
     def _publish(self, partners: int, now: float) -> list[Action]:
-        part, is_lone = self.statistics, partners == 0 and self.is_alone
+        part = self.statistics
+        is_joint = part.result is not None and part.result.facts["peers"] > 1.5
+        if self._has_ended and (is_joint or part.exchanges_in_epoch > 0):
+            return []
+        # The delay of a requested epoch also lets the notice of a task's end arrive, which a
+        # waking device may receive just after the records that no longer name the task.
+        is_lone = partners == 0 and self.is_alone and self.epochs.restart_at is None
         if self.task.has_private_sums and not part.is_shared:
             self._unshared_since = min(self._unshared_since, now)
             is_lone = is_lone or now >= self._unshared_since + LOCAL_MODEL_AFTER_S
@@ -628,7 +726,8 @@ class Participation:
         if not self.may_share:
             return None
         waits = [part.rounds.due for part in self.parts.values() if part.wants_exchange]
-        if self.statistics.is_taking_part and self.statistics.begins_epochs and partners:
+        begins_epochs = self.statistics.begins_epochs and not self._has_ended
+        if self.statistics.is_taking_part and begins_epochs and partners:
             waits.append(self.statistics.began + EPOCH_S)
         if self._is_score_wanted and self.opened is not None and not self.problem:
             waits.append(self.scoring.not_before)

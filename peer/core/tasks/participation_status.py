@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from ...consent.grants import DenialReason
 from ...learning.models import kind_of
 from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
-from ..model_state.model_count import count_model
+from ..model_state.model_count import ModelCount, count_model
 from ..overlay.partial_view import View
 from .participation import Participation
 from .status_fields import TaskStatus
@@ -64,9 +65,43 @@ def find_removal_wait(participation: Participation, view: View, now: float) -> W
     action = Remedy(RemedyKind.START_WITHOUT)
     if now < removal.progress.not_before:
         return Wait(WaitCause.ROLLING_LOG, deadline=removal.progress.not_before, action=action)
-    partners = view.partners(participation.task_id, with_lost=True)
-    away = sorted(view.name(partner.peer) for partner in partners if not partner.links)
+    away = list_away(participation, view)
     return Wait(WaitCause.REMOVAL, away, removal.progress.deadline, action=action)
+
+
+def find_restore_wait(participation: Participation, view: View, now: float) -> Wait | None:
+    """Return the reason why a device that was restored has not begun its fresh run, if any."""
+    restore = participation.restore_wait
+    if restore is None or not restore.is_waiting(now) or participation.has_ended(now):
+        return None
+    away = list_away(participation, view)
+    action = Remedy(RemedyKind.START_WITHOUT)
+    return Wait(WaitCause.RESTORED_RUN, away, restore.progress.deadline, action=action)
+
+
+def list_away(participation: Participation, view: View) -> list[str]:
+    """Return the names of the participants that are not connected."""
+    partners = view.partners(participation.task_id, with_lost=True)
+    return sorted(view.name(partner.peer) for partner in partners if not partner.links)
+
+
+def find_stall(participation: Participation, view: View, maintainer: Sequence[str]) -> Wait | None:
+    """Return the wait of a gossip training whose exchanges are all refused, unless the fresh run
+    that mends it is on its way. `maintainer` is the place at which the task can be revised.
+    """
+    weights = participation.gossip_weights
+    if weights is None or not participation.may_share or not weights.state.is_stalled:
+        return None
+    if weights.state.run.is_damaged or weights.served.has_departures:
+        return None
+    away = list_away(participation, view)
+    if participation.holds_deleted_rows and not away:
+        return None
+    if not weights.state.replica.is_oversized and not view.count_present(participation.task_id):
+        return None  # The refusals are past, and the partners are merely asleep.
+    if participation.is_in_training_run:
+        return Wait(WaitCause.STALLED, away, action=Remedy(RemedyKind.TRAIN_AFRESH))
+    return Wait(WaitCause.STALLED, action=Remedy(RemedyKind.TRAIN_AGAIN, maintainer))
 
 
 def find_earlier_model_wait(participation: Participation, view: View) -> Wait | None:
@@ -133,27 +168,36 @@ def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:
 
 
 def _describe_result(participation: Participation) -> TaskStatus:
-    """Return the numbers of devices and rows in the task's current model, and whether it has
-    converged.
-    """
+    """Return the numbers of devices and rows in the model of the task's newest revision."""
     result = participation.statistics.result
-    if result is None:
-        return {"peers": None, "rows_total": None, "is_settled": False, "notice": None}
-    weights = participation.gossip_weights
-    model = weights.get_model_arrays() if weights is not None else None
-    if weights is None or model is None:
-        count = count_model(result, None, result.arrays)
-    else:
-        count = count_model(result, weights.result, model["statistics"])
+    count = count_served_model(participation)
+    if result is None or count is None:
+        return {"peers": None, "rows_total": None, "notice": None}
     status: TaskStatus = {"peers": count.peers, "rows_total": round(count.rows)}
     if count.is_peers_estimated:
         status["is_peers_estimated"] = True
     if count.is_rows_estimated:
         status["is_rows_estimated"] = True
-    progress = None if weights is None else weights.progress
-    is_final = progress is None and not (weights and weights.served.awaited)
-    status["is_settled"] = bool(result.facts["is_settled"]) and is_final
-    if progress is not None:
-        status["training_progress"] = min(round(progress, 2), 0.99)
     status["notice"] = kind_of(participation.task).notice(participation.task, result.arrays)
     return status
+
+
+def count_served_model(participation: Participation) -> ModelCount | None:
+    """Count the devices and rows in the model of one revision, or return None if it has none."""
+    result = participation.statistics.result
+    weights = participation.gossip_weights
+    model = None if weights is None else weights.get_model_arrays()
+    if weights is not None and model is not None:
+        return count_model(result, weights.result, model["statistics"])
+    return None if result is None else count_model(result, None, result.arrays)
+
+
+def measure_progress(participation: Participation) -> float | None:
+    """Return the completed share of the gossip training that is under way or requested, if any."""
+    weights = participation.gossip_weights
+    if weights is None or participation.statistics.result is None:
+        return None
+    progress = weights.progress
+    if progress is None:
+        return 0.0 if weights.served.awaits_run and weights.state.rows else None
+    return min(round(progress, 2), 0.99)

@@ -7,6 +7,7 @@ switched off. Training goes on meanwhile, since a frozen model would learn nothi
 wait is local, so other peers need not know of it.
 
 A departure starts a fresh fit without any wait, and every fresh fit removes the deleted rows too.
+A device that was restored from a backup needs a fresh fit as well, and waits in the same way.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from ..model_state import TaskContext
 from ..persisted_records import HoldState
 
 STORAGE_NAME: Final = "removal wait"
+RESTORE_STORAGE_NAME: Final = "restore wait"
 
 ROLLING_INTERVAL_S: Final = 86_400.0
 """Minimum seconds from a fresh fit to one that a rolling log asks for. It leaves two days of the
@@ -63,29 +65,46 @@ class RemovalProgress:
 class RemovalWait:
     """Decides when a model is fitted afresh after this device has deleted or edited rows."""
 
-    def __init__(self, context: TaskContext, model: Refittable, statistics: StatisticsPart) -> None:
+    def __init__(
+        self,
+        context: TaskContext,
+        model: Refittable,
+        statistics: StatisticsPart,
+        name: str = STORAGE_NAME,
+    ) -> None:
+        self._name = name
         self._task_id = context.task_id
         self._epoch = Epoch(0, context.me)
         self._model = model
         self._statistics = statistics
         self._ends: tuple[float, ...] = ()
-        saved = context.states.get(STORAGE_NAME)
+        saved = context.states.get(name)
         self.progress = RemovalProgress(model.fit_number)
         if saved is not None:
             self.progress = RemovalProgress(**saved.facts)
         self._saved_progress = self.progress
 
-    def on_rows_loaded(self, loaded: Arrays, now: float, *, has_lost_rows: bool) -> list[HoldState]:
-        """Begin the wait if rows were lost, and return the records to persist."""
+    def on_rows_loaded(
+        self, loaded: Arrays, now: float, *, has_lost_rows: bool, may_roll: bool
+    ) -> list[HoldState]:
+        """Begin the wait if rows were lost, and return the records to persist. `may_roll` is False
+        if they are known to have been edited in place.
+        """
         self._note_refit(now)
         self._ends = tuple(loaded[END_ROWS].tolist())
-        if has_lost_rows and self.progress.deadline is None:
-            self.progress = replace(
-                self.progress,
-                not_before=self._choose_earliest_time(now),
-                deadline=now + DEFAULT_WAIT_FOR_ABSENT_S,
-            )
+        if has_lost_rows:
+            self.begin(now, self._choose_earliest_time(now) if may_roll else now)
         return self._save_progress()
+
+    def begin(self, now: float, not_before: float | None = None) -> None:
+        """Ask for a fresh fit, which `advance` stores. An earlier request keeps its deadline."""
+        self._note_refit(now)
+        earliest = now if not_before is None else not_before
+        if self.progress.deadline is None:
+            deadline = now + DEFAULT_WAIT_FOR_ABSENT_S
+            self.progress = replace(self.progress, not_before=earliest, deadline=deadline)
+        elif earliest < self.progress.not_before:
+            self.progress = replace(self.progress, not_before=earliest)
 
     def take_over(self, earlier: RemovalWait) -> list[HoldState]:
         """Continue the wait of a revision whose model is still served. Return what to persist."""
@@ -119,8 +138,9 @@ class RemovalWait:
 
     def end(self, now: float) -> list[HoldState]:
         """Stop waiting, and return the records to persist."""
-        if self.is_waiting(now):
-            self.progress = replace(self.progress, deadline=now)
+        if not self.is_waiting(now):
+            return []
+        self.progress = replace(self.progress, deadline=now)
         return self._save_progress()
 
     def advance(self, now: float) -> list[HoldState]:
@@ -150,7 +170,7 @@ class RemovalWait:
         if self.progress is self._saved_progress:
             return []
         self._saved_progress = self.progress
-        return [HoldState(self._task_id, STORAGE_NAME, self._epoch, {}, asdict(self.progress))]
+        return [HoldState(self._task_id, self._name, self._epoch, {}, asdict(self.progress))]
 
     def erase(self) -> None:
         self.progress = RemovalProgress(self._model.fit_number)

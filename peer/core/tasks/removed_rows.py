@@ -4,6 +4,7 @@ A model that is fitted from sums loses a row when the sums change. One that goss
 step keeps its influence, so it has to be trained afresh. Appending or reordering rows must not
 cause that, because a fresh start loses what absent devices have taught. Nor does a changed label in
 a gradient-trained task: the row is still there, and further training learns its new label.
+The exception is a target whose unit has changed, which the weights cannot follow.
 
 Rows are compared by their hashes. A count would miss a deletion that comes with an addition, and a
 hash of the whole file would change with a mere reordering.
@@ -19,6 +20,7 @@ from protocol.exchange import Epoch
 from protocol.tensors import Arrays
 
 from ...learning.secagg.row_fingerprints import (
+    COLUMN_HEADS,
     END_ROWS,
     HELD_OUT_ROWS,
     TRAINING_ROWS,
@@ -65,13 +67,20 @@ class RemovedRowDetector:
         n_missing = count_missing_rows(training, loaded[TRAINING_ROWS], loaded[HELD_OUT_ROWS])
         return n_missing / max(len(training), 1)
 
+    def keeps_first_rows(self, loaded: Arrays) -> bool:
+        """Return True if some column of the table that was `loaded` still begins as before. Its
+        rows were then edited in place, and have not moved as those of a rolling log do.
+        """
+        known = self._known.get(COLUMN_HEADS, ())
+        return bool(np.isin(known, loaded.get(COLUMN_HEADS, ())).any())
+
     def remember(self, loaded: Arrays) -> list[HoldState]:
         """Keep the fingerprints of the table that was `loaded`, and return the records to
         persist.
         """
         if TRAINING_ROWS not in loaded:
             return []
-        arrays = {TRAINING_ROWS: loaded[TRAINING_ROWS]}
+        arrays = {TRAINING_ROWS: loaded[TRAINING_ROWS], COLUMN_HEADS: loaded[COLUMN_HEADS]}
         if self._follows_labels:
             arrays[UNLABELLED_ROWS] = loaded[UNLABELLED_ROWS]
         if all(np.array_equal(self._known.get(name, ()), arrays[name]) for name in arrays):
@@ -85,5 +94,5 @@ class RemovedRowDetector:
 
 def drop_row_fingerprints(loaded: Arrays) -> Arrays:
     """Return the arrays of a loaded table without the fingerprints, which must never be shared."""
-    private = (TRAINING_ROWS, HELD_OUT_ROWS, UNLABELLED_ROWS, END_ROWS)
+    private = (TRAINING_ROWS, HELD_OUT_ROWS, UNLABELLED_ROWS, END_ROWS, COLUMN_HEADS)
     return {name: array for name, array in loaded.items() if name not in private}

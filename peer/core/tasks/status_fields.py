@@ -63,6 +63,25 @@ class LedgerStatus(TypedDict):
     snapshot: SnapshotFields | None
 
 
+class ServedFields(TypedDict):
+    """The record of the served model (`served_record.py`)."""
+
+    revision: str
+    run: int | None
+    origin: str
+    n_devices: int | None
+    n_rows: int | None
+    is_estimated: bool
+    contributors: list[str] | None
+    own_rows: str
+    may_hold_removed_rows: bool
+    is_unfinished: bool
+    is_converged: bool
+    phase: str
+    progress: float | None
+    wait: str | None
+
+
 class WithdrawalFields(TypedDict):
     """The fate of the rows of a device that has left, is paused, or whose grant has expired."""
 
@@ -117,6 +136,7 @@ class TaskStatus(TypedDict, total=False):
     name: str
     model: str
     cluster: str
+    served: ServedFields
     served_id: str
     state: str
     wait: WaitFields | None

@@ -113,12 +113,16 @@ def describe_common_fields(task_id: TaskId, task: UnsupportedTask, decision: str
 
 
 def build_empty_status(
-    task_id: TaskId, task: UnsupportedTask, state: str, wait: Wait | None
+    task_id: TaskId,
+    task: UnsupportedTask,
+    state: str,
+    wait: Wait | None,
+    reference: str | None = None,
 ) -> TaskStatus:
     """Return the status of a task without a built-in model as JSON values. Its progress and scores
-    are present but empty.
+    are present but empty. `reference` replaces an ambiguous name in commands.
     """
-    explanation = describe_wait(wait, Subject(task.name, task_id))
+    explanation = describe_wait(wait, Subject(task.name, task_id, reference=reference))
     return {
         "id": task_id.hex(),
         "name": task.name,

@@ -10,10 +10,8 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from ..gossip.state.stored_statistics import StoredStatistics
 from ..release_rule.ledger_state import LedgerState
 from ..secagg.statistics import SecureStatistics
-from .consent_text import has_exact_unlearning
 from .participation import Participation
 from .status_fields import TaskStatus, WithdrawalFields
 
@@ -149,7 +147,7 @@ class WithdrawalReporter:
         """Return the state of rows that are not known to be gone, and the sentences on it."""
         participation = self._participation
         task = participation.task
-        if self._has_ended and not self._follows_signed_withdrawals():
+        if self._has_ended and not participation.follows_signed_withdrawals:
             return WithdrawalState.KEPT, [ENDED]
         if is_frozen:
             return WithdrawalState.KEPT, [removal]
@@ -173,12 +171,6 @@ class WithdrawalReporter:
         elif participation.decision == "left":
             reasons.insert(0, HEARD)
         return WithdrawalState.HEARD, reasons
-
-    def _follows_signed_withdrawals(self) -> bool:
-        """Return True if the model is computed from stored statistics, even after the end."""
-        part = self._participation.statistics
-        uses_cards = isinstance(part, StoredStatistics) and part.uses_cards
-        return uses_cards and has_exact_unlearning(self._participation.task)
 
     def _is_heard(self) -> bool:
         if self._participation.decision == "left":

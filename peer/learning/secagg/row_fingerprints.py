@@ -23,7 +23,11 @@ TRAINING_ROWS: Final = "fingerprints/training"
 HELD_OUT_ROWS: Final = "fingerprints/held-out"
 UNLABELLED_ROWS: Final = "fingerprints/unlabelled"
 END_ROWS: Final = "fingerprints/ends"
+COLUMN_HEADS: Final = "fingerprints/columns"
 """The names of the arrays that `fingerprint_split` returns."""
+
+HEAD_ROWS: Final = 100
+"""The first rows of a table by which `fingerprint_columns` recognizes a column."""
 
 
 def fingerprint_rows(rows: Rows) -> Floats:
@@ -51,9 +55,12 @@ def _hash_block(X: Floats, y: Floats, weights: Floats) -> Floats:
     return (hashes >> np.uint64(64 - BITS)).astype(np.float64)
 
 
-def fingerprint_split(train: Rows, test: Rows) -> dict[str, Floats]:
+def fingerprint_split(train: Rows, test: Rows, table: Rows | None = None) -> dict[str, Floats]:
     """Return the fingerprints of the training rows, of the test rows, of all rows without their
-    labels, and of the first and last training row. `test` is `train` if no rows are held out.
+    labels, of the first and last training row, and of the columns.
+
+    `test` is `train` if no rows are held out. `table` has all rows in the order of their file, and
+    is `train` by default.
     """
     training = _hash_rows(train)
     held_out = np.empty(0)
@@ -66,7 +73,22 @@ def fingerprint_split(train: Rows, test: Rows) -> dict[str, Floats]:
         HELD_OUT_ROWS: held_out,
         UNLABELLED_ROWS: unlabelled,
         END_ROWS: np.concatenate([training[:1], training[-1:]]),
+        COLUMN_HEADS: fingerprint_columns(train if table is None else table),
     }
+
+
+def fingerprint_columns(rows: Rows) -> Floats:
+    """Return a hash of the first values of each column that would change if the rows moved up.
+
+    Those are a target that varies, and the features whose values are mostly distinct. Any other
+    may repeat with a period, as the name of a sensor does in a log.
+    """
+    columns = [
+        column for column in rows.X[:HEAD_ROWS].T if 2 * len(np.unique(column)) > len(column)
+    ]
+    if len(np.unique(rows.y[:HEAD_ROWS])) > 1:
+        columns.append(rows.y[:HEAD_ROWS])
+    return np.array([digest_fingerprints(column)[0] for column in columns])
 
 
 def _fingerprint_features(rows: Rows) -> Floats:

@@ -18,7 +18,7 @@ from protocol.tensors import Arrays
 from ..learners.layers import input_change
 from ..learners.losses import target_scale
 from ..stats.pooled_moments import compute_scaling
-from ..stats.sufficient_statistics import Floats, estimate_peer_count, nullable_columns
+from ..stats.sufficient_statistics import Floats, estimate_peer_count, nullable_columns, pooled_rows
 
 MAX_MEAN_SQUARE: Final = 4.0
 """Mean square of standardized values, ideally 1, above which a scaling is too narrow for the
@@ -39,6 +39,14 @@ MAX_AMPLIFICATION: Final = 1.5
 """Factor by which a revision may enlarge the coefficients of a young model. Estimates from a few
 devices often differ by this much.
 """
+
+MAX_SPREAD_CHANGE: Final = 2.0
+"""Factor by which a deviation may change before trained weights no longer follow. Converting them
+to a narrower target multiplies them by that factor, and the decayed learning rate cannot undo it.
+"""
+
+MIN_CORRECTED_SHARE: Final = 0.25
+"""Share of edited rows from which a shift or a wider spread is not put down to appended ones."""
 
 
 def is_usable(statistics: Arrays) -> bool:
@@ -112,6 +120,42 @@ def measure_change(task: Task, before: Arrays, after: Arrays) -> float:
     growth = (later - earlier) / np.maximum(later, 1.0)
     changes = [*shift, target_shift, *(spread - 1.0), target_spread - 1.0, *growth]
     return float(np.abs(changes).max())
+
+
+def has_new_target_unit(before: Arrays, after: Arrays, edited_share: float) -> bool:
+    """Return True if editing a share of a device's rows has rescaled or shifted a numeric target.
+
+    `before` and `after` are that device's own statistics.
+    """
+    shift, spread = _compare_targets(before, after)
+    if edited_share > 0.0 and spread < 1.0 / MAX_SPREAD_CHANGE:
+        return True
+    return edited_share >= MIN_CORRECTED_SHARE and (spread > MAX_SPREAD_CHANGE or abs(shift) > 1.0)
+
+
+def has_narrowed(task: Task, before: Arrays, after: Arrays) -> bool:
+    """Return True if a column or the target has become much narrower, although the same devices
+    have about as many rows. Only a correction does that.
+    """
+    has_fewer_devices = float(after["starter"]) > 1.01 * float(before["starter"])
+    growth = (pooled_rows(after) or 0.0) / (pooled_rows(before) or 1.0)
+    if has_fewer_devices or growth > MAX_SPREAD_CHANGE:
+        return False
+    _, spread = _compare_columns(task, before, after)
+    _, target_spread = _compare_targets(before, after)
+    return bool(min([*spread, target_spread]) < 1.0 / MAX_SPREAD_CHANGE)
+
+
+def keep_target_unit(old: Arrays, new: Arrays) -> Arrays:
+    """Return the `old` scaling with the target of `new`, if that proves to be much narrower.
+
+    A young model that is converted from it keeps its standardized outputs, which would otherwise
+    be amplified beyond repair.
+    """
+    _, spread = _compare_targets(old, new)
+    if spread >= MAX_SPREAD_CHANGE**-2:
+        return old
+    return {**old, "target": new["target"] * float(old["rows"]) / float(new["rows"])}
 
 
 def limit_amplification(task: Task, weights: Arrays, old: Arrays, new: Arrays) -> dict[str, Floats]:

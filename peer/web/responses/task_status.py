@@ -345,6 +345,34 @@ class TaskMessage(ResponseModel, frozen=True):
     doubt: Doubt | None
 
 
+class Served(ResponseModel, frozen=True):
+    """The shared model with which this device predicts, as far as the device can know it.
+
+    `revision` and `run` identify it; only gossip-trained models have runs. `contributors` is null
+    where only their number is known. `own_rows` compares it with the rows that were last read.
+    `is_unfinished` marks the intermediate result of a training.
+
+    In the `phase` "working", the model changes by itself. "waiting" needs a device, a deadline or
+    an owner, which `wait` names if there is a cause. "stalled" needs a repair. `is_converged` is
+    true for a finished joint model that nothing is about to change.
+    """
+
+    revision: str
+    run: int | None
+    origin: Literal["none", "local", "joint", "previous-run", "earlier-revision"]
+    n_devices: int | None
+    n_rows: int | None
+    is_estimated: bool
+    contributors: list[str] | None
+    own_rows: Literal["absent", "current", "outdated", "unknown"]
+    may_hold_removed_rows: bool
+    is_unfinished: bool
+    is_converged: bool
+    phase: Literal["working", "waiting", "stalled", "converged", "ended"]
+    progress: float | None
+    wait: str | None
+
+
 class Withdrawal(ResponseModel, frozen=True):
     """Whether the others' model holds the rows of this device after it has withdrawn them.
 
@@ -421,6 +449,8 @@ class TaskStatus(ResponseModel, frozen=True):
     """The completed share of the gossip training that is under way. `is_settled` is then false."""
     withdrawal_warning: str | UnsetType = UNSET
     """The warning that pausing or leaving now would drop sleeping devices from the model."""
+    served: Served | UnsetType = UNSET
+    """Present for every task with a built-in model."""
     withdrawal: Withdrawal | UnsetType = UNSET
     """Present after leaving, during a pause, and once a grant has expired."""
     custom: CustomProgress | UnsetType = UNSET

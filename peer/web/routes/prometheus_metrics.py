@@ -36,7 +36,6 @@ TASK_METRICS: Final = (
     ("rows", "Training rows on this device.", "rows"),
     ("epoch", "Number of the epoch.", "epoch"),
     ("exchanges_total", "Exchanges with other devices that were committed.", "exchanges"),
-    ("model_contributors", "Devices whose rows the model holds.", "peers"),
 )
 """Per-task metrics as (name, help text, task status field)."""
 
@@ -205,6 +204,10 @@ def _render_task_metrics(
         yield from _render_metric(
             name, help, [(labels, getattr(task, field)) for labels, task in active]
         )
+    counts = [
+        (labels, task.served.n_devices if task.served else task.peers) for labels, task in active
+    ]
+    yield from _render_metric("model_contributors", "Devices whose rows the model holds.", counts)
     traffic = [
         ({**labels, "direction": direction}, size_bytes)
         for labels, task in active

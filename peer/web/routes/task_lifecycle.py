@@ -96,6 +96,7 @@ def routes(daemon: Daemon) -> list[Route]:
     tasks = LifecycleEndpoints(daemon)
     return [
         json_route("POST", "/tasks/{id}/start", tasks.start, command="chinwag task start"),
+        json_route("POST", "/tasks/{id}/read", tasks.read, command="chinwag task wait"),
         json_route("POST", "/tasks/{id}/close", tasks.close, command="chinwag task close"),
         json_route(
             "POST", "/tasks/{id}/take-over", tasks.take_over, command="chinwag task take-over"
@@ -151,14 +152,22 @@ async def supersede_abandoned(daemon: Daemon, task_id: bytes, task: Task) -> Non
             await send_notice(daemon, "close", bytes.fromhex(old["id"]), successor=task_id)
 
 
+ENDED_BY_START: Final = (
+    WaitCause.REMOVAL,
+    WaitCause.ROLLING_LOG,
+    WaitCause.RESTORED_RUN,
+    WaitCause.EARLIER_MODEL,
+    WaitCause.STALLED,
+)
+
+
 def _awaits_absent_devices(status: TaskStatus) -> bool:
-    """Return True if a task's update, or its removal of deleted rows, waits for other devices."""
+    """Return True if a task's update, or its fresh fit, waits for devices or for its owner."""
     blocked = status.get("blocked")
     if blocked is not None:
         return blocked["cause"] == "absent"
     waits = [status.get("wait"), *(each["wait"] for each in status.get("other_waits", ()))]
-    causes = (WaitCause.REMOVAL, WaitCause.ROLLING_LOG, WaitCause.EARLIER_MODEL)
-    return any(wait is not None and wait["cause"] in causes for wait in waits)
+    return any(wait is not None and wait["cause"] in ENDED_BY_START for wait in waits)
 
 
 class LifecycleEndpoints:
@@ -166,6 +175,14 @@ class LifecycleEndpoints:
 
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
+
+    async def read(self, request: Request) -> TaskNamed:
+        """Update the task's feed, and start reading all that its source holds. From the answer on,
+        the `served` record of the status accounts for those rows.
+        """
+        task, _ = resolve_task(self._daemon, request)
+        await self._daemon.read_source(task)
+        return TaskNamed(id=task.hex())
 
     async def start(self, request: Request) -> TaskNamed:
         """Let a task go on without the devices that it waits for. Only its author may end the wait

@@ -15,8 +15,8 @@ TRAINING_RUN_MUTANTS = (
     Mutant(
         "keeps-weights-across-runs",
         "peer/core/gossip/state/weights.py",
-        "self.state.run = TrainingRun(number, first_round=self.state.n_exchanges)",
-        "self.state.run = TrainingRun(number, first_round=self.state.n_exchanges); return",
+        "self.state.run = TrainingRun(number, self.state.n_exchanges, follows_epochs=is_bound)",
+        "self.state.run = TrainingRun(number, self.state.n_exchanges, follows_epochs=is_bound); return",
         ("7.9.4",),
     ),
     Mutant(

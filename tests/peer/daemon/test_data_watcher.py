@@ -99,3 +99,24 @@ def test_size_is_reported_before_the_limit(tmp_path, monkeypatch):
     log.append()
     log.poll()
     assert log.watcher.describe_size(TASK) == {"size_bytes": 300_100, "limit_bytes": 375_050}
+
+
+def test_owner_who_waits_finds_new_files_and_paced_rows_at_once(tmp_path, monkeypatch):
+    monkeypatch.setattr(data_watcher, "STILL_S", 0.0)
+    log = WatchedLog(tmp_path)
+    assert log.watcher.list_changed(log.tables) == []
+    log.append()
+    assert log.poll() == [RowsAppended(TASK, 1, 3000)]
+    assert log.watcher.list_changed(log.tables) == [TASK]
+    assert not log.watcher.begin_read(TASK, log.tables[TASK])
+    assert log.watcher.list_changed(log.tables) == []
+    (tmp_path / "log.csv.2").write_text("1,2\n")
+    assert log.watcher.list_changed(log.tables) == [TASK]
+
+
+def test_awaited_file_that_is_being_written_is_read_as_growing(tmp_path, monkeypatch):
+    log = WatchedLog(tmp_path)
+    log.append()
+    monkeypatch.setattr(data_watcher.time, "sleep", lambda seconds: log.append())
+    assert log.watcher.list_changed(log.tables) == [TASK]
+    assert log.watcher.begin_read(TASK, log.tables[TASK])

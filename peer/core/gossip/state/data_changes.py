@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -11,12 +12,20 @@ from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId
 from protocol.tensors import Arrays
 
+from ....learning.stats.sufficient_statistics import pooled_rows
 from ....learning.training.shared_scaling import is_usable, measure_change
 from ...persisted_records import KeepResult
 from .training_pace import RETRAIN_CHANGE
 
 SAME_DATA_TOLERANCE: Final = 1e-6
 """Relative tolerance within which two epochs' averages count as the same data."""
+
+
+class Change(NamedTuple):
+    """The largest relative change of a statistic, and the factor by which the rows have grown."""
+
+    size: float
+    growth: float = 1.0
 
 
 @dataclass(slots=True)
@@ -28,8 +37,8 @@ class DataChanges:
     devices: set[PeerId] = field(default_factory=set)
     """The devices whose stored statistics have changed since this peer's last exchange."""
 
-    def observe(self, result: KeepResult) -> float | None:
-        """Return the relative change that `result` brings, or None if it brings nothing new."""
+    def observe(self, result: KeepResult) -> Change | None:
+        """Return the change that `result` brings, or None if it brings nothing new."""
         known = self.latest
         if known is result or not is_usable(result.arrays):
             return None
@@ -43,8 +52,9 @@ class DataChanges:
         if not has_data_changed(known.arrays, result.arrays):
             return None
         if not is_usable(known.arrays):
-            return RETRAIN_CHANGE
-        return measure_change(self.task, known.arrays, result.arrays)
+            return Change(RETRAIN_CHANGE)
+        growth = (pooled_rows(result.arrays) or 0.0) / (pooled_rows(known.arrays) or math.inf)
+        return Change(measure_change(self.task, known.arrays, result.arrays), growth)
 
 
 def has_data_changed(before: Arrays, after: Arrays) -> bool:

@@ -46,6 +46,10 @@ class EpochRule(TrainingRule):
         self.taken = taken or gossip_sgd.zero_control_variate(self._state.task)
         """The mean of all control variates that this peer has subtracted in the current epoch."""
 
+    def must_restart(self, scaling: Scaling) -> bool:
+        """Return True if this device discards its weights instead of training on in `scaling`."""
+        return False
+
     def recentre(self, shift: Arrays) -> bool:
         """Centre this peer's control variate on `shift`, the latest estimate of the mean over all
         peers. Return True if that has changed it.

@@ -3,7 +3,7 @@ data.
 
 Scores belong to one model, so the part uses the epoch of that model's statistics and restarts from
 local scores when the model is replaced. A score that changes within an epoch is applied as a
-difference.
+difference. A sleeping device cannot change its sums, so a new training run needs a new epoch too.
 
 An epoch that is derived from stored statistics has no starter, from whose share the number of
 devices would follow. The part therefore also keeps a sketch of its partners, which is never sent.
@@ -27,6 +27,7 @@ from ...model_state.base import TaskContext
 from ...persisted_records import HoldState
 from .device_sketch import DeviceSketch
 from .gossip_average import AveragedPart
+from .statistics import StatisticsPart
 from .weights import WeightsPart
 
 ENOUGH_EXCHANGES: Final = 6
@@ -65,6 +66,29 @@ class EvaluationPart(AveragedPart):
         super().__init__(context, period_s, random)
         if self.exchanges_in_epoch > 0:
             self.devices = DeviceSketch.from_facts(context.states[self.name].facts, self._me)
+        saved = context.states.get(self.name)
+        self._run: int | None = None if saved is None else saved.facts.get("run")
+        """The training run whose model this device served when it entered the epoch."""
+
+    @property
+    def _served_run(self) -> int | None:
+        weights = self._context.parts.get("weights")
+        return weights.served.run_number if isinstance(weights, WeightsPart) else None
+
+    @property
+    def _is_outdated(self) -> bool:
+        """True if the average may hold sums of a discarded run, from a device that sleeps."""
+        return self._run is not None and self._run != self._served_run
+
+    @property
+    def needs_epoch(self) -> bool:
+        """True if the average is outdated, and the statistics are still in its epoch."""
+        if not self._is_outdated or not self.is_taking_part:
+            return False
+        statistics = self._context.parts["statistics"]
+        assert isinstance(statistics, StatisticsPart)
+        is_current = statistics.result is not None and statistics.result.epoch == self._epoch
+        return is_current and statistics.is_shared and statistics.number == self._epoch.number
 
     @property
     def sketch_epoch(self) -> Epoch | None:
@@ -99,6 +123,7 @@ class EvaluationPart(AveragedPart):
         if epoch == self._epoch and self.own is not None:
             return self.set_local_input(own, now)
         self.own = dict(own)
+        self._run = self._served_run
         self.devices = DeviceSketch.from_peer(self._me)
         return [*self.enter(epoch, now), self._make_input_record()]
 
@@ -108,9 +133,8 @@ class EvaluationPart(AveragedPart):
 
     def summary(self) -> PooledEvaluation | None:
         """Return the federated evaluation metrics, or None until enough devices are included."""
-        if self.mixed is None or not (
-            self.rounds.is_settled or self.exchanges_in_epoch >= ENOUGH_EXCHANGES
-        ):
+        is_mixed = self.rounds.is_settled or self.exchanges_in_epoch >= ENOUGH_EXCHANGES
+        if self.mixed is None or not is_mixed or self._is_outdated:
             return None
         mean = dict(self.mixed)
         if estimate_peer_count(mean) is None:
@@ -125,4 +149,7 @@ class EvaluationPart(AveragedPart):
 
     def _make_state_record(self) -> HoldState:
         record = super()._make_state_record()
-        return replace(record, facts={**record.facts, **self.devices.to_facts()})
+        facts = {**record.facts, **self.devices.to_facts()}
+        if self._run is not None:
+            facts["run"] = self._run
+        return replace(record, facts=facts)

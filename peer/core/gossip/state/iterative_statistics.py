@@ -112,6 +112,8 @@ class IterativeStatistics(StatisticsPart):
         self._initial: Arrays | None = None
         """Local statistics of step 0, or None until the rows have been loaded."""
         self._is_recount_due = False
+        self._checked: tuple[KeepResult, bool] | None = None
+        """The last result for which `is_finished` has computed the next step, and its answer."""
         saved = context.states.get(PROGRESS_STORAGE_NAME)
         self._progress = IterationProgress(**saved.facts) if saved else IterationProgress()
         self._saved_progress = self._progress
@@ -125,6 +127,22 @@ class IterativeStatistics(StatisticsPart):
             spec.name for spec in self._context.parts[IterationParametersPart.name].manifest.tensors
         ]
         return None if self.own is None else {name: self.own[name] for name in names}
+
+    @property
+    def is_finished(self) -> bool:
+        if self.result is None or not super().is_finished:
+            return self.result is None
+        if self._checked is None or self._checked[0] is not self.result:
+            following = kind_of(self._task).next_step(self._task, self.result.arrays)
+            self._checked = self.result, following is None
+        return self._checked[1]
+
+    @property
+    def has_work(self) -> bool:
+        has_job = any(
+            each is not None for each in (self._pending_parameters, self._job, self._ready)
+        )
+        return has_job or self._is_recount_due or super().has_work or not self.is_finished
 
     # Epochs
 
@@ -219,6 +237,20 @@ class IterativeStatistics(StatisticsPart):
         """Note that rows were removed, so that the current parameters must not be used further."""
         if self.is_taking_part:
             self._progress = replace(self._progress, needs_refit=True)
+
+    def note_departure(self) -> None:
+        self.request_refit()
+
+    @property
+    def needs_epoch(self) -> bool:
+        return self.needs_refit
+
+    @property
+    def holds_departed(self) -> bool:
+        is_older = (
+            self.result is not None and self.result.epoch.number < self._progress.unbroken_since
+        )
+        return self.needs_refit or is_older
 
     def _awaits_absent_device(self) -> bool:
         """Return True while the running average lacks a device of the model in use, for a bounded

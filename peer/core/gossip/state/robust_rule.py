@@ -18,6 +18,8 @@ from protocol.tensors import Arrays
 from ....learning.local_statistics import layout
 from ....learning.stats.sufficient_statistics import Floats
 from ....learning.training.robust_aggregation import aggregate_robustly
+from ....learning.training.shared_scaling import has_narrowed
+from ...model_state.base import Scaling
 from ..rounds.gossip import GossipRounds
 from .epoch_rule import EpochRule
 from .run_state import RunState
@@ -49,6 +51,15 @@ class RobustRule(EpochRule):
         super().begin_epoch(taken)
         # The partners' weights are in the previous scaling, and some of them may have left.
         self._partners: dict[PeerId | None, Floats] = {}
+
+    def must_restart(self, scaling: Scaling) -> bool:
+        # Weights cannot follow a corrected unit. All devices see that in the same statistics, so
+        # they start afresh together without a message.
+        state = self._state
+        if state.scaling is None or state.age == 0:
+            return False
+        is_corrected = has_narrowed(state.task, state.scaling.arrays, scaling.arrays)
+        return is_corrected or state.replica.is_oversized
 
     def recentre(self, shift: Arrays) -> bool:
         return False

@@ -29,6 +29,11 @@ RUN_STORAGE_NAME: Final = "training run"
 NO_STARTER: Final = PeerId(bytes(32))
 """The starter of an epoch that no device has begun."""
 
+MAX_REFUSALS: Final = 20
+"""Consecutive invalid weights of partners after which training counts as stalled. One faulty
+device among several sound ones is unlikely to send that many in a row.
+"""
+
 
 class RunState:
     """The current run on this device, with its scaling, its weights and its pace.
@@ -58,6 +63,15 @@ class RunState:
         self.replica.reset()
         self.scaling: Scaling | None = None
         self.pace = TrainingPace()
+        self._n_refusals = 0
+
+    def note_partner_weights(self, *, is_valid: bool) -> None:
+        self._n_refusals = 0 if is_valid else self._n_refusals + 1
+
+    @property
+    def is_stalled(self) -> bool:
+        """True if no exchange can succeed, because the weights of either side are refused."""
+        return self._n_refusals >= MAX_REFUSALS or self.replica.is_oversized
 
     @property
     def statistics(self) -> StatisticsPart:

@@ -96,6 +96,20 @@ class ServedWeights:
         return self._state.pace.is_resting and is_final and not self.is_frozen
 
     @property
+    def is_finished(self) -> bool:
+        """True if the weights are the outcome of a training, even if a further one is due."""
+        if self.result is None or self.is_frozen:
+            return self.result is None
+        return bool(self.result.facts["is_settled"]) or self._state.pace.is_idle(self._state.age)
+
+    @property
+    def awaits_run(self) -> bool:
+        """True from a departure or a request until the next run's model has taken over."""
+        run = self._state.run
+        is_requested = run.is_damaged and not run.follows_epochs
+        return is_requested or self.is_retraining
+
+    @property
     def has_departures(self) -> bool:
         """True if a contributor to the current run is known to have left."""
         return self._has_departures

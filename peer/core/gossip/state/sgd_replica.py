@@ -23,7 +23,7 @@ from protocol.tensors import Array, Arrays
 from ....learning.local_statistics import MAX_WEIGHT_NORM
 from ....learning.models import learner_of
 from ....learning.training import gossip_sgd
-from ....learning.training.shared_scaling import limit_amplification
+from ....learning.training.shared_scaling import keep_target_unit, limit_amplification
 
 
 class SgdReplica:
@@ -77,15 +77,22 @@ class SgdReplica:
 
     def rescale(self, before: Arrays, after: Arrays, *, is_young: bool) -> None:
         """Convert everything to another feature scaling. Predictions stay the same, except that a
-        young model shrinks the coefficients of columns that prove to be much wider.
+        young model shrinks the coefficients of columns that prove to be much wider, and does not
+        follow a target that proves to be much narrower.
         """
         task = self._task
+        self.control = gossip_sgd.rescale_control(task, self.control, before, after)
         if is_young:
+            before = keep_target_unit(before, after)
             self.weights = limit_amplification(task, self.weights, before, after)
             self.average = limit_amplification(task, self.average, before, after)
         self.weights = gossip_sgd.rescale_weights(task, self.weights, before, after)
         self.average = gossip_sgd.rescale_weights(task, self.average, before, after)
-        self.control = gossip_sgd.rescale_control(task, self.control, before, after)
+
+    @property
+    def is_oversized(self) -> bool:
+        """True if the weights are beyond the norm that partners accept."""
+        return gossip_sgd.compute_norm(self.weights) > MAX_WEIGHT_NORM
 
     def to_arrays(self) -> dict[str, Array]:
         """Return the state for storage."""

@@ -72,6 +72,8 @@ ROUGH_TOLERANCE: Final = 1e-2
 rows keep it from converging.
 """
 
+DEPARTURE_STORAGE_NAME: Final = "last departure"
+
 ERASED_EPOCHS: Final = "erased-epochs"
 """Store namespace of the epoch number at which each erased task resumes, keyed by the task id."""
 
@@ -103,6 +105,13 @@ class StatisticsPart(AveragedPart):
         """Inputs of the last `publish` call, cached to skip repeated work."""
         self._shared = self.result if self.is_shared else None
         self.counted = CountedStatistics(context.task_id, context.task, context.states)
+        self._has_new_input = False
+        departure = context.states.get(DEPARTURE_STORAGE_NAME)
+        self._departed_in = None if departure is None else departure.epoch.number
+        """The number of the last epoch in which a departure was noticed. It is stored, because
+        nothing reports that departure again after a restart.
+        """
+        self._saved_departure = self._departed_in
         self._interrupted_exchanges = 0
         """The exchanges in the consecutive earlier epochs that ended before they had converged."""
         self.withdrawals: dict[PeerId, int] = {}
@@ -155,8 +164,13 @@ class StatisticsPart(AveragedPart):
 
     def on_data_loaded(self, own: Arrays, rows: int, now: float) -> list[Any]:
         counted = select_counted(label_counted(self._task, own))
-        records = self.counted.record(self._epoch, counted, self.result) if counted else []
-        return [*records, *self.set_local_input(own, now)]
+        records: list[Any] = []
+        if counted:
+            records += self.counted.record(self._epoch, counted, self.result)
+        n_disturbed = self.disturbed
+        records += self.set_local_input(own, now)
+        self._has_new_input |= self.disturbed > n_disturbed
+        return records
 
     def find_total(self) -> Total | None:
         """Return the result of a summed classifier with this device's part of it, or None."""
@@ -236,6 +250,31 @@ class StatisticsPart(AveragedPart):
         if result.facts["peers"] > 1.5:
             self._shared = result
         return [result]
+
+    def note_departure(self) -> None:
+        """Record that the running average and the result may hold a device that has left."""
+        if self.begins_epochs and self.is_taking_part:
+            self._departed_in = self._epoch.number
+
+    @property
+    def needs_epoch(self) -> bool:
+        """True if the running average may hold rows that were removed."""
+        return self._departed_in == self._epoch.number
+
+    @property
+    def holds_departed(self) -> bool:
+        """True if the result may hold rows that were removed."""
+        if self._departed_in is None or self.result is None:
+            return False
+        return self.result.epoch.number <= self._departed_in
+
+    def synchronize(self, now: float) -> list[Any]:
+        if self._departed_in == self._saved_departure:
+            return []
+        self._saved_departure = self._departed_in
+        assert self._departed_in is not None
+        epoch = Epoch(self._departed_in, self._me)
+        return [HoldState(self._task_id, DEPARTURE_STORAGE_NAME, epoch, {}, {})]
 
     def next_epoch(self) -> Epoch:
         return Epoch(self._epoch.number + 1, self._me)
@@ -361,6 +400,7 @@ class StatisticsPart(AveragedPart):
         self._result = result
         self._seen = None
         self.has_new_model = True
+        self._has_new_input = False
         if self.is_shared:
             self._shared = result
 
@@ -399,6 +439,20 @@ class StatisticsPart(AveragedPart):
         result = KeepResult(self._task_id, self.name, epoch, dict(arrays), facts)
         self._use(result)
         return [result]
+
+    @property
+    def is_finished(self) -> bool:
+        """False if the result is an intermediate one, such as that of an early iteration."""
+        return self.result is None or bool(self.result.facts["is_settled"])
+
+    @property
+    def has_work(self) -> bool:
+        return not self.rounds.is_settled
+
+    @property
+    def lacks_own_rows(self) -> bool:
+        """True if this device's rows have changed since the result was computed."""
+        return self._has_new_input
 
     @property
     def is_shared(self) -> bool:

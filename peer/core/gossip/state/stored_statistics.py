@@ -8,7 +8,7 @@ cannot: with one contributor, too many, or one that restricts its recipients.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from hashlib import sha256
 from random import Random
 from typing import Any
@@ -63,10 +63,24 @@ class StoredStatistics(StatisticsPart):
         """True if the result comes from the cards rather than from pairwise averaging."""
         self.contributions: dict[PeerId, Arrays] = {}
         """Each device's statistics in the latest result that came from the cards."""
+        self._outdated_epoch: Epoch | None = None
+        self.is_forwarding: Callable[[], bool] = lambda: False
+        """Tells whether a card has yet to be signed, received or combined."""
 
     @property
     def stored(self) -> Mapping[PeerId, Arrays]:
         return self.contributions if self.uses_cards else {}
+
+    @property
+    def has_work(self) -> bool:
+        return self.is_forwarding() or (not self.uses_cards and super().has_work)
+
+    @property
+    def holds_departed(self) -> bool:
+        # Cards number their results otherwise, and a withdrawal changes them at once.
+        return (
+            not self.uses_cards and self._outdated_epoch != self._epoch and super().holds_departed
+        )
 
     @property
     def has_own_card(self) -> bool:
@@ -101,8 +115,7 @@ class StoredStatistics(StatisticsPart):
             2 <= len(shared) <= MAX_CONTRIBUTORS and len(cards) < MAX_CARDS and not is_restricted
         )
         if not self.uses_cards:
-            self._stop_serving_departed(cards)
-            return None
+            return self._drop_departed(cards)
         inputs = {
             peer: decode(self.manifest, content.values or b"", self.encoding)
             for peer, content in shared.items()
@@ -141,13 +154,24 @@ class StoredStatistics(StatisticsPart):
         self._use(result)
         return result
 
-    def _stop_serving_departed(self, cards: Mapping[PeerId, StoredCard]) -> None:
-        """Stop serving a merge of cards once one of them has been deleted or withdrawn."""
-        if self._shared is None:
-            return
+    def _drop_departed(self, cards: Mapping[PeerId, StoredCard]) -> KeepResult | None:
+        """Stop serving a merge of cards once one of them has been deleted or withdrawn. If no other
+        device remains, adopt and return this one's own statistics.
+        """
         remaining = {peer.hex() for peer in cards if peer not in self.withdrawals}
-        if not remaining.issuperset(self._shared.facts.get("devices", ())):
-            self._shared = None
+        if self.result is None or remaining.issuperset(self.result.facts.get("devices", ())):
+            return None
+        self._shared = None
+        if self.own is None or remaining - {self._me.hex()}:
+            return None
+        # The running average holds the departed rows until the next epoch, if there is one.
+        self._outdated_epoch = self._epoch if self.exchanges_in_epoch else None
+        epoch = Epoch(max(self.result.epoch.number, 1), self._me)
+        arrays = {**self.own, "starter": np.array(1.0)}
+        facts = {"is_settled": True, "exchanges": 0, "peers": 1.0}
+        result = KeepResult(self._task_id, self.name, epoch, arrays, facts)
+        self._use(result)
+        return result
 
     def _compute_mean(self, inputs: list[dict[str, Array]]) -> dict[str, Array]:
         """Return the arrays to which pairwise averaging of `inputs` would converge."""
@@ -169,7 +193,9 @@ class StoredStatistics(StatisticsPart):
         return [] if self.uses_cards else super()._publish_rough_average()
 
     def publish(self, *, is_alone: bool) -> KeepResult | None:
-        return None if self.uses_cards else super().publish(is_alone=is_alone)
+        if self.uses_cards or self._epoch == self._outdated_epoch:
+            return None
+        return super().publish(is_alone=is_alone)
 
     def on_fetched(
         self, epoch: Epoch, arrays: Arrays, now: float, *, is_listening: bool

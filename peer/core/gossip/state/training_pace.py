@@ -27,6 +27,12 @@ RETRAIN_CHANGE: Final = 0.1
 MAX_RETRAIN_EXCHANGES: Final = 160
 """Limit on the exchanges that are due for changes, which a trained model learns sooner."""
 
+MIN_JUMP: Final = 4.0
+MAX_JUMP: Final = 64.0
+"""A jump in the pooled rows by a factor between these adds `MAX_RETRAIN_EXCHANGES` for each
+doubling. The model has then most of the task to learn, at a learning rate that has decayed.
+"""
+
 CHECK_EXCHANGES: Final = 4
 """The exchanges with which peers that were out of contact find out whether they disagree."""
 
@@ -70,6 +76,10 @@ class TrainingPace:
     def has_plateaued(self, age: int) -> bool:
         return self.is_due_to_slow_down(age) and not self.disagreement.needs_full_rate
 
+    def is_idle(self, age: int) -> bool:
+        """Return True if the first training is over, and no exchange has followed the last rest."""
+        return age >= FULL_RATE_EXCHANGES and self._n_done == 0
+
     def measure_progress(self, age: int) -> float:
         """Return the completed share of the exchanges between two rests. It stays below 1."""
         n_done = age if age < FULL_RATE_EXCHANGES else self._n_done
@@ -79,9 +89,15 @@ class TrainingPace:
     def add_change(self, change: float) -> None:
         """Add the exchanges for a relative change of the data. Even the smallest gets one."""
         n_exchanges = math.ceil(RETRAIN_EXCHANGES * change / RETRAIN_CHANGE)
-        self.n_due = min(self.n_due + n_exchanges, MAX_RETRAIN_EXCHANGES)
+        self.n_due = min(self.n_due + n_exchanges, max(self.n_due, MAX_RETRAIN_EXCHANGES))
         self.disagreement.extra_exchanges = 0
         self.is_resting = False
+
+    def add_growth(self, factor: float, age: int) -> None:
+        """Add the exchanges for a jump in the number of rows after the first training."""
+        if factor >= MIN_JUMP and age >= FULL_RATE_EXCHANGES:
+            n_doublings = math.log2(min(factor, MAX_JUMP))
+            self.n_due = max(self.n_due, round(MAX_RETRAIN_EXCHANGES * n_doublings))
 
     def find_rest_time(self, age: int) -> float | None:
         """Return the time at which the rest begins, or None if none is about to."""

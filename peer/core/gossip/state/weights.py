@@ -115,6 +115,11 @@ class WeightsPart(Part):
             return None
         return state.pace.measure_progress(state.age)
 
+    @property
+    def has_work(self) -> bool:
+        is_unpublished = not self.served.is_finished
+        return self.progress is not None or self.state.pace.needs_check or is_unpublished
+
     # Data, runs and scalings
 
     def on_data_loaded(self, own: Arrays, rows: int, now: float) -> list[Record]:
@@ -144,7 +149,7 @@ class WeightsPart(Part):
             if rule.takes_scaling(converged):
                 records += self.adopt_scaling(converged, now)
             elif (change := self._changes.observe(statistics.result)) is not None:
-                records += self.resume_training(change, now)
+                records += self.resume_training(change.size, now, change.growth)
         rule.update_pace(now)
         if rule.rest_at is not None and now >= rule.rest_at:
             self.has_new_model = True
@@ -153,11 +158,14 @@ class WeightsPart(Part):
             records += [] if result is None else [result, self.make_state_record()]
         return [*records, *self.sleepers.take_records()]
 
-    def resume_training(self, change: float, now: float) -> list[Record]:
-        """Train in proportion to a relative change of the data. Return the records to persist."""
+    def resume_training(self, change: float, now: float, growth: float = 1.0) -> list[Record]:
+        """Train in proportion to a relative change of the data, and longer after a large `growth`
+        of its rows. Return the records to persist.
+        """
         if self.state.has_plateaued:
             self.rounds.start(now)
         self.state.pace.add_change(change)
+        self.state.pace.add_growth(growth, self.state.age)
         return [] if self.state.scaling is None else [self.make_state_record()]
 
     def stop_waiting(self) -> list[Record]:
@@ -175,7 +183,8 @@ class WeightsPart(Part):
         self.served.freeze()
         if number != self.state.run.number:
             self.served.note_withdrawal()
-            self.state.run = TrainingRun(number, first_round=self.state.n_exchanges)
+            is_bound = not self.has_runs
+            self.state.run = TrainingRun(number, self.state.n_exchanges, follows_epochs=is_bound)
         self._reset_training()
 
     def _reset_training(self) -> None:
@@ -196,7 +205,11 @@ class WeightsPart(Part):
             return self.resume_training(RETRAIN_CHANGE, now)
         self.epoch_rule.begin_epoch()
         facts = {} if state.scaling is None else self.rule.convert(state.scaling, scaling)
-        records = self.served.follow_scaling(scaling, facts)
+        records: list[Record] = []
+        if self.epoch_rule.must_restart(scaling):
+            self.begin_run(state.run.number + 1)
+            records.append(state.make_run_record())
+        records += self.served.follow_scaling(scaling, facts)
         state.scaling = scaling
         self.updates.discard_running()
         self.rounds.start(now)

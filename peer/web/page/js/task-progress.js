@@ -17,7 +17,7 @@ export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
 export const hasConverged = (task) => task.state === "running" && task.is_settled && task.peers > 1 && !task.wait && !task.coverage?.is_unfinished;
 
 /** Return true if a task's file cannot be used, or its model may not match the files for another reason. */
-export const needsAttention = (task) => [task, ...(task.other_waits ?? [])].some(({ wait }) => ["error", "replaced", "unknown-labels"].includes(wait?.cause));
+export const needsAttention = (task) => [task, ...(task.other_waits ?? [])].some(({ wait }) => ["error", "replaced", "stalled", "unknown-labels"].includes(wait?.cause));
 
 /** Render the progress of gossip training or of boosting, or say that training has ended. */
 export function renderProgressBar(task) {

@@ -25,6 +25,7 @@ async function addMapping(task, operands) {
 
 const CONTROLS = {
 	"start-without": (task) => renderButton("Start without them", "The task no longer waits.", () => post(`/tasks/${task.id}/start`)),
+	"train-afresh": (task) => renderButton("Train afresh", "Training begins again.", () => post(`/tasks/${task.id}/start`)),
 	"take-over": (task) => renderButton("Take over", "This device has taken over the task.", () => post(`/tasks/${task.id}/take-over`)),
 	"propose-classes": (task) => [h("p", {}, "Every member sees the names of added classes."), renderButton("Add the classes", "The classes were added.", () => proposeClasses(task))],
 	"map-labels": (task, { operands }) => renderButton("Correct the spelling", "The rows are used now.", () => addMapping(task, operands)),

@@ -2,7 +2,9 @@
 
 import pytest
 
+from peer.cli.tasks.status import build_task_block
 from peer.client.responses import view_response
+from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.web.task_headline import build_headline
 
 LEARNED = [f"species number {number}" for number in range(9)]
@@ -77,3 +79,12 @@ def test_healthy_task_takes_five_lines_of_100_columns(chinwag, daemon, sample):
     assert len(lines) == 5
     assert max(map(len, lines)) <= 100
     assert "recall 80 %" in lines[3]
+
+
+def test_repair_precedes_the_advice_to_erase(sample):
+    erase = {"wait": {"cause": "kept-rows", "action": {"kind": "erase"}}, "why": "kept"}
+    others = [erase | {"next": "chinwag leave pumps --erase"}]
+    task = view_response(sample.task(next="chinwag data add FILE --replace", other_waits=others))
+    block = build_task_block(CommandOutput(GlobalOptions()), task, None, is_author=False)
+    text = " ".join(filter(None, [*block.details, *block.commands]))
+    assert text.index("data add") < text.index("--erase")

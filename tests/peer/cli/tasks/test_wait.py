@@ -1,15 +1,38 @@
-"""`chinwag task wait` returns only a model that stays converged."""
+"""`chinwag task wait` follows the record of the served model, and notes its limits."""
+
+import pytest
 
 from peer.cli.tasks import wait
 from peer.client.responses import view_response
 
+CONVERGED = {"n_devices": 3, "is_converged": True, "phase": "converged", "own_rows": "current"}
 
-def test_pause_between_reading_and_training_does_not_end_the_wait(sample, monkeypatch):
-    ready = view_response(sample.task())
-    training = view_response(sample.task(training_progress=0.04))
-    statuses = iter([ready, training])
-    monkeypatch.setattr(wait, "POLL_S", 0.0)
-    monkeypatch.setattr(wait, "_fetch_status", lambda control, name: next(statuses))
-    monkeypatch.setattr(type(wait.routes.RENEW_MODEL), "call", lambda *arguments: None)
-    assert wait.find_obstacle(ready, 2) is None
-    assert wait._fetch_confirmed_status(None, "pumps", 2) is training
+
+def make_status(sample, **served):
+    return view_response(sample.task() | {"served": CONVERGED | served})
+
+
+def test_record_decides_whatever_the_older_flags_say(sample):
+    assert wait.find_obstacle(make_status(sample), 3) is None
+    assert "3 of 4" in wait.find_obstacle(make_status(sample), 4)
+    working = make_status(sample, is_converged=False, phase="working", progress=0.0)
+    assert working.is_settled
+    assert wait.find_obstacle(working, 2) == "training 0 %"
+
+
+@pytest.mark.parametrize(
+    ("served", "note"),
+    [
+        ({"own_rows": "outdated"}, wait.OWN_ROWS_NOTES["outdated"]),
+        ({"own_rows": "absent"}, wait.OWN_ROWS_NOTES["absent"]),
+        ({"may_hold_removed_rows": True}, wait.REMOVED_ROWS_NOTE),
+    ],
+)
+def test_limits_of_a_converged_model_are_noted(sample, served, note):
+    assert note in wait.list_notes(make_status(sample, **served))
+    assert note not in wait.list_notes(make_status(sample))
+
+
+def test_daemon_of_an_earlier_release_is_judged_by_its_flags(sample):
+    assert wait.find_obstacle(view_response(sample.task()), 2) is None
+    assert wait.find_obstacle(view_response(sample.task(training_progress=0.04)), 2)

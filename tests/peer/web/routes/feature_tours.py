@@ -86,6 +86,7 @@ async def tour_model_routes(daemon, task, source):
     assert (await post(daemon, f"/models/{task}/use", {"threshold": 0.4, "use": "local"}))[
         "threshold"
     ] == 0.4
+    assert (await post(daemon, f"/tasks/{task}/read"))["id"]
     assert (await post(daemon, f"/models/{task}/renew"))["is_stored"]
     # The cached report is not reused.
     assert (await get(daemon, f"/models/{task}/report"))["served"] == "local"

@@ -1,0 +1,44 @@
+"""Access to the record of the served model in a task's status.
+
+This module imports no schema at run time, so that `chinwag status` starts quickly.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from .responses import view_response
+
+if TYPE_CHECKING:
+    from ..web.responses.task_status import Served, TaskStatus
+
+
+def read_served(task: TaskStatus) -> Served:
+    """Return the record of a task with a built-in model.
+
+    A daemon that has run since before the upgrade sends none. The main fields are then inferred
+    from its flags, which can call a model converged just before it changes.
+    """
+    if task.served:
+        return task.served
+    progress = task.training_progress if isinstance(task.training_progress, float) else None
+    waits = [task.wait, *(each.wait for each in task.other_waits or ())]
+    busy = ("file-changed", "reading", "loading", "forming", "training", "groups-training")
+    is_working = progress is not None or any(wait and wait.cause in busy for wait in waits)
+    is_unfinished = not task.is_settled or bool(task.coverage and task.coverage.is_unfinished)
+    origin = "joint" if (task.peers or 0) > 1 else "local"
+    if task.served_id:
+        origin = "earlier-revision"
+    phase = "working" if is_working else "converged"
+    record: Served = view_response(
+        {
+            "origin": origin,
+            "n_devices": task.peers,
+            "n_rows": task.rows_total,
+            "is_unfinished": is_unfinished,
+            "is_converged": origin == "joint" and not (is_working or is_unfinished),
+            "phase": "ended" if task.state in ("left", "ended") else phase,
+            "progress": progress,
+        }
+    )
+    return record

@@ -1,0 +1,208 @@
+"""The derivation of a `ServedRecord` from the parts and the ledger that produce the model."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from protocol.release_rule.statements import Status
+
+from ...status.waits import BLOCKED_CAUSES, WaitCause
+from ..gossip.state.served_weights import ServedPhase
+from ..gossip.state.training_pace import CHECK_EXCHANGES
+from ..release_rule.ledger_state import LedgerState
+from ..secagg.statistics import SecureStatistics
+from .participation import Participation
+from .participation_status import count_served_model, list_away, measure_progress
+from .served_record import Origin, OwnRows, Phase, ServedRecord
+from .serving_revision import find_serving_revision, list_live_revisions
+from .status_fields import TaskStatus
+
+SELF_ENDING_CAUSES: Final = (
+    WaitCause.READING,
+    WaitCause.LOADING,
+    WaitCause.FORMING,
+    WaitCause.TURN,
+    WaitCause.TRAINING,
+    WaitCause.GROUPS_FORMING,
+    WaitCause.GROUPS_TRAINING,
+)
+"""The waits that stand for work under way."""
+
+REFIT_CAUSES: Final = (WaitCause.REMOVAL, WaitCause.RESTORED_RUN)
+"""The waits that begin with an epoch, which finds out whether all contributors are present."""
+
+PATIENCE_S: Final = 30.0
+"""Seconds without any exchange or job after which gossip counts as waiting. A connected partner may
+refuse for hours, for example outside its sharing hours.
+"""
+
+WEIGHT_ORIGINS: Final = {
+    ServedPhase.LOCAL: Origin.LOCAL,
+    ServedPhase.PREVIOUS_RUN: Origin.PREVIOUS_RUN,
+    ServedPhase.EARLIER_REVISION: Origin.EARLIER_REVISION,
+}
+
+
+class ServedRecorder:
+    """Builds the record of one task. `status` is that task's status so far."""
+
+    def __init__(
+        self, ledger: LedgerState, participation: Participation, status: TaskStatus, now: float
+    ) -> None:
+        self._ledger = ledger
+        self._context = ledger.context
+        self._newest = participation
+        self._status = status
+        self._now = now
+        revisions = list_live_revisions(ledger.context, participation.task_id)
+        self._served = ledger.context.table.supported[find_serving_revision(revisions).task_id]
+
+    def build(self) -> ServedRecord:
+        served = self._served
+        count = count_served_model(served)
+        n_devices = None if count is None else count.peers
+        origin = self._find_origin(n_devices)
+        coverage = self._status["coverage"] if served is self._newest else None
+        contributors = None if coverage is None else [each["name"] for each in coverage["devices"]]
+        own_rows = self._find_own_rows(origin)
+        weights = served.gossip_weights
+        is_unfinished = not (served.statistics if weights is None else weights.served).is_finished
+        causes = self._list_causes()
+        is_incomplete = is_unfinished or own_rows is OwnRows.OUTDATED or served.awaits_refit
+        return ServedRecord(
+            revision=served.task_id,
+            run=None if weights is None else max(weights.served.run_number, 0),
+            origin=origin,
+            n_devices=n_devices,
+            n_rows=None if count is None else round(count.rows),
+            is_estimated=count is not None and count.is_peers_estimated,
+            contributors=contributors,
+            own_rows=own_rows,
+            may_hold_removed_rows=self._may_hold_removed_rows(origin),
+            is_unfinished=is_unfinished,
+            phase=self._find_phase(causes, is_incomplete=is_incomplete),
+            progress=measure_progress(self._newest),
+            wait=next(iter(causes), None),
+        )
+
+    def _list_causes(self) -> list[WaitCause]:
+        others = [each["wait"] for each in self._status.get("other_waits", ())]
+        return [WaitCause(wait["cause"]) for wait in (self._status["wait"], *others) if wait]
+
+    # Which model, and whose rows
+
+    def _find_origin(self, n_devices: int | None) -> Origin:
+        weights = self._served.gossip_weights
+        if self._served.get_model_arrays() is None:
+            return Origin.NONE
+        if self._served is not self._newest:
+            return Origin.EARLIER_REVISION
+        if weights is not None:
+            return WEIGHT_ORIGINS.get(weights.served.phase, Origin.JOINT)
+        return Origin.JOINT if (n_devices or 0) > 1 else Origin.LOCAL
+
+    def _find_own_rows(self, origin: Origin) -> OwnRows:
+        served = self._served
+        if origin is Origin.NONE:
+            return OwnRows.ABSENT
+        if origin is Origin.LOCAL:
+            return OwnRows.CURRENT if served.may_share else OwnRows.UNKNOWN
+        if served is not self._newest:
+            return OwnRows.UNKNOWN
+        if served.task.uses_ledger:
+            if not self._status["is_included"]:
+                return OwnRows.ABSENT
+            # The ledger does not compare the rows of a task with noise.
+            has_changed = served.task.epsilon is not None and not served.statistics.is_counted
+            is_current = self._status["is_current"] and not has_changed
+            return OwnRows.CURRENT if is_current else OwnRows.OUTDATED
+        if not served.has_shared:
+            return OwnRows.ABSENT
+        if not (served.may_share and served.has_rows):
+            return OwnRows.UNKNOWN
+        weights = served.gossip_weights
+        is_behind = served.statistics.lacks_own_rows
+        is_behind |= weights is not None and weights.state.pace.n_due > CHECK_EXCHANGES
+        return OwnRows.OUTDATED if is_behind or served.holds_deleted_rows else OwnRows.CURRENT
+
+    def _may_hold_removed_rows(self, origin: Origin) -> bool:
+        served = self._served
+        if origin in (Origin.NONE, Origin.LOCAL):
+            return False
+        if not served.may_share or served.holds_deleted_rows:
+            return True  # A model that no longer learns does not follow withdrawals either.
+        if served.has_ended(self._now):
+            return not served.follows_signed_withdrawals
+        if served.task.uses_ledger:
+            # A model with noise is trained once.
+            return served.task.epsilon is not None or self._holds_withdrawn_input()
+        weights = served.gossip_weights
+        if weights is not None and (weights.served.is_retraining or not weights.rule.may_rest):
+            return True  # Without runs, removed rows only fade.
+        return served.awaits_refit
+
+    def _holds_withdrawn_input(self) -> bool:
+        scope = self._served.task_id
+        _, members = self._ledger.get_latest(scope)
+        offers = self._ledger.offers.get(scope, {})
+        gone = {peer for peer, offer in offers.items() if offer.status == Status.LEFT}
+        revoked = self._ledger.absences.revoked
+        if not gone.union(revoked).isdisjoint(members) or self._ledger.holds_deleted_rows(scope):
+            return True
+        return self._served is not self._newest or self._lacks_latest_total()
+
+    # What is still to change it
+
+    def _find_phase(self, causes: Sequence[WaitCause], *, is_incomplete: bool) -> Phase:
+        newest = self._newest
+        if newest.decision == "left" or newest.has_ended(self._now):
+            return Phase.ENDED
+        if WaitCause.STALLED in causes:
+            return Phase.STALLED
+        if newest.is_reading or any(cause in SELF_ENDING_CAUSES for cause in causes):
+            return Phase.WORKING
+        is_secure = newest.task.has_private_sums
+        if self._is_aggregating(causes) if is_secure else self._is_gossiping(causes):
+            return Phase.WORKING
+        return Phase.WAITING if causes or is_incomplete else Phase.CONVERGED
+
+    def _is_gossiping(self, causes: Sequence[WaitCause]) -> bool:
+        newest = self._newest
+        view = self._context.view
+        if not newest.may_share or newest.problem or not newest.has_rows:
+            return False
+        is_leaving_alone = newest.is_alone and newest.awaits_refit
+        if not is_leaving_alone and not any(each.links for each in view.partners(newest.task_id)):
+            return False
+        # Each signature of stored statistics can wait a second for every device.
+        if self._now > newest.active_at + PATIENCE_S + len(newest.statistics.stored):
+            return False
+        if any(cause in REFIT_CAUSES for cause in causes) and not list_away(newest, view):
+            return True
+        has_work = any(part.has_work for part in newest.parts.values())
+        return has_work or newest.awaits_refit or newest.epochs.restart_at is not None
+
+    def _is_aggregating(self, causes: Sequence[WaitCause]) -> bool:
+        newest = self._newest
+        part = newest.statistics
+        assert isinstance(part, SecureStatistics)
+        state = self._ledger.scopes.get(newest.task_id)
+        if state is None or not newest.may_share:
+            return part.is_aggregating and not causes
+        if state.status == Status.READY and not state.is_compared and state.error is None:
+            return True
+        if self._lacks_latest_total() and self._context.view.count_present(newest.task_id):
+            return True
+        is_blocked = any(cause in BLOCKED_CAUSES for cause in causes)
+        return not is_blocked and (state.running is not None or state.decision.plan is not None)
+
+    def _lacks_latest_total(self) -> bool:
+        """Return True if the others have a newer aggregate, which this device has yet to fetch."""
+        part = self._newest.statistics
+        assert isinstance(part, SecureStatistics)
+        if part.result is None or part.group or part.has_groups:
+            return False
+        latest, _ = self._ledger.get_latest(self._newest.task_id)
+        has_weights = self._newest.get_model_arrays() is not None
+        return latest > part.result.epoch.number or (latest > 0 and not has_weights)
