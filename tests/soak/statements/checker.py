@@ -1,0 +1,136 @@
+"""The five properties that compare what Chinwag says about a model with what the model does.
+
+1. Converged: a model that `task wait` accepts does not change until the next event.
+2. Included: it knows the rows of each device that it is said to hold.
+3. Removed: once rows are said to be gone, no device predicts from them, and they do not return.
+4. Kept: an event that removes no rows makes no model forget any, unless the status says so.
+5. Scored: a joint recall describes the served model.
+"""
+
+import math
+
+import numpy as np
+
+from peer.cli.tasks.wait import find_obstacle, list_notes
+
+TICK_S = 0.5
+
+NEWS_S = 1.5
+"""Seconds within which every connected device hears of another's departure or statistics."""
+
+QUIET_S = 14.0
+"""Seconds of convergence after which an event is over. A fresh run begins within ten."""
+
+MAX_SETTLING_S = 150.0
+
+WELL_KNOWN = 0.5
+"""The error below which losing a group makes a model much worse. An unfinished one wavers."""
+
+MAX_DRIFT = 0.35
+"""The change of a known group's error, in units of the tolerance, that counts as none."""
+
+
+class Checker:
+    """Watches the devices of a `network` every half second."""
+
+    def __init__(self, network):
+        self.network = network
+        self.withdrawn = set()
+        """The devices that have left, are paused or were revoked."""
+        self.deleted = set()
+        self._gone = set()
+        """The groups that have been called removed."""
+
+    def list_judged(self):
+        return [each for each in self.network.online if each not in self.withdrawn]
+
+    def watch(self, actor=None, *, is_public=True, keeps_rows=False, may_hang=False, seconds=None):
+        """Check the properties after an event on `actor`, until all devices are quiet.
+
+        Only the actor knows of an event that is not public, until its own model has converged.
+        `may_hang` allows a model that never converges, as long as nobody says that it has.
+        """
+        network = self.network
+        began = quiet_since = network.queue.now
+        known = {device: network.predict(device) < WELL_KNOWN for device in self.list_judged()}
+        claims = {}
+        heard_at = began + NEWS_S if is_public else math.inf
+        while network.queue.now < began + (seconds or MAX_SETTLING_S):
+            if actor in claims:
+                heard_at = min(heard_at, network.queue.now + NEWS_S)
+            is_heard = network.queue.now >= heard_at
+            self._check_removals()
+            for device in self.list_judged():
+                status = network.read_status(device)
+                errors = network.predict(device)
+                where = f"{device.config.name} after {network.queue.now - began:.1f} s"
+                is_converged = find_obstacle(status, 2) is None
+                if keeps_rows and device in known:
+                    self._check_kept(where, status, known[device], errors)
+                if is_converged and (device is actor or is_heard):
+                    self._check_converged(where, claims.setdefault(device, errors), errors)
+                    self._check_rows(where, device, status, errors)
+                elif device in claims:
+                    self._check_converged(where, claims[device], errors)
+                if not is_converged and status.state != "ended":
+                    quiet_since = network.queue.now
+            if seconds is None and network.queue.now >= quiet_since + QUIET_S:
+                return
+            network.run(TICK_S)
+        reasons = [find_obstacle(network.read_status(each), 2) for each in self.list_judged()]
+        assert seconds or may_hang, f"the model does not converge: {reasons}"
+
+    def _check_converged(self, where, claimed, errors):
+        has_changed = (claimed < 1.0) != (errors < 1.0)
+        has_changed |= (claimed < 1.0) & (np.abs(errors - claimed) > MAX_DRIFT)
+        assert not has_changed.any(), f"Converged: {where}, errors {claimed} became {errors}"
+
+    def _check_kept(self, where, status, known, errors):
+        lost = set(np.flatnonzero(known & (errors >= 1.0))) - self.deleted
+        for device, groups in self.network.groups.items():
+            if device in self.withdrawn or self._names_loss(status, device):
+                lost -= set(groups)
+        assert not lost, f"Kept: {where}, the groups {lost} are lost, with errors {errors}"
+
+    def _names_loss(self, status, device):
+        """Return True if a status says that the model lacks a device that is switched off."""
+        if status.coverage:
+            return device.config.name not in [each.name for each in status.coverage.devices]
+        n_members = len(self.network.devices) - len(self.withdrawn)
+        return not device.is_up and (status.peers or 0) < n_members
+
+    def _check_rows(self, where, device, status, errors):
+        network = self.network
+        notes = " ".join(list_notes(status))
+        for owner, groups in network.groups.items():
+            if owner in self.withdrawn or self._names_loss(status, owner):
+                continue
+            # Only a device's own status tells whether its newest rows have entered.
+            is_current = owner is device and not (notes and status.served.own_rows != "current")
+            for group in groups if is_current else groups[:1]:
+                assert errors[group] < 1.0, f"Included: {where}, group {group} has {errors}"
+        if not status.served.may_hold_removed_rows:
+            own = self.deleted if device is network.devices[0] else ()
+            for group in (*own, *self._list_groups(self.withdrawn)):
+                assert errors[group] >= 1.0, f"Removed: {where}, group {group} has {errors}"
+        recalls = (status.evaluation and status.evaluation.recall) or {}
+        for name, recall in recalls.items():
+            is_known = errors[int(name[1:])] < 1.0
+            assert is_known or (recall or 0.0) < 0.5, f"Scored: {where}, {name} has recall {recall}"
+
+    def _list_groups(self, devices):
+        return {group for device in devices for group in self.network.groups[device]}
+
+    def _check_removals(self):
+        """Check the claims of the previous tick, which leaves the news half a second to spread."""
+        network = self.network
+        for device in self.list_judged():
+            errors = network.predict(device)
+            used = [group for group in self._gone if errors[group] < 1.0]
+            assert not used, f"Removed: {device.config.name} still knows the groups {used}"
+        speakers = [each for each in self.withdrawn if each.is_up]
+        self._gone |= self._list_groups(filter(network.is_called_removed, speakers))
+
+    def readmit(self, device):
+        self.withdrawn.remove(device)
+        self._gone -= self._list_groups([device])

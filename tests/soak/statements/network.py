@@ -1,0 +1,120 @@
+"""Simulated devices with one task, and what each of them says and predicts."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import patch
+
+import numpy as np
+
+from peer.cli.tasks import removal
+from peer.client.models import find_published_result
+from peer.client.responses import view_response
+from peer.client.task_lookup import _list_saved_revisions
+from peer.core.tasks.serving_revision import find_serving_revision
+from peer.learning.encoded_dataset import Rows
+from peer.learning.models import fit
+from peer.learning.multi_model_tasks.multi_target import attach_targets
+from peer.learning.multi_model_tasks.submodel_selection import select_models
+from protocol.signed_envelopes import card_id, sign_card
+from scenarios.upkeep.secagg_test_network import Consortium
+
+from .kinds import N_GROUPS, draft
+
+CENTRES = 6.0 * np.eye(N_GROUPS)
+VALUES = np.array([-50.0, 30.0, -30.0, 50.0, 70.0, -70.0])
+MAX_ERROR = 14.0
+"""The error up to which a regression knows a group. One without its rows is off by 20 or more."""
+
+MAX_DISTANCE = 2.0
+"""The distance within which a centre of `k-means` belongs to a group."""
+
+DELETED_GROUP = 4
+ADDED_GROUP = 5
+
+LIFETIME_S = 600
+"""The time until the task's end date. Every other event is over by then."""
+
+
+class Network(Consortium):
+    """Devices with one group of rows each. The first also has `DELETED_GROUP`."""
+
+    def __init__(self, kind, seed):
+        is_secure = kind.options.privacy == "sums"
+        super().__init__(4 if is_secure else 3, seed)
+        author = self.devices[0]
+        self.devices[1].skew_clock(-20.0)
+        peers = [device.peer for device in self.devices]
+        now = int(author.now())
+        task = draft(kind, peers, now, ends=now + LIFETIME_S)
+        self.task = replace(task, network=author.identity.network, author=author.peer)
+        card = sign_card("task", self.task.encode(), author.identity.key)
+        self.id = card_id(card)
+        self.tasks[self.id] = self.task
+        self.groups = {device: [device.number] for device in self.devices}
+        self.groups[author].append(DELETED_GROUP)
+        n_rows = 30 if self.task.epsilon is None else 600
+        self._features = self._generator.normal(CENTRES[:, None], 0.3, (N_GROUPS, n_rows, N_GROUPS))
+        self._models = {}
+        for device in self.devices:
+            device.trainer.rows = device.trainer.test = self.make_rows(device)
+            device.accept(card, self.id)
+
+    def make_rows(self, device, factor=1.0):
+        """Return a device's rows. `factor` multiplies a numeric target, or else a feature."""
+        groups = self.groups[device]
+        X = np.vstack(self._features[groups])
+        y = np.repeat(groups, self._features.shape[1])
+        if self.task.has_target and not self.task.is_classification:
+            return Rows(X, factor * VALUES[y] + X[:, 0] - CENTRES[y, 0])
+        X[:, 0] *= factor
+        if self.task.extra_targets:
+            return attach_targets(self.task, Rows(X, y), np.column_stack([y, y]).astype(float))
+        return Rows(X, y if self.task.has_target else np.zeros(len(y)))
+
+    def rewrite(self, device, factor=1.0):
+        device.trainer.test = self.make_rows(device, factor)
+        self.set_rows(device, device.trainer.test)
+
+    def read_status(self, device):
+        return view_response(device.get_status(self.id))
+
+    def is_called_removed(self, device):
+        """Return True if `leave` or `pause` would now call the device's rows removed."""
+        now = device.now()
+        status = device.node.status(now) | {"version": "99.0.0"}
+        answers = {"/status": status, "/peers": {"peers": device.node.peers(now)}}
+        control = SimpleNamespace(get=lambda path, *_: answers[path])
+        cards = view_response(device.node.tasks())
+        with patch.object(removal, "REMOVAL_WAIT_S", 0.0):
+            [report] = removal.describe_withdrawals(control, cards)
+        return report.is_removed is True
+
+    def predict(self, device):
+        """Return how far the stored model is off at each group, in units of the tolerance. It
+        knows the groups below 1.
+        """
+        revisions = device.node.ledger.context.table.supported
+        newest = device.resolve(self.id)
+        ids = (newest, *device.node.lineage.list_former(newest))
+        stored = _list_saved_revisions(device.disk, {each: revisions[each].task for each in ids})
+        served = find_serving_revision(stored)
+        found = find_published_result(device.disk, served.task_id, served.task)
+        if found is None:
+            return np.full(N_GROUPS, np.inf)
+        cached = self._models.get(device)
+        if cached is None or cached[0] is not found[0]:
+            self._models[device] = found[0], measure_errors(served.task, *found[1:], device.rows)
+        return self._models[device][1]
+
+
+def measure_errors(task, statistics, weights, rows):
+    if task.has_submodels:
+        model = select_models(task, statistics, rows)[0]
+    else:
+        model = fit(task, statistics, weights)
+    if task.is_classification:
+        return 2.0 * (1.0 - np.diag(model.predict_proba(CENTRES)))
+    if task.has_target:
+        return np.abs(model.predict(CENTRES) - VALUES) / MAX_ERROR
+    distances = np.linalg.norm(model.centres[model.predict(CENTRES)] - CENTRES, axis=1)
+    return distances / MAX_DISTANCE

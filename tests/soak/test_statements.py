@@ -1,0 +1,72 @@
+"""A sample of the generated test of statements, and the check that its kinds cover all tasks.
+
+`python -m tests.soak.statements` plays every pair of a kind and an event.
+"""
+
+from contextlib import suppress
+from dataclasses import fields
+from itertools import product
+from random import Random
+
+import pytest
+
+from peer.drafting.options import DraftError, TaskOptions
+from protocol.model_registry import KINDS as MODELS
+from protocol.wire import WireError
+
+from .statements.__main__ import EARLY, NAMES, play, start
+from .statements.checker import Checker
+from .statements.events import explain_impossible
+from .statements.kinds import KINDS, OTHER_OPTIONS, PATH_OPTIONS, RANGES, Kind, draft, name_path
+
+pytestmark = pytest.mark.slow
+
+PEERS = [bytes([number]) * 32 for number in range(4)]
+
+KNOWN_FAULTS = (
+    ("weights", "leave-beside-sleeper"),
+    ("weights", "delete-rows"),
+    ("weights", "restore"),
+    ("wide-weights", "correct"),
+    ("robust", "correct"),
+    ("wide", "close"),
+    ("wide", "expire"),
+    ("wide", "leave-before-restart"),
+    ("stored", "leave-after-close"),
+    ("k-means", "close"),
+    ("private-steps", "leave-early"),
+    ("batched", "pause-after-refused-gossip"),
+)
+"""Pairs in which a statement was once untrue."""
+
+
+def draw_sample():
+    """Give each kind one event, so that a seed decides and nobody's choice."""
+    random = Random(0)
+    return [(kind, random.choice(NAMES)) for kind in KINDS]
+
+
+@pytest.mark.parametrize(("kind", "name"), dict.fromkeys([*KNOWN_FAULTS, *draw_sample()]))
+def test_statements_are_true(kind, name):
+    network = start(kind, 0)
+    if not name.endswith(EARLY):
+        Checker(network).watch()
+    if explain_impossible(network.task, name) is None:
+        play(network, name)
+
+
+def test_every_option_is_known_to_choose_a_code_path_or_not():
+    names = {field.name for field in fields(TaskOptions)}
+    assert names == {*PATH_OPTIONS, *OTHER_OPTIONS.split()}
+
+
+def test_every_task_that_can_be_drafted_shares_its_code_path_with_a_kind():
+    covered = {name_path(draft(kind, PEERS, 0)) for kind in KINDS.values()}
+    found = set()
+    for model, is_wide, *values in product(MODELS, (False, True), *PATH_OPTIONS.values()):
+        options = dict(zip(PATH_OPTIONS, values, strict=True))
+        ranges = RANGES if options["epsilon"] else {}
+        kind = Kind(model, TaskOptions(model=model, ranges=ranges, **options), is_wide)
+        with suppress(DraftError, WireError):
+            found.add(name_path(draft(kind, PEERS, 0)))
+    assert found == covered
