@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from . import measures, sleepers
+from . import corrections, measures, sleepers
 
 EXPERIMENTS: Final = {
     "worlds": (measures.compare_in_world, 30),
@@ -21,6 +21,8 @@ EXPERIMENTS: Final = {
     "long-absence": (measures.measure_long_absence, 2),
     "sleeper": (sleepers.measure_tuning_table, 5),
     "held-out-sleepers": (sleepers.measure_held_out_table, 10),
+    "corrections": (corrections.measure_corrections, 10),
+    "growth": (corrections.measure_growth, 3),
 }
 """Each experiment with its default number of seeds."""
 
