@@ -71,6 +71,8 @@ class TableBody:
         self.rows = valued if 4 * len(valued) >= len(same_width) else same_width[1:] or same_width
         # Metadata that a spreadsheet padded to the same width comes first.
         later = self.rows[len(self.rows) // 3 :]
+        self._later_rows = same_width[max(len(same_width) // 3, 1) :]
+        """Unlike `rows`, these include the records that have a code in place of each number."""
         self.kinds = tuple(_find_column_kind(column) for column in zip(*later, strict=True))
         self.n_used = max((k + 1 for k, kind in enumerate(self.kinds) if kind), default=0)
         """Number of columns, not counting empty ones at the end."""
@@ -159,13 +161,28 @@ class TableBody:
 
         Cells that differ only in their digits, such as P001 and P002, count as equal.
         """
-        others = [row for row in self.rows if row != cells]
+        others = [row for row in (*self.rows, *self._later_rows) if row != cells]
         shapes = [
             (k, mask_digits(cell))
             for k, cell in enumerate(cells[: self.width])
             if classify_cell(cell) == CellKind.TEXT
         ]
         return sum(any(mask_digits(row[k]) == shape for row in others) for k, shape in shapes)
+
+    def is_coded_record(self, cells: Sequence[str]) -> bool:
+        """Return True if a full row has codes, such as S123, in place of numbers, but only in
+        columns that mix the two. It is then neither metadata nor a description of the columns.
+        """
+        labels = compare_kinds(cells, self.kinds)[1]
+        if len(cells) != self.width or not labels:
+            return False
+        others = [row for row in self._later_rows if row != cells]
+        for cell, kind, column in zip(cells, self.kinds, zip(*others, strict=True), strict=False):
+            codes = compare_kinds(column, [kind] * len(column))[1]
+            has_digits = re.search(r"\d", cell) and re.search(r"\d", "".join(codes))
+            if cell in labels and cell not in codes and not has_digits:
+                return False
+        return bool(others)
 
     def _has_numbers_as_names(self, cells: Sequence[str], values: Sequence[str]) -> bool:
         """Return True if the numbers in a candidate header row look like column names.

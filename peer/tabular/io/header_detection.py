@@ -355,12 +355,16 @@ def _find_preamble_rows(rows: Rows, body: TableBody) -> set[int]:
     "Year,2026" lie between them and the data.
     """
     found, keys = set(), set[str]()
+    has_passed_names = False
     for at, cells in reversed(list(enumerate(rows))):
         if len(keys) >= MIN_METADATA_LINES:
             found.add(at)
         has_values = bool(compare_kinds(cells, body.kinds)[0])
         has_key = starts_with_label(cells, body.kinds)
-        if fits_kinds(cells, body.kinds) or (has_values and not has_key):
+        # Above a row of names, "Channel 1,5" is metadata although it resembles a record.
+        is_coded = not has_passed_names and body.is_coded_record(cells)
+        has_passed_names = has_passed_names or not (has_values or is_coded)
+        if is_coded or fits_kinds(cells, body.kinds) or (has_values and not has_key):
             keys.clear()
         elif (
             (has_values or 2 * len(cells) <= body.width + has_key)
@@ -604,6 +608,7 @@ def _is_descriptor(cells: Sequence[str], body: TableBody) -> bool:
         len(set(labels)) > 3 * len(values)
         and 2 * body.count_recurring(cells) <= n_units
         and not _is_odd_data_row(cells, body)
+        and not body.is_coded_record(cells)
     )
 
 
