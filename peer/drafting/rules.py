@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from protocol.cards.task_record import MAX_TARGETS
 from protocol.cards.tasks import PRIVATE_MODELS
 from protocol.cards.tree_settings import ALTERNATIVES
 from protocol.model_registry import KINDS
@@ -292,8 +293,12 @@ def apply_rules(options: TaskOptions, names: Mapping[str, str] = TITLES) -> Reso
     Raises
     ------
     DraftError
-        If two options contradict each other, or the model does not support one of them.
+        If two options contradict each other, the model does not support one of them, or there are
+        too many targets.
     """
+    n_targets = 1 + len(options.extra_targets)
+    if n_targets > MAX_TARGETS:
+        raise DraftError(f"{n_targets} targets are too many: a task has {MAX_TARGETS} at most.")
     names = {**TITLES, **names}
     resolved = _apply_implications(options, names)
     warnings = [*resolved.warnings, *_check_conflicts(resolved.options, names)]

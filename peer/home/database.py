@@ -201,6 +201,11 @@ def open_for_reading(path: Path) -> Iterator[sqlite3.Connection]:
 
 def initialize_database(database: sqlite3.Connection, path: Path) -> None:
     """Verify the database's format, then configure durability and create any missing tables."""
+    if sqlite3.sqlite_version_info < (3, 24):  # The store writes with upserts.
+        raise StoreError(
+            f"Chinwag needs SQLite 3.24 or newer, and this Python has {sqlite3.sqlite_version}.",
+            "update the system's SQLite, or install Chinwag with a Python that includes a newer one",
+        )
     version = check_format(database, path)
     database.execute("PRAGMA journal_mode = WAL")
     database.execute("PRAGMA synchronous = FULL")

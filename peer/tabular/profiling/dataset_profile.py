@@ -323,6 +323,8 @@ def derive_card_fields(
     """
     name = source_label(report.source)
     chosen = model or report.suggested
+    if chosen is None or KINDS[chosen].does == "classifies":
+        _check_class_limit(report)
     if chosen is None or (report.target is None and KINDS[chosen].has_target):
         raise DataError(
             f"Specify which column of {name} to predict.", "chinwag task new NAME --target COLUMN"
@@ -408,6 +410,17 @@ def derive_card_fields(
         raise DataError(
             f"A name in {name} is not valid on a task card ({error}); rename it in the file."
         ) from None
+
+
+def _check_class_limit(report: DataReport) -> None:
+    """Raise DataError if the target holds more different texts than a task can have classes."""
+    column = next((c for c in report.columns if c.name == report.target), None)
+    if column and column.kind == "text" and column.distinct > MAX_CLASSES and not report.classes:
+        raise DataError(
+            f"The target {column.name} of {source_label(report.source)} has too many different "
+            f"values: a task has {MAX_CLASSES} classes at most.",
+            "merge its rare values in the file, or choose another --target",
+        )
 
 
 def _describe_uncovered_parts(column: ColumnReport) -> str:
@@ -503,10 +516,14 @@ def _build_target(
         if fold_label(text) not in known
     }
     classes = tuple(sorted([*report.classes, *more.values()], key=category_sort_key))
-    if len(classes) < min_classes:
-        holds = (
-            f"only the class {classes[0]}" if classes else "amounts, or too many different texts"
+    if len(classes) > MAX_CLASSES:
+        raise DataError(
+            f"{target_column.name} would have {len(classes):,} classes, and a task has {MAX_CLASSES} at most.",
+            "give fewer with --class",
         )
+    if len(classes) < min_classes:
+        amounts = f"amounts, or over {MAX_CLASSES} different values"
+        holds = f"only the class {classes[0]}" if classes else amounts
         if 1 < target_column.distinct <= MAX_CLASSES:
             remedy = (
                 f"chinwag task new NAME --model {model} --kind {quote(target_column.name)}=category"
