@@ -26,7 +26,7 @@ from ..local_api.api_client import (
     lacks_package,
 )
 from ..status.references import format_reference
-from ..terminal.output import CommandOutput
+from ..terminal.output import CommandOutput, UserText
 from ..terminal.status_blocks import StatusBlock, format_block, format_commands
 from ..terminal.vertical_tasks import (
     build_vertical_block,
@@ -135,7 +135,8 @@ class TaskHandler(ActivityHandler):
         card = self._card
         if card.obstacle:
             lines = [f"task {out.strong(card.name)} by {card.author_name}"]
-            lines += [f"  {text}" for text in (card.about, card.obstacle) if text]
+            lines += [UserText(f"  {card.about}")] if card.about else []
+            lines.append(f"  {card.obstacle}")
             if not lacks_package(unwrap_response(card)):
                 lines.append(f"  this version does not know: {', '.join(card.unknown)}")
             out.print_result(unwrap_response(card), *lines)

@@ -38,15 +38,25 @@ SUGGESTED_COMMAND: Final = (
 )
 """The start of a command that a sentence suggests."""
 
+RUN_ELSEWHERE: Final = r"chinwag [^;]*(?:, |  )on (?!this )"
+"""A command that is followed by its place, as in "chinwag doctor, on that device"."""
+
 OTHER_DEVICE: Final = (
     r"(?:^|[:;.(]|\bor|\bthen) *[Oo]n (?!this )|\b(?:another device with|[Oo]thers? (?:owners|run)"
     r"|[Aa]ny member|owner (?:of|can|runs)|owners can|author runs|analyst can|[Aa]sk .+ to run)\b"
-    r"|\b(?:run|status|list`) there\b|` on "
+    r"|\b(?:run|status|list`) there\b|` on |\b[Tt]hose devices\b|\bauthor changes\b| on it: "
+    rf"|, on (?!this )[^:.]*: chinwag|{RUN_ELSEWHERE}"
 )
 """The phrases by which a sentence addresses another device, whose home folder is unknown."""
 
 UNBROKEN_TEXT: Final = r" *(?:[`(]?chinwag(?:(?<![.,;:)`]) [^ ]+)+|[^ ]+)"
 """A command up to the next punctuation mark or wide gap, or else one word."""
+
+
+class UserText(str):
+    """A line with a user's own words, such as a task's description. It suggests no command, so it
+    is printed as it is.
+    """
 
 
 @dataclass(slots=True)
@@ -73,11 +83,13 @@ class GlobalOptions:
         """Return the original command line with the arguments in `more` appended."""
         return shlex.join(["chinwag", *self.words, *more])
 
-    def add_home_option(self, command: str) -> str:
+    def add_home_option(self, command: str, hint: str = "") -> str:
         """Insert --home into a suggested command if the user passed that option, and quote the
-        command for this platform's shell.
+        command for this platform's shell. The command or its `hint` may name another device.
         """
-        if self.home is not None and command.startswith("chinwag ") and "--home" not in command:
+        is_elsewhere = re.match(RUN_ELSEWHERE, f"{command}  {hint}")
+        is_local = command.startswith("chinwag ") and not is_elsewhere
+        if self.home is not None and is_local and "--home" not in command:
             command = (
                 f"chinwag --home {shlex.quote(str(self.home))} {command.removeprefix('chinwag ')}"
             )
@@ -87,6 +99,8 @@ class GlobalOptions:
         """Do the same as `add_home_option` to the commands within a line of text, unless they are
         meant for another device.
         """
+        if isinstance(line, UserText):
+            return line
         if self.home is not None and not re.search(OTHER_DEVICE, click.unstyle(line)):
             program = f"chinwag --home {shlex.quote(str(self.home))} "
             line = re.sub(SUGGESTED_COMMAND, lambda match: match[1] + program, line)
@@ -155,7 +169,7 @@ class CommandOutput:
         """Suggest the next command to run, with an optional explanation."""
         if command:
             self.print_info(
-                self.faint(f"next: {self.settings.add_home_option(command)}")
+                self.faint(f"next: {self.settings.add_home_option(command, hint)}")
                 + (f"   {hint}" if hint else "")
             )
 

@@ -10,7 +10,7 @@ import textwrap
 from typing import TYPE_CHECKING, Final
 
 from ..text.formatting import group_numbered
-from .output import CommandOutput
+from .output import CommandOutput, UserText
 
 if TYPE_CHECKING:
     from ..consent.short_forms import ShortForm
@@ -74,7 +74,7 @@ def format_request(
         purpose += f" “{form.about}”"
 
     lines = [out.strong(_format_title(form, author, is_own))]
-    lines += _format_field("Why", purpose)
+    lines += map(UserText, _format_field("Why", purpose))
     if form.who:  # A form that an earlier release wrote or stored has no such answer.
         lines += _format_field("Who", form.who)
     lines += _format_field("Reads", _describe_reading(form, dataset))

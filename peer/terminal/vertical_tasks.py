@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..status.references import format_reference
 from ..text.formatting import format_bytes, format_duration, plural
-from .output import CommandOutput
+from .output import CommandOutput, UserText
 from .status_blocks import StatusBlock, format_block
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ def format_vertical_card(
         rule = f"compared as {task.id_kind}"
     return [
         f"vertical task {out.strong(task.name)} by {task.parties[0].name}",
-        *([f"  {task.about}"] if task.about else []),
+        *([UserText(f"  {task.about}")] if task.about else []),
         f"  model     {task.model}{' with splines' if task.splines else ''}{' for ' if task.target else ''}{task.target}",
         f"  table     {task.source}, joined on {task.join_on} ({rule})",
         *(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from ...terminal.output import CommandOutput
+from ...terminal.output import CommandOutput, UserText
 from .own_columns import label_columns
 
 if TYPE_CHECKING:
@@ -38,5 +38,7 @@ def describe_disclosure(full_text: str, form: ShortForm | None) -> dict[str, str
 
 
 def format_fields(out: CommandOutput, title: str, fields: Mapping[str, str]) -> list[str]:
-    """Format a title and its labelled fields as lines of text."""
-    return [out.strong(title), *(f"  {label:<8}{text}" for label, text in fields.items())]
+    """Format a title and its labelled fields as lines of text. "for" holds a user's words."""
+    lines = {label: f"  {label:<8}{text}" for label, text in fields.items()}
+    marked = [UserText(line) if label == "for" else line for label, line in lines.items()]
+    return [out.strong(title), *marked]

@@ -13,7 +13,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control
-from ...terminal.output import CommandOutput, align_columns
+from ...terminal.output import CommandOutput, UserText, align_columns
 from ..output_option import OUTPUT_FILE
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ def format_terms(out: CommandOutput, study: StudyProposal) -> list[str]:
     """
     *sentences, warning = study.disclosure
     title = out.strong(f"Study {study.name}") + (f": {study.about}" if study.about else "")
-    return [title, *format_columns(study), *sentences, out.strong(warning)]
+    return [UserText(title), *format_columns(study), *sentences, out.strong(warning)]
 
 
 def format_columns(study: StudyProposal) -> list[str]:

@@ -22,7 +22,7 @@ from ...reports.task_descriptions import (
     get_alpha_label,
     get_model_title,
 )
-from ...terminal.output import CommandOutput
+from ...terminal.output import CommandOutput, UserText
 from ...text.formatting import format_list, plural
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ def format_custom_card(out: CommandOutput, card: Task) -> list[str]:
     assert card.custom
     return [
         f"task {out.strong(card.name)} by {card.author_name}",
-        *([f"  {card.about}"] if card.about else []),
+        *([UserText(f"  {card.about}")] if card.about else []),
         *(f"  {label:9} {text}" for label, text in card.custom.terms.items()),
         "  this device sends:",
         *(f"    {sentence}" for sentence in card.disclosure),
@@ -128,7 +128,7 @@ def format_task_card(out: CommandOutput, task: Task) -> list[str]:
             "  Its author was revoked. Any member can take it over with: chinwag task take-over TASK"
         )
     if task.about:
-        lines.append(f"  {task.about}")
+        lines.append(UserText(f"  {task.about}"))
     ranges = _format_ranges(get_secagg_ranges(task), task.columns)
     lines += [
         f"  learns    {_describe_model(task)}",
