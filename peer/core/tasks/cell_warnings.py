@@ -12,7 +12,7 @@ from ...learning.suspect_cells import (
     LEGACY_READING,
 )
 from ...status.task_messages import MessageFields, add_messages, make_doubt, make_message
-from ...text.user_messages import UserMessage, join_messages
+from ...text.user_messages import UserMessage, get_cause, join_messages
 from .participation import Participation
 from .score_tracker import ALARM_STANDARD_ERRORS, compute_noise_margin
 from .status_fields import SuspectCellFields, TaskStatus
@@ -87,7 +87,7 @@ def list_ignored_columns(participation: Participation, grant: Grant | None) -> l
     note = participation.opened.ignored_columns if participation.opened else None
     if note is None or grant is None or not grant.standing or not participation.may_share:
         return []
-    return [make_doubt("notice", note, "columns", note)]
+    return [make_doubt("notice", note, "columns", get_cause(note) or note)]
 
 
 def has_worsened(participation: Participation) -> bool:

@@ -52,7 +52,11 @@ def describe_ignored_columns(
     ]
     if not names:
         return None
-    statement = f"The task ignores {format_list(names)}. If that is not intended, create a task from this device's file"
+    fact = f"The task ignores {format_list(names)}"
+    statement = f"{fact}, perhaps by its author's choice. Another task, made from this device's file, could use more columns"
     target = mapping.get(task.target.name, task.target.name)
-    command = ["chinwag", "task", "new", f"{task.name}-2", "--target", target, "--data", "FILE"]
-    return UserMessage(f"{statement}: {shlex.join(command)}", f"{statement} with “New task”.")
+    words = ["chinwag", "task", "new", f"{task.name}-2", "--target", target, "--data", "FILE"]
+    command = shlex.join(words)
+    # Stored dismissals hold a checksum of this text, which was the note itself in 0.12.0.
+    cause = f"{fact}. If that is not intended, create a task from this device's file: {command}"
+    return UserMessage(f"{statement}: {command}", f"{statement}. Choose “New task”.", cause=cause)

@@ -192,3 +192,14 @@ def test_advice_adds_each_class_to_its_own_target(save):
     with pytest.raises(DataError) as refused:
         read_rows_to_join(task, save(other), {})
     assert shlex.split(refused.value.next)[-2:] == ["--class=leak", "--category=alarm=muted"]
+
+
+def test_note_on_ignored_columns_keeps_the_cause_of_stored_dismissals(save):
+    task = draft(save(make_frame()))
+    source = save(make_frame(humidity=np.linspace(30, 70, N_ROWS) ** 2))
+    note = load_split(task, {"source": source}).ignored_columns
+    assert "author's choice" in note
+    assert get_cause(note) == (
+        "The task ignores humidity. If that is not intended, create a task from this device's "
+        f"file: chinwag task new {task.name}-2 --target state --data FILE"
+    )
