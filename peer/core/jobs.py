@@ -79,6 +79,8 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     """The reason why earlier rows stand in for the file (`peer/worker/last_reads.py`)."""
     file_advice: str | None = None
     unknown_labels: Sequence[UnknownLabel] = ()
+    lacks_newest_rows: bool = False
+    """True if the file's newest rows were all left out, for missing values or unknown labels."""
     ignored_columns: str | None = None
     """A note on the usable columns that the task does not read."""
     is_partly_labelled: bool | None = None
@@ -91,6 +93,7 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
         values = super().to_json()
         del values["suspect_cells"]  # The notes describe them.
         del values["unknown_labels"]  # The same holds for these.
+        del values["lacks_newest_rows"]  # The status lists the device as `unreadable`.
         del values["ignored_columns"]  # A first acceptance adds it to the notes.
         del values["lacks_target"]  # The notes say so, where it matters.
         del values["train_classes"]  # Only the list of classes shows them.

@@ -36,7 +36,7 @@ from .tasks.cell_warnings import (
     list_ignored_columns,
 )
 from .tasks.consent_text import FROZEN_REMOVAL, describe_removal, fit_to_members
-from .tasks.data_waits import find_file_wait, find_label_wait
+from .tasks.data_waits import find_file_wait, find_label_wait, is_file_unusable
 from .tasks.departure_advice import DepartureAdvisor
 from .tasks.lifecycle import TaskLifecycle
 from .tasks.participation import Participation
@@ -454,17 +454,17 @@ def describe_unreadable_files(
     participation: Participation, status: TaskStatus, me: PeerId, view: View
 ) -> TaskStatus:
     """Return the status fields that name the devices whose data file is short, missing or
-    unreadable (SPEC 12.1.3). `status` is the task's status so far.
+    unreadable, or ends in rows that are left out (SPEC 12.1.3). `status` is the status so far.
     """
     if participation.decision != "accepted" or participation.is_closed:
         return {"unreadable": []}
     others = view.list_names(participation.unreadable - {me})
     names = list(others)
-    if participation.file_problem is not None:
+    if is_file_unusable(participation):
         names.append(view.name(me))
     changes: TaskStatus = {"unreadable": sorted(names)}
     if others:
-        sentence = f"The data file on {join_names(others)} is short or cannot be used as it is, so no new rows come from there."
+        sentence = f"The data file on {join_names(others)} is short or unreadable, or its newest rows are left out, so no new rows come from there."
         changes |= add_messages(status, [make_message("warning", sentence)])
     coverage = status["coverage"]
     if coverage is not None:

@@ -88,6 +88,8 @@ class Rows:
     rows' own order stands for time.
     """
     unknown_labels: tuple[UnknownLabel, ...] = ()
+    lacks_newest_rows: bool = False
+    """True if the file's newest rows were all left out, for missing values or unknown labels."""
 
     def __len__(self) -> int:
         return len(self.X)

@@ -28,7 +28,7 @@ from .dates.date_formats import ORDER_KEY_SUFFIX
 from .encoding.clipping import clip_to_range
 from .encoding.derived_table import derive_table
 from .encoding.feature_builder import FeatureBuilder
-from .encoding.incomplete_rows import find_complete_rows
+from .encoding.incomplete_rows import ends_in_left_out_rows, find_complete_rows
 from .encoding.sample_weights import add_sample_weights
 from .encoding.target_encoding import TargetBuilder
 from .encoding.winsorizing import Winsorizer
@@ -348,6 +348,7 @@ def _load_rows(
     notes = [*mapped.describe(), *features.notes()]
     y = np.zeros(len(X))
     is_known = np.ones(len(X), dtype=bool)
+    is_labelled = is_known
     if target is not None:
         y = target.y
         is_known = target.is_known
@@ -370,6 +371,7 @@ def _load_rows(
         positions=np.flatnonzero(is_kept),
         conventions=features.conventions(),
         unknown_labels=tuple(unknown),
+        lacks_newest_rows=ends_in_left_out_rows(is_labelled, is_known),
     )
     rows = _apply_secagg_limits(task, mapped.table, rows, allow_missing=allow_missing)
     if not allow_missing:
@@ -431,10 +433,14 @@ def _load_several_targets(
     labels = np.full((len(X), len(names)), np.nan)
     notes = [*mapped.describe(), *features.notes()]
     unknown = []
+    is_labelled = np.zeros(len(X), dtype=bool)
     lacking = [label for target in targets.values() for label in target.list_unknown()]
     addition = suggest_addition(task, lacking)
     for k, target in targets.items():
         unknown += target.check_labels(skip_unknown=skip_unknown_labels, addition=addition)
+        is_labelled |= target.is_known
+        if tasks[k].is_classification:
+            is_labelled |= target.y == NO_CLASS
         y = target.y[target.is_known]
         limited = _apply_secagg_limits(
             tasks[k],
@@ -470,6 +476,7 @@ def _load_several_targets(
         positions=np.flatnonzero(prepared.expand(is_read)),
         conventions=features.conventions(),
         unknown_labels=tuple(unknown),
+        lacks_newest_rows=ends_in_left_out_rows(is_labelled, known),
     )
     if not allow_missing:
         describe_row = partial(_describe_row, table, lines, is_read)

@@ -430,6 +430,7 @@ class JobRunner:
             file_problem=None if opened.problem is None else opened.problem.sentence,
             file_advice=None if opened.problem is None else opened.problem.next,
             unknown_labels=split.rows.unknown_labels,
+            lacks_newest_rows=split.rows.lacks_newest_rows,
             is_partly_labelled=is_partly_labelled(split.rows) if task.extra_targets else None,
             ignored_columns=split.ignored_columns,
             suspect_cells=split.rows.suspect_cells,

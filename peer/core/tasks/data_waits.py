@@ -9,6 +9,17 @@ from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from .participation import Participation
 
 
+def is_file_unusable(participation: Participation) -> bool:
+    """Return True if no new rows come from this device's file, and other members may learn that.
+
+    In a task with noise, no row may affect what they see, so rows that are left out do not count.
+    """
+    if participation.file_problem is not None:
+        return True
+    opened = participation.opened
+    return participation.task.epsilon is None and opened is not None and opened.lacks_newest_rows
+
+
 def find_file_wait(participation: Participation) -> Wait | None:
     """Return the error of a file for which earlier rows stand in. Without such rows, the same
     error is the wait of a failed task.

@@ -41,6 +41,7 @@ from ..owner_commands import OwnerCommands
 from ..persisted_records import KeepGrant, KeepTask, Saved
 from ..protocol_extension import Extension, NodeContext
 from ..signed_document_sync import CardSync
+from .data_waits import is_file_unusable
 from .known_task import KnownTask
 from .notices import CLUSTER_BYTES, NoticeBoard, amend_task, assign_cluster, merge_proposals
 from .participation import Participation
@@ -411,7 +412,7 @@ class TaskLifecycle(Extension):
         nobody may be watching this device.
         """
         is_accepted = participation.decision == "accepted"
-        is_unreadable = is_accepted and participation.file_problem is not None
+        is_unreadable = is_accepted and is_file_unusable(participation)
         is_announced = self.context.me in participation.unreadable
         if is_unreadable == is_announced or participation.has_ended(now):
             return []

@@ -21,6 +21,11 @@ from ...text.user_messages import UserMessage, join_messages
 MANY_ROWS_SHARE: Final = 0.05
 """The share of lost rows from which a revision is advised. It asks every owner again."""
 
+MIN_LEFT_OUT_ROWS: Final = 20
+"""The number of consecutive rows that must be left out before the other members are told. Fewer
+may be a passing fault, and a notice would then describe single rows.
+"""
+
 
 def find_complete_rows(
     task: Task, X: Floats, is_labelled: NDArray[np.bool_], first_blank: DataError
@@ -51,6 +56,14 @@ def find_complete_rows(
         note = join_messages(note, "To use all rows,", suggest_allowing_blanks(task, names))
     note.cause = INCOMPLETE_ROWS
     return is_complete, [note]
+
+
+def ends_in_left_out_rows(is_labelled: NDArray[np.bool_], is_kept: NDArray[np.bool_]) -> bool:
+    """Return True if the last MIN_LEFT_OUT_ROWS labelled rows are all left out, given two masks
+    (n,). Rows without a label do not count, because it may still follow.
+    """
+    newest = is_kept[is_labelled][-MIN_LEFT_OUT_ROWS:]
+    return len(newest) == MIN_LEFT_OUT_ROWS and not newest.any()
 
 
 def suggest_allowing_blanks(task: Task, names: Sequence[str]) -> UserMessage:

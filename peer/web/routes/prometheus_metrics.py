@@ -250,7 +250,7 @@ def _render_task_metrics(
     unreadable = [(labels, len(task.unreadable)) for labels, task in active]
     yield from _render_metric(
         "task_unreadable_files",
-        "Participants whose data file is short or cannot be read.",
+        "Participants whose data file is short, cannot be read, or ends in rows that are left out.",
         unreadable,
     )
     yield from _render_metric(

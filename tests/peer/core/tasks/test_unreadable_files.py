@@ -1,17 +1,18 @@
 """Devices whose log is short or locked, among simulated devices that run the real core."""
 
+import msgspec
 import pytest
 
 from peer.core import events as ev
-from peer.core.jobs import JobFailed
+from peer.core.jobs import JobFailed, RowsOpened
 from peer.core.studies import question_revisions
 from peer.core.studies.coordinator import Studies
 from peer.core.studies.jobs import ReadStudyRows
 from peer.web.study_reports import StudyReporter
 from protocol.cards.task_drafts import draft_task
-from protocol.cards.tasks import Column, Target
+from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.signed_envelopes import card_id, sign_card
-from scenarios.upkeep.logger_fleet import LoggerFleet
+from scenarios.upkeep.logger_fleet import LoggerFleet, LogTrainer
 from scenarios.upkeep.secagg_test_network import Consortium
 from scenarios.upkeep.unattended_fleet import TREES
 from tests.soak.studies import SimulatedStudy
@@ -44,7 +45,7 @@ def test_rotated_log_keeps_its_device_and_the_sleeper_in_the_model(updates):
     assert status["unreadable"] == ["logger-3"]
     assert (
         status["warning"]
-        == "The data file on logger-3 is short or cannot be used as it is, so no new rows come from there."
+        == "The data file on logger-3 is short or unreadable, or its newest rows are left out, so no new rows come from there."
     )
     assert rotated.get_status(task)["why"].startswith(
         "log.csv has shrunk to 1 usable rows, and 5 are needed. This device keeps"
@@ -53,6 +54,65 @@ def test_rotated_log_keeps_its_device_and_the_sleeper_in_the_model(updates):
     append(fleet, rotated, *others)
     status = others[0].get_status(task)
     assert (status["rows_total"], status["unreadable"], status["warning"]) == (151, [], None)
+
+
+def leave_out_newest_rows(logger):
+    """Make a logger's trainer report that its newest rows are left out, and return its method."""
+    run_job = logger.trainer.run
+
+    def run(job, now):
+        event = run_job(job, now)
+        if not isinstance(event.result, RowsOpened):
+            return event
+        result = msgspec.structs.replace(event.result, lacks_newest_rows=True)
+        return job.answer(result, event.arrays)
+
+    logger.trainer.run = run
+    return run_job
+
+
+def test_device_whose_newest_rows_are_left_out_is_named_and_goes_on():
+    fleet, task = start(4, "immediate")
+    author, *_, faulty = fleet.loggers
+    run_job = leave_out_newest_rows(faulty)
+    append(fleet, *fleet.loggers)
+    status = author.get_status(task)
+    assert (status["peers"], status["rows_total"], status["unreadable"]) == (4, 120, ["logger-3"])
+    assert "logger-3" in status["warning"]
+    own = faulty.get_status(task)
+    assert (own["state"], own["unreadable"]) == (status["state"], ["logger-3"])
+
+    faulty.trainer.run = run_job
+    append(fleet, faulty)
+    status = author.get_status(task)
+    assert (status["unreadable"], status["warning"]) == ([], None)
+
+
+@pytest.mark.parametrize(("epsilon", "is_announced"), [(None, True), (1.0, False)])
+def test_rows_that_are_left_out_stay_secret_in_a_task_with_noise(epsilon, is_announced):
+    fleet = LoggerFleet(3, 0, seed=0)
+    author, _, faulty = fleet.loggers
+    for logger in fleet.loggers:  # A task with noise keeps no earlier reads.
+        logger.trainer.run = super(LogTrainer, logger.trainer).run
+    leave_out_newest_rows(faulty)
+    header = {"network": author.identity.network, "author": author.peer}
+    columns = (Column("u", False, low=-9.0, high=9.0), Column("v", False, low=-9.0, high=9.0))
+    target = Target("y", (), low=-9.0, high=9.0)
+    options = {
+        "privacy": "sums",
+        "updates": "batched",
+        "epsilon": epsilon,
+        "thresholds": Thresholds(1, 3),
+    }
+    card = draft_task(columns, target, "ridge", created=int(author.now()), **options, **header)
+    signed = sign_card("task", card.encode(), author.identity.key)
+    task = card_id(signed)
+    fleet.tasks[task] = card
+    for logger in fleet.loggers:
+        logger.accept(signed, task)
+    fleet.run(20)
+    assert faulty.get_status(task)["rows"] > 0
+    assert author.get_status(task)["unreadable"] == ["logger-2"] * is_announced
 
 
 def test_trees_do_not_wait_for_a_locked_log():
