@@ -16,6 +16,7 @@ from typing import Any, Final
 import numpy as np
 
 from peer.learning.encoded_dataset import InputConventions
+from peer.learning.fitted_models import Model
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.dates.date_coverage import explain_uncovered_cycles
 from peer.tabular.dates.date_formats import DateFormat, DateFormatDetector
@@ -173,6 +174,8 @@ class FrameReader:
     forms: Mapping[str, DateFormat]
     number_forms: Mapping[str, ColumnFormat] | None = None
     conventions: InputConventions | None = None
+    model: Model | None = None
+    """The model that receives the features, so that notes can say how it treats them."""
 
     def __setstate__(self, state: Any) -> None:
         if isinstance(state, list):
@@ -186,7 +189,8 @@ class FrameReader:
 
         Raises ValueError if a column is absent or a numeric column holds other values.
         """
-        encoded, notes, _ = self._encode(X, add_conventions({}, self.conventions), is_new=is_new)
+        mapping = add_conventions({}, self.conventions, self.model)
+        encoded, notes, _ = self._encode(X, mapping, is_new=is_new)
         return encoded, notes
 
     def learn_conventions(self, X: Any) -> FrameReader:

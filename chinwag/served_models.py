@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -112,9 +113,14 @@ def _wrap(
         raise ValueError(f"{task.name} has no encoder")
     if isinstance(model, ForecastModel):
         return GossipForecaster()._load_exported(model)
+    if isinstance(stored, StoredModel) and stored.conventions is not None:
+        # An estimator may be pickled and passed on, so it must not name the unlisted categories.
+        stored = replace(stored, conventions=stored.conventions._replace(unlisted={}))
     conventions = load_conventions(stored)
     raw_encoder = RawRowEncoder(
-        model, add_conventions({}, conventions), add_conventions(stored.mapping, conventions)
+        model,
+        add_conventions({}, conventions, model),
+        add_conventions(stored.mapping, conventions, model),
     )
     peers = model.about.get("peers") or 1
     targets = []
@@ -136,7 +142,7 @@ def _wrap(
     estimator._selects_columns = True
     estimator._reader = None
     if any(column.source is not None for column in task.columns):
-        estimator._reader = FrameReader(task.columns, {}, conventions=conventions)
+        estimator._reader = FrameReader(task.columns, {}, conventions=conventions, model=model)
     estimator._raw_encoder = raw_encoder
     if embedding is not None:
         from .media_inputs import MediaInputs

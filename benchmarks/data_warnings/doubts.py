@@ -41,7 +41,7 @@ from ..default_model.trials import NETWORK
 
 STATEMENTS: Final = re.compile(
     r"not used for training|that the card doesn't know|features are left out|expand to \d+ columns"
-    r"|missing values count as other|is in UTC|is read as a duration|counts as (?!missing)"
+    r"|is in UTC|is read as a duration|counts as (?!missing)"
 )
 """The notes that say how a file is used, without doubting it. They concern rows without a label,
 categories that count as "other", spellings, the reading of times, and the choice of features.

@@ -14,11 +14,17 @@ from ..learning.encoded_dataset import MAX_VALUE
 from ..learning.errors import DataError
 from ..learning.fitted_models import Model
 from ..learning.stats.sufficient_statistics import Floats
+from ..tabular.encoding.model_facts import parse_model_facts
 from ..tabular.io.memory_source import MemorySource
 from ..tabular.io.number_formats import NUMERIC_MISSING
 from ..tabular.loader import encode_for_prediction
-from ..tabular.mapping.column_request import request_task_columns
-from ..tabular.profiling.number_conventions import list_missing_codes, parse_conventions
+from ..tabular.mapping.column_request import MapCommand, request_task_columns
+from ..tabular.profiling.number_conventions import (
+    list_missing_codes,
+    list_unusual_codes,
+    parse_conventions,
+)
+from ..tabular.profiling.override_notes import offer_value
 from ..text.formatting import plural
 
 AMBIGUOUS_COLUMNS: Final = (
@@ -64,19 +70,29 @@ class RawRowEncoder:
 
     def remove_codes(self, X: Floats) -> tuple[Floats, list[str]]:
         """Return features (n, d) with NaN for the numbers that a file's reader takes for missing,
-        and notes on them.
+        and notes on them and on the unusual codes that remain.
         """
         conventions = parse_conventions(self.conventions)
+        usual_ranges = parse_model_facts(self.conventions).usual_ranges
+        command = MapCommand.for_task(self.model.task.name).prefix
         is_missing = np.abs(X) > MAX_VALUE
-        notes = []
+        notes: list[str] = []
         for k, column in enumerate(self.model.task.columns):
-            if column.name in conventions:
-                codes = list_missing_codes(conventions[column.name])
-                is_missing[:, k] |= np.isin(X[:, k], list(codes))
+            name = column.name
+            if name in conventions:
+                is_missing[:, k] |= np.isin(X[:, k], list(list_missing_codes(conventions[name])))
             removed = X[is_missing[:, k], k]
             if len(removed):
-                rows = plural(len(removed), "row")
-                notes.append(f"{column.name}: {removed[0]:.12g} counts as missing ({rows}).")
+                text = f"{removed[0]:.12g}"
+                note = f"{name}: {text} counts as missing ({plural(len(removed), 'row')})."
+                if abs(removed[0]) <= MAX_VALUE:
+                    note = offer_value(note, "was measured", command, name, text, text)
+                notes.append(note)
+            low, high = usual_ranges.get(name, (-np.inf, np.inf))
+            is_unusual = ~is_missing[:, k] & ((X[:, k] < low) | (X[:, k] > high))
+            for code in list_unusual_codes(X[is_unusual, k].tolist(), low, high):
+                note = f"{name}: {code:.12g} is unusual but was read as a number. If it means missing, pass NaN."
+                notes.append(note)
         return np.where(is_missing, np.nan, X), notes
 
     def is_ambiguous(self, columns: Mapping[str, Sequence[str]]) -> bool:
@@ -101,10 +117,14 @@ class RawRowEncoder:
 
 
 def _reject_words(name: str, cells: Sequence[str]) -> None:
-    """Raise DataError if a column without any number has a word that does not mean "missing"."""
-    for cell in cells:
-        if cell.strip()[:1].isalpha() and cell.strip().lower() not in NUMERIC_MISSING:
-            raise DataError(
-                f"{name} is {cell!r} where a number is needed.",
-                "pass numbers, or NaN for missing values",
-            )
+    """Raise DataError if a column without any number has several different words.
+
+    A single word, such as ERR, may stand for a missing value in any number of rows.
+    """
+    texts = [cell.strip() for cell in cells]
+    words = [text for text in texts if text[:1].isalpha() and text.lower() not in NUMERIC_MISSING]
+    if len({word.lower() for word in words}) > 1:
+        raise DataError(
+            f"{name} is {words[0]!r} where a number is needed.",
+            "pass numbers, or NaN for missing values",
+        )

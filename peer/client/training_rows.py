@@ -27,7 +27,6 @@ from ..learning.validation import list_odds_ratios, validate_risks
 from ..local_api.api_client import ControlError
 from ..tabular.dates.date_coverage import DateRange
 from ..tabular.encoding.encoders import add_conventions
-from ..tabular.profiling.number_conventions import widen_to_pooled_ranges
 from ..worker.remembered_headers import restore_header
 from .models import ExportedModel, StoredModel, load_own_split, load_stored_model
 
@@ -53,22 +52,21 @@ def build_input_mapping(loaded: StoredModel | ExportedModel) -> dict[str, str]:
     """Return the column mapping for new rows, which also states how the training rows wrote their
     dates and numbers.
     """
-    return add_conventions(loaded.mapping, load_conventions(loaded))
+    return add_conventions(loaded.mapping, load_conventions(loaded), loaded.model)
 
 
 def load_conventions(loaded: StoredModel | ExportedModel) -> InputConventions | None:
     """Return how a model's training rows wrote their dates and numbers, or None if unknown."""
     if isinstance(loaded, ExportedModel):
         about = loaded.model.about
-        exported = InputConventions(
+        return InputConventions(
             spellings={},
             time_zones=about.get("time_zones", {}),
             date_ranges=about.get("date_ranges", {}),
             date_orders=about.get("date_orders", {}),
             numbers=read_number_formats(about),
         )
-        return widen_to_pooled_ranges(exported, loaded.model)
-    conventions = widen_to_pooled_ranges(loaded.conventions, loaded.model)
+    conventions = loaded.conventions
     updated_at = ModelUpdateTimes(loaded.saved).get(loaded.task_id.hex())
     if conventions is not None and updated_at is not None:
         now = time.time()

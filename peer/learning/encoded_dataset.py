@@ -50,6 +50,8 @@ class InputConventions(NamedTuple):
     date_orders: Mapping[str, str] = {}
     """The order, such as "day first", of the dates whose notation allows several."""
     numbers: Mapping[str, NumberConvention] = {}
+    unlisted: Mapping[str, tuple[str, ...]] = {}
+    """The keys of the categories that the card does not list. They must stay on this device."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)

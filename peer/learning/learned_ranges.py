@@ -70,11 +70,19 @@ def estimate_deviations(model: Model) -> Floats:
     return widths / (2.0 * _count_deviations(model.about.get("rows") or 0.0))
 
 
-def estimate_pooled_ranges(model: Model) -> dict[str, list[float]]:
-    """Return the range of each feature, from its pooled mean if the model has learned no range."""
-    means = zip(model.task.columns, model.fill.tolist(), strict=True)
-    ranges = {column.name: sorted([0.0, MAX_MEAN_MULTIPLE * mean]) for column, mean in means}
-    return {**ranges, **model.about.get(LEARNED_RANGES, {})}
+def estimate_pooled_ranges(model: Model, n_deviations: float) -> dict[str, list[float]]:
+    """Return the range of `n_deviations` standard deviations around each measured feature's pooled
+    mean. Without a deviation, the range follows from the mean alone.
+    """
+    measured = list_measurements(model.task)
+    ranges = {}
+    for index, reach in enumerate((n_deviations * estimate_deviations(model)).tolist()):
+        mean = float(model.fill[index])
+        if index in measured and reach:
+            ranges[measured[index]] = [mean - reach, mean + reach]
+        elif index in measured and mean:
+            ranges[measured[index]] = sorted([0.0, MAX_MEAN_MULTIPLE * mean])
+    return ranges
 
 
 class UnlearnedValues:

@@ -369,7 +369,7 @@ def _load_rows(
         tuple(notes),
         texts=features.texts(),
         positions=np.flatnonzero(is_kept),
-        conventions=features.conventions(),
+        conventions=features.conventions(None if reduced else X),
         unknown_labels=tuple(unknown),
         lacks_newest_rows=ends_in_left_out_rows(is_labelled, is_known),
     )
@@ -474,7 +474,7 @@ def _load_several_targets(
         tuple(notes),
         targets=labels,
         positions=np.flatnonzero(prepared.expand(is_read)),
-        conventions=features.conventions(),
+        conventions=features.conventions(X),
         unknown_labels=tuple(unknown),
         lacks_newest_rows=ends_in_left_out_rows(is_labelled, known),
     )

@@ -39,7 +39,6 @@ from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.encoding.encoders import add_conventions
 from ..tabular.io.output_format import write_table
 from ..tabular.loader import PredictionInput, open_to_predict, read_manual_row
-from ..tabular.profiling.number_conventions import widen_to_pooled_ranges
 from .file_prediction import predict_table
 from .served_model import ServedModel
 
@@ -82,7 +81,7 @@ def predict_values(served: ServedModel, values: Values) -> RowPredicted:
     invalid value.
     """
     model = served.first.model
-    mapping = add_conventions({}, widen_to_pooled_ranges(served.conventions, model))
+    mapping = add_conventions({}, served.conventions, model)
     X, notes = read_manual_row(model.task, values, model.words(), mapping)
     return _predict_row(served, X, notes, with_baseline=True)
 
@@ -135,8 +134,7 @@ def _predict(model: Model, X: Floats, margin: float | None) -> Prediction:
 
 def _predict_file(served: ServedModel, query: PredictFile) -> FilePredicted:
     """Copy the query's file with prediction columns appended."""
-    conventions = widen_to_pooled_ranges(served.conventions, served.first.model)
-    mapping = add_conventions(query.mapping, conventions)
+    mapping = add_conventions(query.mapping, served.conventions, served.first.model)
     models = [target.model for target in served.targets.values()]
     per_target = models if served.task.extra_targets else []
     table = predict_table(

@@ -86,7 +86,10 @@ class _Contents(msgspec.Struct, frozen=True):
     form: InputForm
     conventions: InputConventions | None
     numbers: Mapping[str, NumberConvention] = {}
-    """The last field of the conventions. After a rollback, an earlier release would refuse it."""
+    unlisted: Mapping[str, tuple[str, ...]] = {}
+    """The last two fields of the conventions, which a release that predates them would refuse
+    there after a rollback.
+    """
 
 
 def store_served_model(file: ServedFile, served: ServedModel, index: ServedIndex) -> None:
@@ -128,8 +131,8 @@ def _encode(served: ServedModel, index: ServedIndex) -> bytes:
             model, baseline, target.margin, target.baseline_margin, target.has_labels
         )
     conventions = served.conventions or InputConventions({}, {})
-    older = cast(InputConventions, conventions[:-1])
-    contents = _Contents(entries, served.form, older, conventions.numbers)
+    older = cast(InputConventions, conventions[:-2])
+    contents = _Contents(entries, served.form, older, conventions.numbers, conventions.unlisted)
     metadata = {
         CARD: entries[min(entries)].model.card,
         INDEX: msgspec.json.encode(index, enc_hook=str.__str__).decode(),
@@ -157,5 +160,7 @@ def _decode(task: Task, content: bytes) -> ServedModel:
         targets[number] = ServedTarget(
             model, baseline, entry.margin, entry.baseline_margin, entry.has_labels
         )
-    conventions = contents.conventions and contents.conventions._replace(numbers=contents.numbers)
+    conventions = contents.conventions and contents.conventions._replace(
+        numbers=contents.numbers, unlisted=contents.unlisted
+    )
     return ServedModel(task, targets, contents.form, conventions)

@@ -77,7 +77,7 @@ def test_columns_match_by_name_and_unknown_category_maps_to_other(frames: Any) -
     )
     with pytest.warns(
         UserWarning,
-        match=r"1 row has a ward that the model doesn't know \(Oncology\): it counts as other\.$",
+        match=r"1 row has a ward that the model doesn't know \(Oncology\): it is imputed, unless",
     ):
         found = estimator.predict(strange)
     assert np.isfinite(found).all()

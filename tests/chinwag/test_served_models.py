@@ -95,3 +95,14 @@ def test_column_of_words_is_not_taken_for_missing_numbers(home):
     model = chinwag.load_model("lda", home=home)
     with pytest.raises(ValueError, match="temp is 'warm'"):
         model.predict(pd.DataFrame({"rpm": [1460, 1400], "temp": ["warm", "cold"]}))
+
+
+@pytest.mark.parametrize("n_rows", [1, 3])
+def test_one_word_in_place_of_every_number_counts_as_missing(home, n_rows):
+    model = chinwag.load_model("lda", home=home)
+    frame = pd.DataFrame({"rpm": [1460] * n_rows, "temp": "ERR"})
+    with pytest.warns(UserWarning, match="ERR.* counts as missing"):
+        chances = model.predict_proba(frame)
+    beside_a_number = pd.DataFrame({"rpm": [1460, 1460], "temp": ["ERR", "29"]})
+    with pytest.warns(UserWarning, match="ERR.* counts as missing"):
+        assert chances[0] == pytest.approx(model.predict_proba(beside_a_number)[0])

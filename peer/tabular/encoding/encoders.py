@@ -1,7 +1,7 @@
 """Encoders that turn categorical and date columns into numeric features (SPEC 7.1.9 to 7.1.11).
 
-Unknown categories are encoded as *other* and invalid dates as missing. Both produce a note for the
-user rather than an error.
+Unknown categories are encoded as *other*, which a model may impute, and invalid dates as missing.
+Both produce a note for the user rather than an error.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import DATE_PARTS, Column
 
 from ...learning.encoded_dataset import InputConventions
+from ...learning.fitted_models import Model
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import MISSING, remove_controls
-from ...text.user_messages import add_hint
+from ...text.user_messages import UserMessage, add_hint
 from ..dates.date_coverage import (
     RANGE_KEY_SUFFIX,
     DateRange,
@@ -45,8 +46,16 @@ from ..io.fast_numbers import count_cells, factorize
 from ..io.label_text import shorten_label
 from ..io.number_formats import NUMERIC_MISSING
 from ..mapping.class_label_mapping import card_key, find_equal_number
-from ..profiling.number_conventions import FORMAT_KEY_SUFFIX
+from ..profiling.number_conventions import FORMAT_KEY_SUFFIX, widen_to_pooled_ranges
 from ..profiling.number_format_inference import CellExamples
+from .model_facts import (
+    FACTS_KEY,
+    OTHER,
+    OTHER_OR_IMPUTED,
+    ModelFacts,
+    collect_model_facts,
+    parse_model_facts,
+)
 
 WEEKDAYS: Final = DATE_PARTS[:6]
 HOURS: Final = ("day-sin", "day-cos", "half-day-sin", "half-day-cos")
@@ -74,12 +83,15 @@ def build_encoders(
     date format for each of `columns`.
     """
     found: list[BoundEncoder] = []
+    facts = parse_model_facts(mapping)
     for is_text in (True, False):
         for indices in group_by_source(columns, is_text=is_text):
             outputs = [columns[k] for k in indices]
             overrides = select_overrides(mapping, outputs[0].origin)
             if is_text:
-                found.append((indices, CategoryEncoder(outputs, overrides, has_decimal_comma)))
+                found.append(
+                    (indices, CategoryEncoder(outputs, overrides, has_decimal_comma, facts))
+                )
             else:
                 found.append((indices, DateEncoder(outputs, overrides, forms[indices[0]])))
     return found
@@ -109,13 +121,16 @@ def collect_conventions(encoders: Iterable[ColumnEncoder]) -> InputConventions:
 
 
 def add_conventions(
-    mapping: Mapping[str, str], conventions: InputConventions | None
+    mapping: Mapping[str, str], conventions: InputConventions | None, model: Model | None = None
 ) -> dict[str, str]:
     """Return the column mapping for new rows, which also states how the training rows wrote their
-    dates and numbers.
+    dates and numbers, and what the `model` has learned from all devices.
     """
-    if conventions is None:
-        return dict(mapping)
+    conventions = conventions or InputConventions({}, {})
+    if model is not None:
+        facts = collect_model_facts(model, conventions, mapping)
+        mapping = {**mapping, FACTS_KEY: msgspec.json.encode(facts).decode()}
+        conventions = widen_to_pooled_ranges(conventions, model)
     ranges = {name + RANGE_KEY_SUFFIX: text for name, text in conventions.date_ranges.items()}
     orders = {name + ORDER_KEY_SUFFIX: text for name, text in conventions.date_orders.items()}
     numbers = {
@@ -177,8 +192,12 @@ class CategoryEncoder:
         columns: Sequence[Column],
         overrides: Mapping[str, str],
         has_decimal_comma: bool = False,
+        facts: ModelFacts | None = None,
     ) -> None:
         self.columns = columns
+        self._facts = facts or ModelFacts()
+        self.unlisted: set[str] = set()
+        """The keys of the unlisted categories encoded so far."""
         self._has_decimal_comma = has_decimal_comma
         self._overrides = {
             card_key(text, has_decimal_comma): card_key(meaning)
@@ -228,19 +247,21 @@ class CategoryEncoder:
                 self._missing.add(cell, rows)
         elif key not in self._texts:
             self._unknown.add(cell, rows)
+            self.unlisted.add(key)
         elif shorten_label(remove_controls(cell)) != self._texts[key]:
             self._respelled.add(f"{cell} counts as {self._texts[key]}", rows)
         return key
 
     def notes(self, task: str | None, *, is_model: bool) -> list[str]:
         source, messages = self.columns[0].origin, []
+        treatment = self._facts.treatments.get(source, OTHER_OR_IMPUTED if is_model else OTHER)
         if self._respelled.count and not is_model:
             messages.append(f"{source}: {self._respelled}.")
         if self._renumbered.count:
             messages.append(f"{source}: {self._renumbered}, the same number in another spelling.")
         if self._missing.count:
             messages.append(
-                f"{source}: missing values count as other ({self._missing.format_count()})."
+                f"{source}: a missing value {treatment} ({self._missing.format_count()})."
             )
         if rows := self._unknown.count:
             reader, first = "model" if is_model else "task", self._unknown.texts[0]
@@ -250,9 +271,12 @@ class CategoryEncoder:
             )
             condition = f"If {first} is another name for one"
             entry = f"{source}:{first}=TEXT"
-            messages.append(
-                _suggest_mapping(f"{message}: it counts as other.", condition, task, entry)
-            )
+            messages.append(_suggest_mapping(f"{message}: it {treatment}.", condition, task, entry))
+        for text in self._unknown.texts:
+            key = card_key(text, self._has_decimal_comma)
+            # The option --category would split a name at its commas.
+            if task and key in self._facts.unlisted.get(source, ()) and "," not in text:
+                messages.append(_suggest_category(task, source, text))
         return messages
 
 
@@ -471,3 +495,13 @@ def _suggest_mapping(statement: str, condition: str, task: str | None, entry: st
         return statement
     command = shlex.join(["chinwag", "data", "map", task, entry])
     return add_hint(statement, f"{condition}: {command}")
+
+
+def _suggest_category(task: str, source: str, text: str) -> UserMessage:
+    """Return a note on how a category of the training file can be added to a task."""
+    statement = (
+        f"This device's training file has the {source} {text} too, so the model could learn it. "
+        "Adding it to the task shows its name to all members."
+    )
+    command = shlex.join(["chinwag", "task", "revise", task, "--category", f"{source}={text}"])
+    return add_hint(statement, f"To add it, the author runs: {command}")

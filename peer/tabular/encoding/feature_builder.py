@@ -29,11 +29,14 @@ from ..mapping.unit_conversion import guess_unit_from_range
 from ..profiling.number_format_inference import CellExamples
 from ..refused_rows import RefusedRows
 from .clipping import clip_to_range, count_beyond_range, describe_beyond_range
-from .encoders import HOURS, build_encoders, collect_conventions
+from .encoders import HOURS, CategoryEncoder, build_encoders, collect_conventions
 from .incomplete_rows import suggest_allowing_blanks
 
 _CATEGORY: Final = Text(MAX_CATEGORY_BYTES)
 """Validator for category names, which must be short and printable."""
+
+MAX_UNLISTED: Final = 1000
+"""The number of a column's unlisted categories that are remembered. Each prediction reads them."""
 
 
 class FeatureBuilder:
@@ -116,14 +119,23 @@ class FeatureBuilder:
             tuple(map(tuple, self._texts)) if any(c.is_category for c in self._task.columns) else ()
         )
 
-    def conventions(self) -> InputConventions:
-        """Return how the rows added so far write their categories, times and numbers."""
+    def conventions(self, X: Floats | None) -> InputConventions:
+        """Return how the rows added so far write their categories, times and numbers. `X` (n, d)
+        holds their features, if these were kept.
+        """
+        samples = {} if X is None else {c.name: X[:, k] for k, c in enumerate(self._task.columns)}
         conventions = collect_conventions(encoder for _, encoder in self._encoders)
         forms = self._mapped.date_formats
         orders = {name: form.order_name for name, form in forms.items() if form and form.has_order}
+        unlisted = {
+            encoder.columns[0].origin: tuple(sorted(encoder.unlisted)[:MAX_UNLISTED])
+            for _, encoder in self._encoders
+            if isinstance(encoder, CategoryEncoder) and encoder.unlisted
+        }
         return conventions._replace(
+            unlisted=unlisted,
             date_orders={**orders, **conventions.date_orders},
-            numbers=self._mapped.learn_number_conventions(),
+            numbers=self._mapped.learn_number_conventions(samples),
         )
 
     def notes(self) -> list[str]:

@@ -99,8 +99,12 @@ class MappedTable:
             values = convert_values(values, *self.conversions[name])
         return values, invalid
 
-    def learn_number_conventions(self) -> dict[str, NumberConvention]:
-        """Return how the table writes each of the card's numeric columns that has any value."""
+    def learn_number_conventions(
+        self, samples: Mapping[str, Floats]
+    ) -> dict[str, NumberConvention]:
+        """Return how the table writes each of the card's numeric columns that has any value.
+        `samples` holds the values of some columns, in the card's units.
+        """
         conventions = {}
         for column in self.request.select("number"):
             place = self.locations[column.name]
@@ -116,6 +120,7 @@ class MappedTable:
                 form.sentinels,
                 form.decimal,
                 has_semicolons=self.table.has_decimal_comma,
+                sample=None if column.name in self.conversions else samples.get(column.name),
             )
         return conventions
 

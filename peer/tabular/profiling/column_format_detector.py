@@ -28,7 +28,7 @@ from ..io.number_formats import (
 )
 from .column_types import IDENTIFIER_NAME
 from .missing_codes import NINES, MissingCodeDetector
-from .number_conventions import list_missing_codes
+from .number_conventions import list_missing_codes, list_unusual_codes
 from .outliers import ExtremeValues
 from .override_notes import offer_value
 
@@ -476,6 +476,8 @@ class FormatDetector:
             settled = list_missing_codes(self.training).intersection(values.codes)
             missing = sorted(settled.union(code for code in missing if not low <= code <= high))
             doubtful = [code for code in doubtful if not (low <= code <= high or code in missing)]
+        unusual = list_unusual_codes(values.codes, *self.values.plausible)
+        doubtful = sorted({*doubtful, *unusual}.difference(missing))
         if IDENTIFIER_NAME.search(self.name):
             doubtful = []  # Identifiers have gaps.
         return [code for code in missing if code not in explained], [
@@ -619,6 +621,8 @@ class FormatDetector:
                 yield self._offer(statement, "was measured", text, text)
             else:
                 statement = f"{start} but was read as a number ({cells})."
+                if self.is_new:  # The user of a model file may have no task to map.
+                    statement += " An empty cell would count as missing."
                 yield self._offer(statement, "means missing", text, "NA")
 
     def _describe_words(self) -> Iterator[str]:

@@ -1,7 +1,8 @@
 """The decimal mark and the missing-value codes that new rows inherit from the training rows.
 
 A few new rows cannot show whether 999 is a weight or a code, or whether 1,476 has decimals. The
-training rows can, and their answer is the same for every row.
+training rows can, and their answer is the same for every row. Distances are measured in standard
+deviations, because the extremes of a column move apart as it gains rows.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from ...learning.fitted_models import Model
 from ...learning.learned_ranges import estimate_pooled_ranges
 from ...learning.stats.sufficient_statistics import Floats
 from ..io.fast_numbers import NumberCells
+from ..mapping.column_names import UNIT_KEY_SUFFIX
 from .missing_codes import CODES, FAR_DISTANCE, SENTINELS
 
 FORMAT_KEY_SUFFIX: Final = ": training format"
@@ -29,6 +31,17 @@ LARGE_CODES: Final = SENTINELS | {code for code in CODES if abs(code) > 100.0}
 such as -1 or 88, are also ordinary values of a column that has drifted.
 """
 
+FAR_DEVIATIONS: Final = 12.0
+"""The distance from the mean, in standard deviations, beyond which a code is missing. It leaves
+room for a site with 1 % of the rows whose values are ten times those of the others.
+"""
+
+USUAL_DEVIATIONS: Final = 6.0
+"""The distance from the pooled mean beyond which a code that is read as a number draws a note."""
+
+TAIL_FACTOR: Final = 1.5
+"""The multiple of the most extreme value's distance from the mean that a long tail may reach."""
+
 
 def learn_convention(
     values: Sequence[float],
@@ -36,9 +49,10 @@ def learn_convention(
     decimal: str = "",
     *,
     has_semicolons: bool = False,
+    sample: Floats | None = None,
 ) -> NumberConvention:
     """Return the convention of a column whose measurements span `values`, and in which `codes` are
-    missing.
+    missing. `sample` (n,) holds the measurements, with NaN where one is missing.
 
     Only numbers from the fixed list of codes are kept, so the result holds no measurement.
     """
@@ -47,28 +61,31 @@ def learn_convention(
     reach = max(FAR_DISTANCE * (high - low), abs(low), abs(high))
     lowest = 0.0 if low >= 0.0 else low - reach
     plausible = [code for code in CODES if lowest <= code <= max(high + reach, 0.0)]
+    if sample is not None and not np.isnan(sample).all():
+        mean = float(np.nanmean(sample))
+        extreme = max(high - mean, mean - low)
+        radius = max(FAR_DEVIATIONS * float(np.nanstd(sample)), abs(mean), TAIL_FACTOR * extreme)
+        plausible = [code for code in plausible if abs(code - mean) <= radius]
     listed = tuple(sorted(CODES.intersection(codes)))
     return NumberConvention(decimal, has_semicolons, listed, min(plausible), max(plausible))
 
 
 def learn_feature_conventions(columns: Sequence[Column], X: Floats) -> dict[str, NumberConvention]:
     """Return the conventions of the numeric columns of X (n, d), in which only NaN is missing."""
-    ranges = zip(columns, np.fmin.reduce(X).tolist(), np.fmax.reduce(X).tolist(), strict=True)
+    ranges = zip(columns, X.T, np.fmin.reduce(X).tolist(), np.fmax.reduce(X).tolist(), strict=True)
     return {
-        column.name: learn_convention([low, high])
-        for column, low, high in ranges
+        column.name: learn_convention([low, high], sample=values)
+        for column, values, low, high in ranges
         if column.source is None and not column.is_category and low <= high
     }
 
 
-def widen_to_pooled_ranges(
-    conventions: InputConventions | None, model: Model
-) -> InputConventions | None:
+def widen_to_pooled_ranges(conventions: InputConventions, model: Model) -> InputConventions:
     """Return conventions under which no code is distant that another device may have measured."""
-    if conventions is None or round(model.about.get("peers") or 1) <= 1:
+    if round(model.about.get("peers") or 1) <= 1:
         return conventions
     numbers = dict(conventions.numbers)
-    for name, (low, high) in estimate_pooled_ranges(model).items():
+    for name, (low, high) in estimate_pooled_ranges(model, FAR_DEVIATIONS).items():
         own = numbers.get(name)
         if own is None:
             continue
@@ -79,10 +96,29 @@ def widen_to_pooled_ranges(
     return conventions._replace(numbers=numbers)
 
 
+def find_usual_ranges(
+    conventions: InputConventions, model: Model, mapping: Mapping[str, str]
+) -> dict[str, tuple[float, float]]:
+    """Return the range of each column in which both the local and the pooled rows make a code an
+    ordinary value. `conventions` must not have been widened.
+    """
+    ranges = {name: (own.low, own.high) for name, own in conventions.numbers.items()}
+    for name, (low, high) in estimate_pooled_ranges(model, USUAL_DEVIATIONS).items():
+        # The pooled range is in the task's unit, and says nothing about cells in another.
+        if name + UNIT_KEY_SUFFIX not in mapping:
+            own_low, own_high = ranges.get(name, (low, high))
+            ranges[name] = (max(low, own_low), min(high, own_high))
+    return ranges
+
+
 def list_missing_codes(convention: NumberConvention) -> set[float]:
     """Return the numbers that stand for a missing value in any new row."""
-    distant = {code for code in LARGE_CODES if not convention.low <= code <= convention.high}
-    return distant.union(convention.codes)
+    return {*list_unusual_codes(LARGE_CODES, convention.low, convention.high), *convention.codes}
+
+
+def list_unusual_codes(values: Iterable[float], low: float, high: float) -> list[float]:
+    """Return the large codes among `values` that lie outside a range."""
+    return sorted(code for code in LARGE_CODES.intersection(values) if not low <= code <= high)
 
 
 def has_only_measurements(columns: Iterable[Sequence[str]], mapping: Mapping[str, str]) -> bool:

@@ -15,6 +15,7 @@ from ...learning.errors import DataError
 from ...learning.measurement_units import looks_like_unit, split_unit_suffix, unit_key
 from ...text.cell_text import parse_float
 from ...text.user_messages import get_options
+from ..encoding.model_facts import parse_model_facts
 from ..io.growing_file_reader import ProgressCallback
 from ..io.non_data_row_filter import TOTALS, IrregularLines
 from ..io.number_formats import ColumnFormat
@@ -93,11 +94,14 @@ def infer_column_formats(
             )
         )
     trained = parse_conventions(mapping or {})
+    usual_ranges = parse_model_facts(mapping or {}).usual_ranges
     for detector in detectors:
         detector.is_new = detector.name in new_numbers
         if detector.is_new and detector.card_name in trained:
             detector.training = trained[detector.card_name]
             detector.values.plausible = (detector.training.low, detector.training.high)
+        if detector.is_new and detector.card_name in usual_ranges:
+            detector.values.plausible = usual_ranges[detector.card_name]
         detector.is_declared_number = detector.name in declared_numbers
         detector.is_legacy = LEGACY_KEY in (mapping or {})
         detector.apply_overrides()

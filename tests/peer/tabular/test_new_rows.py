@@ -7,7 +7,6 @@ from peer.learning.export.formats import load, read_number_formats, serialize_mo
 from peer.tabular.encoding.encoders import add_conventions
 from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns
-from peer.tabular.profiling.number_conventions import widen_to_pooled_ranges
 from peer.worker.jobs import fit_local_model
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
@@ -76,17 +75,3 @@ def test_exported_formats_hold_no_measurement(make_file, tmp_path):
     path = tmp_path / "model.npz"
     path.write_bytes(serialize_model(model, "npz", model.describe(), rows.conventions))
     assert read_number_formats(load(path).about)["x"] == ("", False, (-999.0,), 0.0, 7999.0)
-
-
-@pytest.mark.parametrize("kind", ["ridge", "rff-ridge", "boosted-regressor"])
-@pytest.mark.parametrize(("n_peers", "expected"), [(1, np.nan), (2, 999)])
-def test_value_that_is_ordinary_for_the_network_is_no_code(make_file, kind, n_peers, expected):
-    own = read_rows(NUMBERS, make_file(format_table(range(20, 80))), {})
-    secure = {"privacy": "sums", "updates": "batched"} if kind.startswith("boosted") else {}
-    task = draft_task((Column("x", False),), NUMBERS.target, kind, **secure)
-    pooled = read_rows(task, make_file(format_table(range(20, 1400, 23)), "pooled.csv"), {})
-    model = fit_local_model(task, pooled)
-    model.about["peers"] = n_peers
-    mapping = add_conventions({}, widen_to_pooled_ranges(own.conventions, model))
-    X = read_to_predict(task, make_file(format_table([999, -999, 99999]), "new.csv"), mapping)[0]
-    np.testing.assert_array_equal(X[:, 0], [expected, np.nan, np.nan])

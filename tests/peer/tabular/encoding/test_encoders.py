@@ -52,7 +52,7 @@ def test_unknown_categories_are_reported_and_can_be_mapped(wards, make_file):
     source = make_file(table("ward", "Chirurgie", "Chirurgie", "ICU", ""))
     rows = read_rows(wards, source, {})
     assert rows.notes == (
-        "ward: missing values count as other (1 row).",
+        "ward: a missing value counts as other (1 row).",
         "2 rows have a ward that the task doesn't know (Chirurgie): it counts as other. "
         "If Chirurgie is another name for one: chinwag data map pumps ward:Chirurgie=TEXT",
     )
@@ -180,7 +180,8 @@ def test_prediction_tolerates_invalid_cells(make_task, make_file):
     assert np.isnan(X[0, 3:]).all()
     assert found.notes == (
         "age: old is not a number and counts as missing (1 row).",
-        "1 row has a ward that the model doesn't know (Oncology): it counts as other. "
+        "1 row has a ward that the model doesn't know (Oncology): it is imputed, unless the model "
+        "has learned enough about other categories. "
         "If Oncology is another name for one: chinwag data map pumps ward:Oncology=TEXT",
         "booked: soon is not a date and counts as missing (1 row).",
     )
