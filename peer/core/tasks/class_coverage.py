@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Literal, TypedDict
 
 import msgspec
+import numpy as np
 
 from protocol.membership.identity import PeerId
 from protocol.tensors import Arrays
@@ -17,6 +18,7 @@ from ..gossip.state.weights import WeightsPart
 from ..release_rule.exposure_text import count_smallest_group
 from ..release_rule.owner_approvals import PendingApproval
 from .latest_total import find_latest_total
+from .participation import Participation
 from .table import TaskTable
 
 ClassState = Literal["shared", "waiting", "learned", "withdrawn", "listed"]
@@ -30,7 +32,7 @@ class ClassSummary(msgspec.Struct, frozen=True):
     | shared | yes | yes |
     | waiting | yes | no |
     | learned | no | yes, from other devices |
-    | withdrawn | no | only those that this device has deleted or renamed |
+    | withdrawn | no | only those that were deleted or renamed |
     | listed | no | unknown, but the task names the class |
     """
 
@@ -121,23 +123,40 @@ def _find_joint_total(table: TaskTable, task_id: TaskId) -> Total | None:
     if participation is None or participation.opened is None:
         return None
     task = participation.task
-    if not task.is_classification or task.epsilon is not None or task.has_submodels:
+    if not task.is_classification or task.epsilon is not None:
         return None
     total = find_latest_total(table, task_id)
     result = participation.statistics.result
     if participation.gossip_weights is not None:
         total = _find_trained_total(participation.gossip_weights, participation.statistics.stored)
-    elif total is None and result is not None and task.package is None:
+    elif task.has_submodels and result is not None:
+        total = _find_submodel_total(participation, result.arrays)
+    elif total is None and result is not None and "counts" in result.arrays:
         total = Total(result.arrays, None)
     if total is None or (estimate_peer_count(total.statistics) or 1.0) < 1.5:
         return None
     return total
 
 
+def _find_submodel_total(participation: Participation, statistics: Arrays) -> Total | None:
+    """Return the class counts of the first target's model in this device's cluster, if any."""
+    # Only a task with submodels pays for this import.
+    from ...learning.multi_model_tasks.submodel_selection import group_submodels
+
+    groups = group_submodels(participation.task, statistics)
+    report = participation.scoring.describe_metrics(None)["submodels"]
+    submodel = groups[int(report["cluster"] or 0) if report else 0][0]
+    if submodel.parts is None or not submodel.devices:
+        return None
+    counts = submodel.parts["statistics"]["counts"]
+    return Total({"counts": counts, "starter": np.array(1.0 / submodel.devices)}, None)
+
+
 def _find_trained_total(weights: WeightsPart, stored: Mapping[PeerId, Arrays]) -> Total | None:
     """Return the scaling of the served weights, without the classes that nobody has taught them.
 
-    It also counts the `stored` statistics of devices that have slept since the run began.
+    It also counts the `stored` statistics of devices that have slept since the run began. A class
+    that none of those statistics holds any longer was deleted, and counts as no gain from others.
     """
     model = weights.get_model_arrays()
     if model is None:
@@ -148,4 +167,9 @@ def _find_trained_total(weights: WeightsPart, stored: Mapping[PeerId, Arrays]) -
         taught = sum(stored[peer]["counts"] for peer in stored if peer in contributors)
         untaught = sum(stored[peer]["counts"] for peer in stored if peer not in contributors)
         counts = counts * ((taught > 0.0) | (untaught <= 0.0))
-    return Total({**model["statistics"], "counts": counts}, None)
+    statistics = {**model["statistics"], "counts": counts}
+    if not stored:
+        return Total(statistics, None)
+    is_deleted = sum(each["counts"] for each in stored.values()) <= 0.0
+    n_rows = counts * (estimate_peer_count(statistics) or 1.0)
+    return Total(statistics, {"counts": n_rows * is_deleted})
