@@ -47,8 +47,8 @@ def build_rows(network: DemoNetwork) -> list[list[str]]:
     return table
 
 
-def describe_progress(network: DemoNetwork) -> str:
-    """Say how the peers train, and whether they have finished."""
+def describe_progress(network: DemoNetwork, *, is_over: bool = False) -> str:
+    """Say how the peers train, and whether they had finished when the demo `is_over`."""
     method = "gossip" if network.is_gossip else "secure aggregation"
     states = [peer.task.state for peer in network.peers if peer.is_running]
     if len(states) < 2:
@@ -56,6 +56,8 @@ def describe_progress(network: DemoNetwork) -> str:
     state = next(
         (state for state in states if state != "converged"), "converged, training has ended"
     )
+    if is_over and state.startswith("training"):
+        state = "the demo stopped early, before training had ended"
     return f"{method}: {state}"
 
 
@@ -67,10 +69,10 @@ def format_baseline(network: DemoNetwork) -> str:
 
 
 def format_dashboard(network: DemoNetwork) -> list[str]:
-    """Format the dashboard as plain text."""
+    """Format the last screen as plain text."""
     return [
         *align_columns(build_rows(network)),
-        *filter(None, [format_baseline(network), describe_progress(network)]),
+        *filter(None, [format_baseline(network), describe_progress(network, is_over=True)]),
     ]
 
 
@@ -101,7 +103,7 @@ def render_dashboard(
         t
         for t in (
             format_baseline(network),
-            describe_progress(network),
+            describe_progress(network, is_over=is_over),
             _format_state(network, elapsed_s),
         )
         if t

@@ -176,6 +176,9 @@ def test_gossip_dashboard_shows_pairs_and_the_end_of_training() -> None:
     assert render_text(network).splitlines()[3].split()[-1] == "cleo"
     network.peers[2].task = TaskProgress(state="training, 90 % done")
     assert "gossip: training, 90 % done" in render_text(network)
+    assert "stopped early" in format_dashboard(network)[-1]
+    network.peers[2].task = TaskProgress(state="converged")
+    assert "gossip: converged" in format_dashboard(network)[-1]
 
 
 def test_demo_gossips_only_on_request_or_with_two_peers() -> None:
