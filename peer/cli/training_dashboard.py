@@ -28,7 +28,7 @@ from ..terminal.output import (
 )
 from ..text.formatting import escape_unprintable, format_bytes, format_duration, plural
 from ..text.shell_quoting import adapt_commands
-from ..web.task_headline import build_headline, is_training
+from ..web.task_headline import build_headline, is_training, serves_shared_model
 from .root_command import Command
 from .tasks.served_scores import fetch_served_scores
 from .vertical.handlers import watch_vertical_task
@@ -193,7 +193,7 @@ def render_dashboard(
     built_in: list[TaskStatus] = view_response(groups["task"])
     custom: list[TaskStatus] = view_response(groups["custom"])
     for task in built_in:
-        parts += [*_render_task(task, (reports or {}).get(task.id)), Text()]
+        parts += [*_render_task(task, (reports or {}).get(task.id), adapt), Text()]
     for task in custom:
         parts += [
             *(Text(escape_unprintable(adapt(line[2:]))) for line in format_custom_status(task)),
@@ -209,18 +209,23 @@ def render_dashboard(
     return Group(*parts)
 
 
-def _render_task(task: TaskStatus, report: ModelReport | None) -> list[Text]:
+def _render_task(
+    task: TaskStatus, report: ModelReport | None, adapt: Callable[[str], str]
+) -> list[Text]:
     from rich.text import Text
 
     headline = build_headline(task, report)
     lead, *lines = headline.list_lines() or [_describe_forecast(task)]
     name = escape_unprintable(truncate_text(task.name, 16))
     title = Text.assemble(name, "   ", _render_cell(headline.state), "   ", (lead, "bold"))
+    if headline.advice:
+        lines.append(adapt(headline.format_advice(task.name)))
     if task.coverage and task.coverage.summary:
         lines.append(task.coverage.summary)
     facts = f"{plural(task.peers or 0, 'peer')}, {plural(task.exchanges, 'exchange')}, sent {format_bytes(task.bytes_sent)}"
     if scores := [score for _, _, score in task.history if score is not None]:
-        facts += f"   own score {sparkline(scores, SPARKLINE_CELLS, task.alone)}"
+        label = "own score" if serves_shared_model(task) else "shared model"
+        facts += f"   {label} {sparkline(scores, SPARKLINE_CELLS, task.alone)}"
     return [title, *(Text(f"  {escape_unprintable(line)}") for line in (*lines, facts))]
 
 

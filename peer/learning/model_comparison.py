@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 from .encoded_dataset import Rows
 from .fitted_models import Model
 from .metrics import Predictions, compute_metrics, compute_weighted_metrics, get_positive_class
+from .score_fields import MIN_TEST_CLASS_ROWS, MIN_TEST_UNITS
 from .stats.sufficient_statistics import Floats
 from .validation import describe_interval
 
@@ -23,14 +24,6 @@ RESAMPLES: Final = 200
 MAX_RESAMPLED_CELLS: Final = 4000
 """Limit on resampled rows times classes. A larger test set is subsampled, and the deviations are
 scaled to its size.
-"""
-
-MIN_UNITS: Final = 8
-"""Minimum number of independent test rows or groups for an interval or a verdict."""
-
-MIN_CLASS_ROWS: Final = 5
-"""Minimum test rows of each class for a verdict on AUC. The bootstrap understates the error of
-fewer.
 """
 
 MAJORITY_SHARE: Final = 0.75
@@ -95,7 +88,7 @@ class Comparison:
         "worse" or "unclear".
         """
         metric = "rmse" if self.metric == "r2" else self.metric
-        if not self._allows_verdict():
+        if not self.allows_verdict():
             return "unclear"
         difference = self.values[name][metric] - self.values[other][metric]
         deviations = self._deviations[name][metric] - self._deviations[other][metric]
@@ -119,7 +112,7 @@ class Comparison:
         """Return False if `judge` could find no model better than the model `name`, so that rivals
         need not be fitted.
         """
-        if not self._allows_verdict():
+        if not self.allows_verdict():
             return False
         if self.metric == "r2":
             return True
@@ -128,9 +121,10 @@ class Comparison:
             return False  # The continuity correction is one row.
         return bool(headroom > MIN_EFFECT)
 
-    def _allows_verdict(self) -> bool:
-        return self._n_units >= MIN_UNITS and (
-            self.metric != "auc" or self._rarest >= MIN_CLASS_ROWS
+    def allows_verdict(self) -> bool:
+        """Return True if there are enough test rows for a paired test."""
+        return self._n_units >= MIN_TEST_UNITS and (
+            self.metric != "auc" or self._rarest >= MIN_TEST_CLASS_ROWS
         )
 
     def _choose_metric(self, train: Rows, test: Rows) -> str:
@@ -140,7 +134,9 @@ class Comparison:
         if not self.classes:
             return "r2"
         is_imbalanced = np.bincount(train.y).max() > MAJORITY_SHARE * len(train)
-        prefers_auc = len(self.classes) == 2 or (is_imbalanced and self._rarest >= MIN_CLASS_ROWS)
+        prefers_auc = len(self.classes) == 2 or (
+            is_imbalanced and self._rarest >= MIN_TEST_CLASS_ROWS
+        )
         return "auc" if prefers_auc and self._rarest < len(test) else "accuracy"
 
     def _resample(self, units: NDArray[np.intp]) -> dict[str, dict[str, Floats]]:
@@ -178,7 +174,7 @@ class Comparison:
             return _compute_wilson_interval(value, trials[metric])
         deviations = deviations[np.isfinite(deviations)]
         if (
-            self._n_units < MIN_UNITS
+            self._n_units < MIN_TEST_UNITS
             or len(deviations) < 0.8 * RESAMPLES
             or np.ptp(deviations) < 1e-12 * abs(value)
         ):

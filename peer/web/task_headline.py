@@ -6,10 +6,12 @@ themselves, because they also read older daemons, so this module imports no sche
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
+from ..learning.score_fields import MIN_TEST_CLASS_ROWS, MIN_TEST_UNITS
 from ..reports.metric_display import METRIC_NAMES, format_number
 from ..text.formatting import format_list, format_score, plural
 
@@ -28,6 +30,12 @@ because the model has more classes to tell apart.
 MAX_NAMES_CHARACTERS: Final = 36
 """The room for class names in a caveat of 100 columns."""
 
+FEW_TEST_ROWS: Final = 50
+"""The number of test rows below which it is named beside an unclear verdict."""
+
+TOO_EARLY: Final = "too early to compare"
+ANSWERS_ALONE: Final = "answers from its own rows alone"
+
 VERDICTS: Final = {
     "better": "does better than alone",
     "worse": "does worse than alone",
@@ -41,6 +49,7 @@ class Headline:
 
     `state` tells whether training has ended, and `outcome` what joining has changed. `joint_score`
     covers the test rows of several devices. `own_score` covers this device's, which `scope` says.
+    After a loss, `advice` names the variant `advised_use`, or says why no variant helps.
     """
 
     state: str
@@ -49,11 +58,20 @@ class Headline:
     scope: str = ""
     own_score: str = ""
     caveat: str = ""
+    advice: str = ""
+    advised_use: str = ""
 
     def list_lines(self) -> list[str]:
         """Return the lines that follow the state."""
         own_score = ": ".join(filter(None, (self.scope, self.own_score)))
         return list(filter(None, (self.outcome, self.joint_score, own_score, self.caveat)))
+
+    def format_advice(self, task_name: str) -> str:
+        """Return the advice with the command that follows it, or "" if there is none."""
+        if not self.advised_use:
+            return self.advice
+        command = shlex.join(["chinwag", "model", "use", task_name, self.advised_use])
+        return f"{self.advice}; to serve it, run: {command}"
 
 
 def build_headline(task: TaskStatus, report: ModelReport | None) -> Headline:
@@ -73,7 +91,20 @@ def build_headline(task: TaskStatus, report: ModelReport | None) -> Headline:
         scope = "on its own classes only"
     outcome = _describe_outcome(task, report)
     caveat = _describe_caveat(task, report)
-    return Headline(state, outcome, _format_joint_score(task), scope, own_score, caveat)
+    headline = Headline(state, outcome, _format_joint_score(task), scope, own_score, caveat)
+    if outcome == VERDICTS["worse"] and (task.auto_gain or task.is_worse_than_local):
+        # The status has advised `auto` already.
+        return replace(headline, advice="the auto model adapts to this device", advised_use="auto")
+    return _add_advice(headline, report or task.assessment, report.served if report else "shared")
+
+
+def summarize_report(report: ModelReport, *, is_training: bool) -> Headline:
+    """Sum up the report on a joint model in the words of `build_headline`, without a status."""
+    outcome = TOO_EARLY if is_training else _describe_verdict(report, report.versus_alone)
+    if report.served == "local":
+        outcome = ANSWERS_ALONE
+    headline = Headline("", outcome, own_score=_format_scores(report, report.served))
+    return _add_advice(headline, report, report.served)
 
 
 def describe_state(task: TaskStatus) -> str:
@@ -114,14 +145,40 @@ def format_metric(value: float | None, metric: str) -> str:
 def _describe_outcome(task: TaskStatus, report: ModelReport | None) -> str:
     """Say what joining has changed. A difference needs a final model and a paired test."""
     if report and report.served == "local":
-        return "answers from its own rows alone"
+        return ANSWERS_ALONE
     if task.classes and task.classes.learned_from_others:
         return _describe_classes(task, report)
     if is_training(task):
-        return "too early to compare"
+        return TOO_EARLY
     if task.peers == 1 or not (report or serves_shared_model(task)):
         return ""  # The scores are not those of the model that answers.
-    return VERDICTS.get(_get_verdict(task, report), "")
+    scores = report or task.assessment
+    return _describe_verdict(scores, _get_verdict(task, report)) if scores else ""
+
+
+def _describe_verdict(scores: Assessment, verdict: str) -> str:
+    if scores.lacks_test_rows:
+        return "too few test rows to compare"
+    return VERDICTS.get(verdict, "")
+
+
+def _add_advice(headline: Headline, scores: Assessment | None, served: str) -> Headline:
+    """Name the first scored variant that recovers half of a loss, or say why there is none."""
+    if scores is None or headline.outcome != VERDICTS["worse"]:
+        return headline
+    alone = _get_score(scores, "alone") or 0.0
+    enough = (alone + (_get_score(scores, served) or 0.0)) / 2.0
+    for variant in ("auto", "personalized", "shared", "local"):
+        score = _get_score(scores, variant) if variant in scores.scores else None
+        if score is None or score <= enough:
+            continue
+        if variant == "local" and scores.untested_classes:
+            advice = "the local model scores higher here, but it may lack the untested classes"
+            return replace(headline, advice=advice)
+        advice = f"the {variant} model scores {format_metric(score, scores.metric)} here"
+        return replace(headline, advice=advice, advised_use=variant)
+    advice = "no model that this device can serve makes up even half of that loss"
+    return replace(headline, advice=advice)
 
 
 def _describe_classes(task: TaskStatus, report: ModelReport | None) -> str:
@@ -158,11 +215,7 @@ def _format_own_score(task: TaskStatus, report: ModelReport | None) -> str:
     scores = report or task.assessment
     subject = "" if report or serves_shared_model(task) else "shared model's "
     if scores:
-        served = report.served if report else "shared"
-        rival = "shared" if served == "local" else "alone"
-        score = format_metric(_get_score(scores, served), scores.metric)
-        rival_score = format_metric(_get_score(scores, rival), scores.metric)
-        return f"{subject}{METRIC_NAMES[scores.metric]} {score} ({rival} {rival_score})"
+        return subject + _format_scores(scores, report.served if report else "shared")
     metric = task.metric
     if task.now is None and task.alone is None:
         is_unscored = metric is None and task.rows is not None
@@ -171,10 +224,20 @@ def _format_own_score(task: TaskStatus, report: ModelReport | None) -> str:
     return f"{label} {format_score(task.now, metric)} (alone {format_score(task.alone, metric)})"
 
 
+def _format_scores(scores: Assessment, served: str) -> str:
+    rival = "shared" if served == "local" else "alone"
+    score = format_metric(_get_score(scores, served), scores.metric)
+    rival_score = format_metric(_get_score(scores, rival), scores.metric)
+    return f"{METRIC_NAMES[scores.metric]} {score} ({rival} {rival_score})"
+
+
 def _format_joint_score(task: TaskStatus) -> str:
-    """Format the shared model's score over all devices, and say if some of them are missing."""
+    """Format the shared model's score over all devices, and say if some of them are missing.
+
+    A joint R² is left to the details, because it can exceed that of every device.
+    """
     evaluation = task.evaluation
-    if not evaluation or evaluation.score is None or not task.metric:
+    if not evaluation or evaluation.score is None or not task.metric or task.metric == "r2":
         return ""
     value = min(evaluation.score, 1.0)  # An average that has not converged can overshoot.
     score = f"{METRIC_NAMES[task.metric]} {format_score(value, task.metric)}"
@@ -206,12 +269,19 @@ def _describe_caveat(task: TaskStatus, report: ModelReport | None) -> str:
     shared = task.assessment
     if not scores or not shared or is_training(task):
         return ""
+    if scores.lacks_test_rows:
+        classes = f", with {MIN_TEST_CLASS_ROWS} of each class" if scores.metric == "auc" else ""
+        return f"a comparison needs {MIN_TEST_UNITS} independent test rows{classes}; this device holds out {plural(scores.test_rows, 'row')}"
     if report and shared.versus_local == "worse" and _get_verdict(task, report) != "worse":
         score = format_metric(_get_score(shared, "shared"), shared.metric)
         return f"the shared model by itself does worse than alone: {score}"
+    has_few_rows = 0 < (scores.test_rows or 0) < FEW_TEST_ROWS
     # Nothing beats the baseline on test rows of a single class.
     if scores.versus_baseline != "better" and _get_score(scores, "baseline") != 1.0:
-        return "not clearly better than the baseline, which always gives the same answer"
+        remark = f", on only {scores.test_rows} test rows" if has_few_rows else ""
+        return f"not clearly better than the baseline, which always gives the same answer{remark}"
+    if has_few_rows and _get_verdict(task, report) == "unclear":
+        return f"with only {scores.test_rows} test rows, a small difference cannot be seen"
     return ""
 
 

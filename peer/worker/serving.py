@@ -252,6 +252,7 @@ class ModelServer:
             baseline_error = float(np.median(np.abs(baseline.truth - baseline.predicted)))
         return {
             "test_rows": len(baseline.truth),
+            "lacks_test_rows": not comparison.allows_verdict(),
             "metric": comparison.metric,
             "positive": classes[comparison.positive] if len(classes) == 2 else None,
             "rare_class": find_rare_class(classes, self.split.train, shared.pooled_classes),

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import click
 
+from ...client.responses import view_response
 from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import (
     METRIC_NAMES,
@@ -20,11 +21,14 @@ from ...reports.metric_display import (
 )
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.formatting import plural
-from ...web.task_headline import is_training
+from ...web.task_headline import Headline, is_training, summarize_report
 from ..root_command import Command
 from ..tasks.tree_options import recommend_trees
 
-LEGEND: Final = "* marks the served model, and brackets hold 95 % intervals. The baseline always predicts the mean or the most frequent class."
+LEGEND: Final = (
+    "* marks the served model, and brackets hold 95 % intervals. The baseline always predicts the mean or the most frequent class. "
+    "Alone is the local model, with its own trees if auto is served."
+)
 
 
 @click.command(cls=Command, short_help="Compare local, shared and personalized models.")
@@ -39,10 +43,11 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
     """Show the baseline, local, shared, personalized and auto scores of all accepted tasks, with
     one table per dataset.
 
-    Tasks in one table have the same test rows. A model is called better or worse than the local one
+    Tasks in one table have the same test rows. A model is called better or worse than alone
     only if a paired test supports it. Nothing is sent, and the daemon need not run.
     """
     from ...learning.errors import DataError
+    from ...learning.trees.privacy_limits import find_tree_alternative
     from ...tabular.train_test_split_keys import format_split_advice
 
     out, reports, skipped = get_output(), [], {}
@@ -74,9 +79,12 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
         for report in reports
         if (untested := describe_untested_classes(report))
     ]
-    advice += recommend_trees(
-        report["model"] for report in reports if round(report["peers"] or 0) >= 3
-    )
+    used = {report["model"] for report in reports}
+    advice += [
+        report["tree_advice"]
+        for report in reports
+        if report["tree_advice"] and find_tree_alternative(report["model"]) not in used
+    ]
     advice += [
         line
         for report in reports
@@ -84,6 +92,8 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
     ]
     out.print_result(
         {"tasks": reports, "skipped": skipped},
+        *(_format_summary(out, report) for report in reports),
+        "",
         *lines,
         LEGEND,
         *advice,
@@ -91,10 +101,27 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
     )
 
 
+def _summarize(report: dict[str, Any]) -> Headline:
+    """Return the comparison with which `chinwag status` leads, if the test rows allow one."""
+    if round(report["peers"] or 2) == 1:
+        return Headline("", "no other device yet")
+    if report["untested_classes"]:
+        return Headline("", "a class is untested")
+    return summarize_report(view_response(report), is_training=report["is_training"])
+
+
+def _format_summary(out: CommandOutput, report: dict[str, Any]) -> str:
+    headline = _summarize(report)
+    subject = f"{report['name']} ({report['target']})"
+    return f"{subject}   {out.strong(headline.outcome)}   {headline.own_score}".rstrip()
+
+
 def _advise(report: dict[str, Any]) -> list[str]:
     name = report["name"]
     if report["is_training"]:
         return [f"{name} is still training. Compare again after: chinwag task wait {quote(name)}"]
+    if step := _summarize(report).format_advice(name):
+        return [f"{name}: {step}", *list_advice(name, report | {"better": None}, report["serving"])]
     return list_advice(name, report, report["serving"])
 
 
@@ -158,6 +185,7 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
         count = plural(report["test_rows"], "test row") + (
             f" labelled for {target}" if task.extra_targets else ""
         )
+        has_tree_advice = round(model.about.get("peers") or 0) >= 3 and target == task.target.name
         about = {
             "id": stored.task_id.hex(),
             "name": task.name,
@@ -165,6 +193,7 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
             "target": target,
             "source": table.source,
             "is_training": status is not None and is_training(status),
+            "tree_advice": recommend_trees(task, table) if has_tree_advice else None,
         }
         split = ", ".join([f"{table.source}: {count}", *rules])
         reports.append(
@@ -182,27 +211,12 @@ def _build_reports(home: Path, reference: str, source: str | None) -> list[dict[
 def _format_table(
     out: CommandOutput, title: str, reports: list[dict[str, Any]], wanted: str | None
 ) -> list[str]:
-    rows = [
-        [
-            "task",
-            "model",
-            "metric",
-            "baseline",
-            "local",
-            "shared",
-            "personalized",
-            "auto",
-            "served vs local",
-        ]
-    ]
+    rows = [["task", "model", "metric", "baseline", "local", "shared", "personalized", "auto"]]
     for report in reports:
         scores = report["scores"]
         metrics = [name for name in scores["shared"] if wanted in (name, "all")] or [
             report["metric"]
         ]
-        verdict = "a class is untested" if report["untested_classes"] else report["versus_local"]
-        if round(report["peers"] or 2) == 1:
-            verdict = "no other device yet"
         for metric in metrics:
             cells = [
                 format_estimate(scores[name][metric]) + "*" * (name == report["served"])
@@ -210,15 +224,7 @@ def _format_table(
             ]
             labels = [report["name"], report["model"]] if metric == metrics[0] else ["", ""]
             baseline = format_number(scores["baseline"][metric]["value"])
-            rows.append(
-                [
-                    *labels,
-                    METRIC_NAMES[metric],
-                    baseline,
-                    *cells,
-                    verdict if metric == report["metric"] else "",
-                ]
-            )
+            rows.append([*labels, METRIC_NAMES[metric], baseline, *cells])
     if out.is_too_wide(align_columns(rows)):
         rows = _stack_cells(rows[0], rows[1:])
     return [out.strong(title), *align_columns(rows), ""]

@@ -5,14 +5,14 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from ...client.responses import unwrap_response
 from ...reports.metric_display import list_advice
 from ...terminal.output import CommandOutput
 from ...terminal.status_blocks import StatusBlock, format_commands
 from ...text.formatting import format_bytes, format_count, format_list, format_score, plural
-from ...web.task_headline import DOUBTFUL_CAUSES, build_headline, is_training
+from ...web.task_headline import DOUBTFUL_CAUSES, Headline, build_headline, is_training
 from .served_scores import describe_certainty, describe_served_model
 
 if TYPE_CHECKING:
@@ -26,6 +26,8 @@ if TYPE_CHECKING:
         TaskStatus,
         UnreadRows,
     )
+
+JOINT_R2_REMARK: Final = ". This R² describes the shared model. It credits the differences between devices, so it can exceed that of every device."
 
 
 def build_task_block(
@@ -65,7 +67,7 @@ def build_task_block(
         result, *lines = headline.list_lines() or ["no score yet"]
         result = out.strong(result)
         details = [*lines, *details]
-        score_details = _list_model_advice(task)
+        score_details = _list_model_advice(task, headline)
     if task.classes:
         waiting, command = describe_waiting_classes(task, task.classes)
         details.append(waiting)
@@ -147,14 +149,16 @@ def _describe_forecast(
     return out.strong(lines[0]), lines[1:]
 
 
-def _list_model_advice(task: TaskStatus) -> list[str]:
+def _list_model_advice(task: TaskStatus, headline: Headline) -> list[str]:
     if not task.serving or not task.assessment:
         return []
     advice = []
     assessment = unwrap_response(task.assessment)
     if task.auto_gain:  # This replaces the advice that has no number.
         advice.append(f"{task.auto_gain.text} Run: {task.auto_gain.next}")
-    if task.auto_gain or task.is_worse_than_local:
+    elif headline.advice and not task.is_worse_than_local:  # That warning has the same advice.
+        advice.append(headline.format_advice(task.name))
+    if task.auto_gain or task.is_worse_than_local or headline.advice:
         assessment["better"] = None
     return advice + list_advice(task.name, assessment, unwrap_response(task.serving))
 
@@ -168,7 +172,8 @@ def format_evaluation(task: TaskStatus, evaluation: Evaluation) -> str:
     if evaluation.worst is not None:
         parts.append(f"worst device {format_score(evaluation.worst, metric)}")
     parts.append(f"they differ by ±{format_score(evaluation.spread, metric)}")
-    return ", ".join(parts)
+    remark = JOINT_R2_REMARK if metric == "r2" else ""
+    return ", ".join(parts) + remark
 
 
 def _list_notices(out: CommandOutput, task: TaskStatus) -> list[str]:
@@ -218,7 +223,10 @@ def _describe_rows(task: TaskStatus, served: ModelReport | None) -> str:
         peers = format_count(count, "peer", is_estimated=task.is_peers_estimated is True)
         is_rows_estimated = task.is_rows_estimated is True
         rows = format_count(task.rows_total or 0, "row", is_estimated=is_rows_estimated)
-        facts.append(f"made of {peers}, {rows} ({epoch})")
+        # The statistics of a newcomer arrive before the weights have learned from its rows.
+        coverage = task.coverage
+        is_ahead = coverage and coverage.missing and len(coverage.devices) < count
+        facts.append(f"{'statistics' if is_ahead else 'made'} of {peers}, {rows} ({epoch})")
     if task.rows is not None:
         facts.append(f"own rows {task.rows:,}")
     if model := describe_served_model(task, served):

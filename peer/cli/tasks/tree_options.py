@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import shlex
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from protocol.model_registry import KINDS
@@ -12,6 +13,8 @@ from ...terminal.output import CommandOutput
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
+
+    from ...home.config import TaskTable
 
 
 def check_own_tree_limits(out: CommandOutput, task: Task) -> None:
@@ -65,12 +68,18 @@ def advise_finer_bins(
     ]
 
 
-def recommend_trees(models: Iterable[str]) -> list[str]:
-    """Return tips that suggest the boosted-tree counterpart of each model in `models`, omitting
-    counterparts that are already in use.
+def recommend_trees(task: Task, table: TaskTable) -> str | None:
+    """Return a tip with the command that tries boosted trees on a task's file and target.
+
+    Return None if there are no such trees, or if the task's rows are not simply those of its file.
     """
     from ...learning.trees.privacy_limits import TREE_ADVICE, find_tree_alternative
+    from ...learning.variants.local_trees import can_have_trees
 
-    used = set(models)
-    untried = {name for model in used if (name := find_tree_alternative(model))} - used
-    return [f"{TREE_ADVICE}: chinwag task new NAME --model {name}" for name in sorted(untried)]
+    model = find_tree_alternative(task.model)
+    if model is None or task.definitions or not can_have_trees(task):
+        return None
+    target = table.map.get(task.target.name, task.target.name)
+    options = ["--data", str(table.source), "--target", target, "--model", model]
+    command = shlex.join(["chinwag", "task", "new", f"{task.name}-trees", *options])
+    return f"{TREE_ADVICE}: {command}"

@@ -94,10 +94,12 @@ class Assessment(ResponseModel, frozen=True):
     beats it, and `baseline_error` is the median absolute error of always predicting the mean.
     `default` names the variant that is served unless the owner chooses. It is "shared", except on
     a device that none of a task's clusters fits. The model knows the `untested_classes`, but the
-    scores say nothing about them, because they have no test rows.
+    scores say nothing about them, because they have no test rows. If the device `lacks_test_rows`,
+    no paired test is made, and every rating is "unclear".
     """
 
     test_rows: int
+    lacks_test_rows: bool
     metric: str
     positive: str | None
     rare_class: RareClass | None

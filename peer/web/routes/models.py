@@ -77,7 +77,8 @@ class ModelFamilies(ResponseModel, frozen=True):
 
 class TaskHeadline(ResponseModel, frozen=True):
     """The phrases with which `chinwag status` sums up a task. Their wording may change, and those
-    that do not apply are empty. `scope` says which rows `own_score` covers.
+    that do not apply are empty. `scope` says which rows `own_score` covers. After a loss,
+    `advice` recommends the variant `advised_use`, or says why there is none.
     """
 
     state: str
@@ -86,6 +87,8 @@ class TaskHeadline(ResponseModel, frozen=True):
     scope: str
     own_score: str
     caveat: str
+    advice: str
+    advised_use: str
 
 
 class StoredState(ResponseModel, frozen=True):

@@ -18,7 +18,7 @@ export const renderSvgDisc = (x, y, r, isAway = false, texts = []) =>
 				"g",
 				{ class: kind },
 				s("path", { d: path, transform: `scale(${r})`, "vector-effect": "non-scaling-stroke" }),
-				texts[k] != null && s("text", { x: at * r, y: r * 0.17, style: { "font-size": `${r * 0.5}px` } }, texts[k]),
+				texts[k] != null && s("text", { x: at * r, y: r * 0.17, style: { "font-size": `${r * Math.min(0.5, 1.5 / (texts[k].length || 1))}px` } }, texts[k]),
 			),
 		),
 	);

@@ -8,6 +8,7 @@ import { h } from "./dom.js";
 import { formatNumber, formatTiny, formatTitle, pluralize, toPercent } from "./format.js";
 import { setServing } from "./model-api.js";
 import { renderNetworkAdvice } from "./model-question.js";
+import { getHeadline } from "./task-headline.js";
 
 const MAX_BARS = 10;
 const MAX_CONFUSION_CLASSES = 20;
@@ -81,7 +82,7 @@ export function renderServing(task, card, report) {
 		renderHiddenClass(task),
 		hidden && renderNetworkAdvice(task, card),
 		renderAutoGain(task),
-		better && !gain && report && !("training_progress" in task) && h("p", { class: "trouble" }, `The ${better} model is clearly better on your test rows than the one in use.`),
+		better && !gain && !getHeadline(task).advice && report && !("training_progress" in task) && h("p", { class: "trouble" }, `The ${better} model is clearly better on your test rows than the one in use.`),
 		rare &&
 			!hidden &&
 			!hasDecisionRule(serving) &&

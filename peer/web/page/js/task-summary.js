@@ -6,11 +6,20 @@ import { getMedium } from "./media-files.js";
 import { getReport } from "./model-api.js";
 import { getCard } from "./state.js";
 import { listTargets } from "./submodels.js";
+import { getHeadline } from "./task-headline.js";
 
 const digits = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const estimates = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
-const formatError = (n) => (Math.abs(n) < 100 ? digits.format(n) : formatNumber(Math.round(n)));
 const formatScore = (v) => toPercent(Math.max(v, 0));
+const formatR2 = (v) => (v <= -10 ? formatNumber(Math.round(v)) : v.toFixed(3)).replace("-", "−");
+
+const PERCENT_SCALE = { format: formatScore, low: 0, ends: ["0", "100"] };
+
+/** The metrics that are not shown as percentages. R² has the digits of the headline, and may be negative. */
+const SCALES = {
+	auc: { format: (value) => value.toFixed(2), low: 0.5, ends: ["0.5", "1"] },
+	r2: { format: formatR2, low: 0, ends: ["0", "1"] },
+};
 
 /** Descriptions of the models that have no score. */
 const MODEL_DESCRIPTIONS = {
@@ -23,17 +32,22 @@ const MODEL_DESCRIPTIONS = {
 
 /** Per metric: the text before and after the federated score, the text before the local score, and the name of the score. */
 const SCORE_PHRASES = {
-	error: ["Usually off by ", "", "is off by ", "typical error"],
 	accuracy: ["Right in ", " of 100", "gets ", "percentage of right answers"],
 	auc: ["AUC ", "", "scores ", "AUC"],
 	balanced_accuracy: ["Right in ", " of 100, averaged over the classes", "gets ", "balanced accuracy"],
 	explained: ["Keeps ", "% of the variation between rows", "scores ", "percentage of variation kept"],
-	r2: ["Explains ", "% of the variation", "scores ", "percentage of variation explained"],
+	r2: ["R² ", "", "scores ", "R²"],
 };
 
 const reports = new Map(); // By task: the evaluation of the served model, and the state of the task that it belongs to.
 
 const servesSharedModel = ({ serving }) => !serving || (serving.use === "shared" && serving.class_weight === "none" && serving.threshold === 0.5);
+
+const findReportKey = (task) => JSON.stringify([task.assessment, task.serving]);
+
+/** Return true until the scores of the served model have arrived. Those of another model would contradict the headline. */
+export const awaitsServedScores = (task) =>
+	Boolean(task.assessment) && !servesSharedModel(task) && !("training_progress" in task) && reports.get(task.id)?.key !== findReportKey(task);
 
 /** Fetch the scores of the served model if the status, which describes the plain shared model, does not have them. */
 export async function loadServedScores(task, onLoaded) {
@@ -41,7 +55,7 @@ export async function loadServedScores(task, onLoaded) {
 		reports.delete(task.id); // A report on every passing state would keep the trainer from training.
 		return;
 	}
-	const key = JSON.stringify([task.assessment, task.serving]);
+	const key = findReportKey(task);
 	const known = reports.get(task.id);
 	if (!task.assessment || servesSharedModel(task) || known?.isLoading || known?.key === key) return;
 	reports.set(task.id, { ...known, isLoading: true });
@@ -59,60 +73,36 @@ function getAssessment(task) {
 /** Say which model the headline score belongs to. */
 export function describeServedModel(task) {
 	const assessment = getAssessment(task);
+	if (awaitsServedScores(task)) return "";
 	if (!servesSharedModel(task) && !reports.get(task.id)?.report) return "This is the score of the shared model.";
-	const advice = assessment?.better && !task.auto_gain ? ` The ${assessment.better} model does better here. Choose it under “How it learned”.` : "";
+	const advice = assessment?.better && !task.auto_gain && !getHeadline(task).advice ? ` The ${assessment.better} model does better here. Choose it under “How it learned”.` : "";
 	return `This device answers with the ${assessment?.served ?? "shared"} model.${advice}`;
 }
 
-/** Return the served model's score in the metric that the daemon chose for the task, or null if the status has a better-known one. */
+/** Return the served model's score in the metric that the daemon chose for the task, or null if it has none. */
 function getServedScore(task) {
 	const assessment = getAssessment(task);
-	if (!assessment || (assessment.served === "shared" && task.typical_error)) return null;
+	if (!assessment) return null;
 	// Accuracy is the plainest metric, but it says little if one class is rare.
 	const metric = task.metric === "accuracy" && !assessment.rare_class ? "accuracy" : assessment.metric;
 	const now = assessment.scores[assessment.served]?.[metric]?.value;
 	if (now == null || !SCORE_PHRASES[metric]) return null;
 	const alone = (assessment.scores.alone ?? assessment.scores.local)?.[metric]?.value;
-	const scale = metric === "auc" ? { format: (value) => value.toFixed(2), low: 0.5, ends: ["0.5", "1"] } : { format: formatScore, low: 0, ends: ["0", "100"] };
-	return { phrases: SCORE_PHRASES[metric], alone, now, unit: "", high: 1, ...scale };
+	return { phrases: SCORE_PHRASES[metric], alone, now, high: 1, ...(SCALES[metric] ?? PERCENT_SCALE) };
 }
 
 /** Return a task's local and served scores with their formatter and scale, or null if it has no score. */
 export function getScore(task) {
 	if (awaitsRevisedTotal(task)) return null; // The status then scores the local model, which is not the one that answers.
-	const served = isShared(task) && getServedScore(task);
+	const served = (isShared(task) || task.metric === "r2") && getServedScore(task);
 	if (served) return served;
-	const error = task.typical_error;
-	if (error) {
-		// The scale starts at the error of always predicting the mean, so a useless model shows no progress.
-		const max = task.assessment?.baseline_error || Math.max(error.now, error.alone ?? 0) || 1,
-			unit = error.unit ? `\u00a0${error.unit}` : "";
-		return {
-			phrases: SCORE_PHRASES.error,
-			alone: error.alone,
-			now: error.now,
-			format: formatError,
-			unit,
-			low: max,
-			high: 0,
-			ends: [formatError(max) + unit, "0"],
-		};
-	}
 	if (task.now == null) return null;
-	return {
-		phrases: SCORE_PHRASES[task.metric] ?? SCORE_PHRASES.r2,
-		alone: task.alone,
-		now: task.now,
-		format: formatScore,
-		unit: "",
-		low: 0,
-		high: 1,
-		ends: ["0", "100"],
-	};
+	const metric = task.metric in SCORE_PHRASES ? task.metric : "r2";
+	return { phrases: SCORE_PHRASES[metric], alone: task.alone, now: task.now, high: 1, ...(SCALES[metric] ?? PERCENT_SCALE) };
 }
 
-export const explainError = (result, target) =>
-	result?.phrases === SCORE_PHRASES.error && `“Usually off by” means that half of the predictions of ${target} are closer than that.`;
+export const explainR2 = (result, target) =>
+	result?.phrases === SCORE_PHRASES.r2 && `R² is the share of the variation in ${target} that the model explains. 1 is perfect, and below 0 is worse than the average of the test rows.`;
 
 /** Name a result of `getScore`, for a place that shows only its numbers. */
 export const nameScore = (result) => result.phrases[3];
@@ -126,22 +116,23 @@ export const awaitsRevisedTotal = (task) => Boolean(task.classes) && !isShared(t
 /** Describe the score in a sentence. `mark(kind, text)` renders each value. */
 export function describeScore(task, mark) {
 	if ("forecast" in task) return [describeForecast(task.forecast)];
+	if (awaitsServedScores(task)) return ["The model is being scored."];
 	const result = getScore(task);
 	if (!result && listTargets(task).length) return [`Predicts ${formatList(listTargets(task))}.`];
 	if (awaitsRevisedTotal(task)) return ["The next update brings a new score."];
 	if (!result && task.rows && getMedium(getCard(task).columns)) return ["Answers from this device’s own examples."];
 	if (!result) return [task.peers && !task.metric ? (MODEL_DESCRIPTIONS[task.model] ?? "Has learned from these rows.") : "No answer yet."];
 	const [before, after, alone] = result.phrases,
-		together = result.format(result.now) + result.unit;
+		together = result.format(result.now);
 	if (!isShared(task)) return [before, mark("alone", together), after, ", from this device’s rows alone."];
 	if (result.alone == null) return [before, mark("now", together), after, "."];
 	return [before, mark("now", together), after, `. Alone, this device ${alone}`, mark("alone", result.format(result.alone)), "."];
 }
 
-const describeBaseline = ({ scores, baseline_error: error }) =>
+const describeBaseline = ({ scores }) =>
 	scores.baseline.accuracy
 		? `Always giving the most frequent answer gets ${formatScore(scores.baseline.accuracy.value)} of 100.`
-		: `Always answering with the average is off by ${formatError(error)}.`;
+		: `Always answering with the average of the training rows scores ${formatR2(scores.baseline.r2.value ?? 0)}.`;
 
 /** Describe how many devices and rows the score is based on. `noun` is the word for one row. */
 export function describeScoreBasis(task, noun = "row") {
@@ -155,7 +146,7 @@ export function describeScoreBasis(task, noun = "row") {
 		isScored && heldOut === 0 && `No ${noun}s were set aside for testing, so this score is optimistic.`,
 		isScored && heldOut > 0 && heldOut < 50 && `Tested on only ${pluralize(heldOut, noun)} of this device, so this is a rough estimate.`,
 		isScored && heldOut >= 50 && `Tested on ${pluralize(heldOut, noun)} of this device.`,
-		task.assessment?.rare_class && `Only ${formatError(100 * task.assessment.rare_class.share)} % of the rows are “${task.assessment.rare_class.name}”.`,
+		task.assessment?.rare_class && `Only ${digits.format(100 * task.assessment.rare_class.share)} % of the rows are “${task.assessment.rare_class.name}”.`,
 		task.assessment && describeBaseline(task.assessment),
 	]
 		.filter(Boolean)

@@ -67,7 +67,8 @@ def test_owner_is_advised_and_then_serves_the_best_model(chinwag, homes, tmp_pat
     assert "task wait price" in early
     assert "model use price" not in early
     with patch("peer.terminal.output.CommandOutput.is_too_wide", return_value=True):
-        assert "served vs local   worse" in ours("compare", "price").out.splitlines()
+        assert ["metric", "R²"] in map(str.split, ours("compare", "price").out.splitlines())
+    assert "price (price)   does worse than alone   R² " in ours("compare").out
     personalized = ours("evaluate", file, "--task", "price", "--personalized", "--json").json
     assert (
         ours("evaluate", file, "--task", "price", "--json").json["score"]

@@ -5,7 +5,7 @@ import pytest
 from peer.cli.tasks.status import build_task_block
 from peer.client.responses import view_response
 from peer.terminal.output import CommandOutput, GlobalOptions
-from peer.web.task_headline import build_headline
+from peer.web.task_headline import build_headline, summarize_report
 
 LEARNED = [f"species number {number}" for number in range(9)]
 CLASSES = {"known": 26, "learned_from_others": LEARNED, "waiting": []}
@@ -64,6 +64,66 @@ def test_joint_score_says_that_a_device_is_missing(summarize):
 def test_site_with_one_class_need_not_beat_the_baseline(summarize, baseline, has_caveat):
     assessment = assess(0.9, "unclear", baseline, versus_baseline="unclear")
     assert bool(summarize(assessment=assessment).caveat) == has_caveat
+
+
+def report_r2(served, verdict, **values):
+    scores = {name: {"r2": {"value": value}} for name, value in {"baseline": 0, **values}.items()}
+    fields = {"metric": "r2", "scores": scores, "served": served, "versus_alone": verdict}
+    return assess(0, "unclear") | fields
+
+
+def test_regression_has_no_joint_score_in_its_headline(summarize):
+    assessment = report_r2("shared", "unclear", shared=0.1, local=0.1)
+    assert summarize(metric="r2", evaluation=EVALUATION, assessment=assessment).joint_score == ""
+
+
+@pytest.mark.parametrize(
+    ("served", "values", "advised"),
+    [
+        ("shared", {"local": 0.8, "shared": 0.2}, "local"),
+        ("shared", {"local": 0.8, "shared": 0.2, "auto": 0.7}, "auto"),
+        ("shared", {"local": 0.8, "shared": 0.2, "auto": 0.3}, "local"),
+        ("auto", {"local": 0.75, "shared": 0.2, "auto": 0.6, "alone": 0.8}, "local"),
+        ("auto", {"local": 0.5, "shared": 0.2, "auto": 0.6, "alone": 0.8}, ""),
+    ],
+)
+def test_loss_comes_with_a_step_that_helps_or_a_reason(sample, served, values, advised):
+    report = view_response(report_r2(served, "worse", **values))
+    headline = build_headline(view_response(sample.task(assessment=dict(report))), report)
+    assert "worse" in headline.outcome
+    assert headline.advice
+    assert headline.advised_use == advised
+    assert ("model use" in headline.format_advice("prices")) == bool(advised)
+    compared = summarize_report(report, is_training=False)
+    for field in ("outcome", "own_score", "advice"):
+        assert getattr(compared, field) == getattr(headline, field)
+
+
+def test_local_model_is_not_advised_where_it_may_lack_classes(summarize):
+    headline = summarize(assessment=assess(0.6, "worse", untested_classes=["leak"]))
+    assert headline.advice
+    assert not headline.advised_use
+
+
+@pytest.mark.parametrize("verdict", ["better", "unclear"])
+def test_only_a_loss_gets_advice(summarize, verdict):
+    assert summarize(assessment=assess(0.8, verdict)).advice == ""
+
+
+def test_few_test_rows_are_named_as_the_reason(summarize):
+    fields = {"versus_baseline": "unclear", "test_rows": 7, "lacks_test_rows": True}
+    untested = summarize(assessment=assess(0.9, "unclear", **fields))
+    assert "too few test rows" in untested.outcome
+    assert "7 rows" in untested.caveat
+    assert "12 test rows" in summarize(assessment=assess(0.9, "unclear", test_rows=12)).caveat
+    assert summarize(assessment=assess(0.9, "unclear", test_rows=300)).caveat == ""
+    assert summarize(assessment=assess(0.99, "better", test_rows=12)).caveat == ""
+
+
+def test_newcomer_is_not_both_in_the_model_and_lacking(chinwag, daemon, sample):
+    coverage = {"devices": [{"name": "ada"}], "missing": ["ben"], "summary": "lacks ben"}
+    daemon.respond("GET /status", sample.status(tasks=[sample.task(peers=2, coverage=coverage)]))
+    assert "made of" not in chinwag("status").out
 
 
 def test_healthy_task_takes_five_lines_of_100_columns(chinwag, daemon, sample):
