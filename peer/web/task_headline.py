@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
+from ..client.served_records import read_served
 from ..learning.score_fields import MIN_TEST_CLASS_ROWS, MIN_TEST_UNITS
 from ..reports.metric_display import METRIC_NAMES, format_number
 from ..text.formatting import format_list, format_score, plural
@@ -114,19 +115,19 @@ def describe_state(task: TaskStatus) -> str:
         return task.state
     if cause in DOUBTFUL_CAUSES:
         return "needs attention"
-    if isinstance(task.training_progress, float):
-        return f"training, {100 * task.training_progress:.0f} % done"
+    served = read_served(task)
+    if served.progress is not None:
+        return f"training, {100 * served.progress:.0f} % done"
     if cause in ("training", "groups-training"):
         return "training"
-    is_final = task.is_settled and not (task.coverage and task.coverage.is_unfinished)
-    if is_final and (task.peers or 0) > 1 and task.model != "forecast":
+    if served.is_converged and task.model != "forecast":
         return "converged"
     return task.state
 
 
 def is_training(task: TaskStatus) -> bool:
     """Return True while gossip is still changing the model."""
-    return task.state == "running" and isinstance(task.training_progress, float)
+    return task.state == "running" and read_served(task).progress is not None
 
 
 def serves_shared_model(task: TaskStatus) -> bool:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from ...client import routes
 from ...client.responses import unwrap_response
+from ...client.served_records import read_served
 from ...local_api.api_client import Control, ControlError
 from ...reports.metric_display import describe_decision_rule, describe_serving
 from ...web.task_headline import format_metric, is_training, serves_shared_model
@@ -46,7 +47,7 @@ def describe_served_model(task: TaskStatus, report: ModelReport | None) -> str:
     served = report.served if report else "shared"
     model = f"serves the {served} model"
     targets = task.submodels.targets if task.submodels else []
-    has_earlier_model = task.classes or task.served_id
+    has_earlier_model = task.classes or read_served(task).origin == "earlier-revision"
     if targets and targets[0].is_shared is False:
         model = "serves the local model"
     elif served == "shared" and task.peers == 1 and has_earlier_model:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ...client.responses import unwrap_response
+from ...client.served_records import read_served
 from ...reports.metric_display import list_advice
 from ...terminal.output import CommandOutput
 from ...terminal.status_blocks import StatusBlock, format_commands
@@ -218,7 +219,7 @@ def _describe_rows(task: TaskStatus, served: ModelReport | None) -> str:
         )
     elif count:
         epoch = f"epoch {task.epoch}"
-        if not task.is_settled and not is_training(task):
+        if read_served(task).is_unfinished and not is_training(task):
             epoch += ", still converging"
         peers = format_count(count, "peer", is_estimated=task.is_peers_estimated is True)
         is_rows_estimated = task.is_rows_estimated is True

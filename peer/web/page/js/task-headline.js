@@ -14,7 +14,7 @@ const findPhase = (task) => JSON.stringify([task.state, task.serving, task.peers
 export async function loadHeadline(task, onLoaded) {
 	const joint = [task.evaluation?.score?.toFixed(3), task.evaluation?.devices?.toFixed()];
 	const phase = findPhase(task);
-	const key = JSON.stringify([phase, task.is_settled, task.peers, task.now, task.classes, task.assessment, task.auto_gain, joint]);
+	const key = JSON.stringify([phase, task.served?.is_converged, task.peers, task.now, task.classes, task.assessment, task.auto_gain, joint]);
 	const known = headlines.get(task.id);
 	if (task.custom || "forecast" in task || known?.isLoading || known?.key === key) return;
 	headlines.set(task.id, { ...known, isLoading: true });

@@ -14,7 +14,7 @@ const openApprovals = new Set(); // The ids of the tasks whose optional approval
 
 export const toSentence = (text) => capitalize(text).replace(/[^.!?]$/, "$&.");
 
-export const hasConverged = (task) => task.state === "running" && task.is_settled && task.peers > 1 && !task.wait && !task.coverage?.is_unfinished;
+export const hasConverged = (task) => task.state === "running" && Boolean(task.served?.is_converged) && !task.wait;
 
 /** Return true if a task's file cannot be used, or its model may not match the files for another reason. */
 export const needsAttention = (task) => [task, ...(task.other_waits ?? [])].some(({ wait }) => ["error", "replaced", "stalled", "unknown-labels"].includes(wait?.cause));
