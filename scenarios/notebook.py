@@ -35,6 +35,7 @@ from .edge_lists import is_directed_graph, is_edge_list, list_networkx_edges
 from .ineffective_settings import list_run_warnings, list_warnings
 from .results import HOLDS, CellResult, Results, is_failure
 from .runner import ExecutorOptions, RunBackend
+from .settings_validation import reject_deep_nesting
 from .topology import NoSuchGraph
 from .user_code import IN_MEMORY, SIGNATURES
 
@@ -69,6 +70,7 @@ class Scenario:
             raise ScenarioError(advice, None)
         if not tables and name in scenario.list_builtin_scenarios():
             _warn([advice])
+        reject_deep_nesting(tables, "the scenario")
         head = {
             "name": name,
             "about": about,

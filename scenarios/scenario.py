@@ -42,6 +42,8 @@ from .release_defaults import UNSTATED_RELEASE, parse_release, restore_defaults
 from .settings import TABLES, Data, Expectation, ScenarioHeader, ScheduledFault
 from .settings_validation import (
     check_user_code,
+    make_nesting_error,
+    reject_deep_nesting,
     reject_duplicate_values,
     reject_ineffective_settings,
 )
@@ -106,6 +108,9 @@ def parse(
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         raise ScenarioError(f"{label} is not TOML: {error}.") from None
+    except RecursionError:
+        raise make_nesting_error(label) from None
+    reject_deep_nesting(document, label)
     try:
         scenario = _parse_document(document, name, folder, text)
         scenario = replace(scenario, functions=functions or {})

@@ -13,7 +13,7 @@ from typing import Any, Final, get_args
 
 from peer.home.toml import SettingError
 
-from .cells import Cell
+from .cells import Cell, ScenarioError
 from .settings import SETTING_DEPENDENCIES, BaselineName, Data, Peers, Protocol, Upkeep
 
 MAX_APPENDS: Final = 1000
@@ -26,6 +26,28 @@ with in minutes.
 
 POISONING_ATTACKS: Final = ("sign_flip", "noise", "label_flip")
 """The attacks on data and weights. The others alter messages that only the built-in models use."""
+
+MAX_NESTING: Final = 100
+"""Maximum depth of lists and tables. Parsers recurse at each level, and Python allows 1,000 calls."""
+
+
+def reject_deep_nesting(document: Mapping[str, Any], label: str) -> None:
+    """Raise `ScenarioError` if a scenario's lists and tables are nested beyond `MAX_NESTING`."""
+    level: list[Any] = [document]
+    for _ in range(MAX_NESTING + 1):
+        # A list from Python may contain itself, so each is visited once per level.
+        children: dict[int, Any] = {}
+        for parent in level:
+            values = parent.values() if isinstance(parent, Mapping) else parent
+            children |= {id(each): each for each in values if isinstance(each, dict | list | tuple)}
+        level = list(children.values())
+    if level:
+        raise make_nesting_error(label)
+
+
+def make_nesting_error(label: str) -> ScenarioError:
+    """Return the error for a scenario that exceeds `MAX_NESTING`."""
+    return ScenarioError(f"Lists and tables in {label} may be nested at most {MAX_NESTING} deep.")
 
 
 def reject_duplicate_values(
