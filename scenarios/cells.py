@@ -11,7 +11,7 @@ import numpy as np
 from protocol.model_registry import KINDS
 
 from .edge_lists import Graph
-from .release_defaults import Release
+from .release_defaults import STRICT_TESTS_RELEASE, UNSTATED_RELEASE, Release
 from .settings import (
     Algorithm,
     Attack,
@@ -110,6 +110,15 @@ class Cell:
     def wants_baseline(self, name: str) -> bool:
         """Return True unless the scenario leaves out the baseline."""
         return self.baselines is None or name in self.baselines
+
+    def is_subject_to(self, expectation: Expectation) -> bool:
+        """Return True if the cell has the settings to which an expectation is restricted."""
+        return all(self.get_setting(key) == value for key, value in expectation.when.items())
+
+    @property
+    def has_strict_tests(self) -> bool:
+        """True if the scenario's release rejects a test that could not have failed."""
+        return (self.release or UNSTATED_RELEASE) >= STRICT_TESTS_RELEASE
 
     @property
     def has_user_code(self) -> bool:

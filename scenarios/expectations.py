@@ -85,13 +85,8 @@ def check(
     Return a mapping from each applicable assertion's description to "holds" or a failure message.
     A repeated description gets a number, so that no verdict replaces another.
     """
-    applicable = [
-        f
-        for f in cell.findings
-        if all(cell.get_setting(key) == value for key, value in f.when.items())
-    ]
     verdicts: dict[str, str] = {}
-    for expectation in applicable:
+    for expectation in filter(cell.is_subject_to, cell.findings):
         description = expectation.says
         number = 1
         while description in verdicts:
@@ -146,7 +141,7 @@ def _evaluate(
     value = compute(expectation.measure)
     if expectation.minus is not None:
         value -= compute(expectation.minus)
-    name = expectation.measure + (f" minus {expectation.minus}" if expectation.minus else "")
+    name = expectation.quantity
     if expectation.at_least is not None and not value >= expectation.at_least:
         return f"{name} is {value:.4g}; at least {expectation.at_least:g} was expected."
     if expectation.at_most is not None and not value <= expectation.at_most:

@@ -23,6 +23,7 @@ from .array_datasets import read_examples
 from .array_sources import is_array_source
 from .cells import Cell, ScenarioError, ScenarioFile
 from .datasets import SYNTHETIC_SOURCE
+from .expectation_bounds import describe_vacuous_expectations
 from .results import CellResult, Results
 from .scenario import DEFAULT_PEERS, expand_cells, partition_dataset
 from .settings import OWN_GOSSIP, SETTING_DEPENDENCIES, Data, Protocol
@@ -189,7 +190,7 @@ SIMULATED_SETTINGS: Final = (
 def list_warnings(scenario: ScenarioFile) -> list[str]:
     """Return the warnings that follow from the scenario alone, without its data."""
     cells = expand_cells(scenario)
-    warnings = []
+    warnings = list(describe_vacuous_expectations(cells))
     for setting in _list_given(scenario):
         reasons = [_find_reason(cell, setting) for cell in cells]
         if all(reasons):

@@ -18,6 +18,11 @@ Release = tuple[int, ...]
 UNSTATED_RELEASE: Final[Release] = (0, 6, 0)
 """The release of a file that names none. It is the last one that did not write the setting."""
 
+STRICT_TESTS_RELEASE: Final[Release] = (0, 13, 0)
+"""The first release that refuses bounds which cannot be violated, and in which `assert_passed`
+fails for a fault or an attack that never acted.
+"""
+
 
 def parse_release(text: str) -> Release:
     """Parse `[scenario] release`. Raise `SettingError` if it is malformed or too new."""

@@ -33,7 +33,16 @@ from .result_comparison import (
     group_by_cell,
     list_notes,
 )
-from .results import HOLDS, INVARIANTS, QUARTERS, CellResult, Results, Sample, is_failure
+from .results import (
+    HOLDS,
+    INVARIANTS,
+    QUARTERS,
+    SCORE_RANGES,
+    CellResult,
+    Results,
+    Sample,
+    is_failure,
+)
 
 POINTS: Final = 60
 """The number of points per curve. More would not be visible at this chart size."""
@@ -55,14 +64,6 @@ SCORE_UNITS: Final = {
     "skill": "skill over the better naive forecast",
     "score": "the units of your score",
 }
-
-SCORE_RANGES: Final = {
-    "accuracy": (0.0, 1.0),
-    "r2": (-math.inf, 1.0),
-    "skill": (-math.inf, 1.0),
-    "score": (-math.inf, math.inf),
-}
-"""The valid score range of each metric. Charts clip confidence bands to this range."""
 
 SHORT_RUN_NOTE: Final = (
     "Not checked: whether the network converged (settled, pooled). This check requires the run to end with "

@@ -40,6 +40,14 @@ start, and a missing score is empty.
 QUARTERS: Final = 4
 """The number of equal time intervals in which exchanges between pairs of peers are counted."""
 
+SCORE_RANGES: Final = {
+    "accuracy": (0.0, 1.0),
+    "r2": (-math.inf, 1.0),
+    "skill": (-math.inf, 1.0),
+    "score": (-math.inf, math.inf),
+}
+"""The valid score range of each metric."""
+
 CELL_FILES: Final = ("trace.msgpack", "metrics.csv", "result.json")
 
 MAX_NAME: Final = 120

@@ -597,6 +597,11 @@ class Expectation(Table, frozen=True):
         if self.at_least is None and self.at_most is None:
             raise ValueError("needs at_least or at_most")
 
+    @property
+    def quantity(self) -> str:
+        """The name of the bounded value, such as "worst minus pooled"."""
+        return f"{self.measure} minus {self.minus}" if self.minus else self.measure
+
 
 TABLES: Final[dict[str, type[Table]]] = {
     "data": Data,

@@ -14,6 +14,7 @@ from typing import Any, Final, get_args
 from peer.home.toml import SettingError
 
 from .cells import Cell, ScenarioError
+from .expectation_bounds import describe_vacuous_expectations
 from .settings import SETTING_DEPENDENCIES, BaselineName, Data, Peers, Protocol, Upkeep
 
 MAX_APPENDS: Final = 1000
@@ -28,7 +29,7 @@ POISONING_ATTACKS: Final = ("sign_flip", "noise", "label_flip")
 """The attacks on data and weights. The others alter messages that only the built-in models use."""
 
 MAX_NESTING: Final = 100
-"""Maximum depth of lists and tables. Parsers recurse at each level, and Python allows 1,000 calls."""
+"""Maximum depth of lists and tables. A parser recurses at each level, within 1,000 calls."""
 
 
 def reject_deep_nesting(document: Mapping[str, Any], label: str) -> None:
@@ -101,6 +102,8 @@ def reject_ineffective_settings(cells: Sequence[Cell]) -> None:
         _check_growth(cell)
         _check_upkeep(cell)
     _check_expected_baselines(cells[0])
+    if cells[0].has_strict_tests and (message := next(describe_vacuous_expectations(cells), None)):
+        raise SettingError(("[finding]",), None, message)
     with_late = [cell for cell in cells if cell.peers.late]
     if with_late and all(cell.peers.late_at_s >= cell.stop.seconds for cell in with_late):
         at, end = with_late[0].peers.late_at_s, with_late[0].stop.seconds

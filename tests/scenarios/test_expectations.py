@@ -129,7 +129,7 @@ def test_peer_is_present_after_an_immediate_restart() -> None:
 
 def test_expectation_applies_only_to_matching_cells() -> None:
     swept = parse(
-        "[peers]\ncount = [3, 4]\n[[finding]]\nsays = 's'\nmeasure = 'mean'\nat_least = 0\nwhen = { 'peers.count' = 4 }",
+        "[peers]\ncount = [3, 4]\n[[finding]]\nsays = 's'\nmeasure = 'mean'\nat_least = 0.1\nwhen = { 'peers.count' = 4 }",
         "x",
     )
     result = CellResult(
@@ -157,7 +157,7 @@ def run_scenario(text: str, release: str = __version__) -> CellResult:
 
 def test_expectations_with_the_same_description_all_count() -> None:
     finding = "[[finding]]\nsays = 's'\nmeasure = 'mean'\nat_least = {}\n"
-    result = run_scenario("".join(map(finding.format, (2, 2, 0))))
+    result = run_scenario("".join(map(finding.format, (2, 2, 0.1))))
     assert list(result.findings) == ["s", "s (2)", "s (3)"]
     assert list(result.faults_found) == ["s", "s (2)"]
 
