@@ -9,6 +9,7 @@ simulator supports are rejected before the run starts, and latency settings caus
 from __future__ import annotations
 
 import csv
+import dataclasses
 import json
 import math
 import subprocess
@@ -58,6 +59,9 @@ PROCESS_FAULTS: Final = ("crash", "restart", "stop", "leave", "rows_change", "ap
 
 LAN_FAULTS: Final = (*PROCESS_FAULTS, "cut", "partition")
 """The fault kinds supported on a virtual LAN, which adds link failures and partitions."""
+
+WITHDRAWALS: Final = ("crash", "restart", "stop", "leave")
+"""The fault kinds during which a device takes no part in the task."""
 
 POLL_INTERVAL_S: Final = 0.02
 """The interval at which the run loop checks for scheduled steps."""
@@ -202,6 +206,8 @@ class _Testbed:
     def open(self) -> None:
         """Create the network and the data files, start the initial daemons and accept the task on
         each of them.
+
+        The faults at 0 s begin once all have the task's card, and before any two can exchange.
         """
         self._provision()
         first = [k for k, plan in enumerate(self.world.peers) if plan.joins_at == 0]
@@ -211,11 +217,15 @@ class _Testbed:
             self.devices[k].wait_until_up()
         self.clients = [DeviceControl(device.host, device.home) for device in self.devices]
         self.task = self.clients[0].post("/tasks", self._build_request())["id"]
-        with ThreadPoolExecutor(len(first)) as pool:
-            list(pool.map(self._accept_at, first, [self.clients[k] for k in first]))
         self.monitor = RunMonitor(
             self.world, self.task, self.devices, self.clients, self._compute_reachability
         )
+        for k in first:
+            self._await_card(k, self.clients[k])
+        withdrawn = self._begin_opening_faults(first)
+        staying = [k for k in first if k not in withdrawn]
+        with ThreadPoolExecutor(len(first)) as pool:
+            list(pool.map(self._accept_at, staying, [self.clients[k] for k in staying]))
         self.began, self.began_at = time.monotonic(), time.time()
 
     def run(self) -> None:
@@ -359,9 +369,10 @@ class _Testbed:
         metrics are being polled concurrently.
         """
         with closing(DeviceControl(self.devices[k].host, self.devices[k].home)) as client:
+            self._await_card(k, client)
             self._accept_at(k, client)
 
-    def _accept_at(self, k: int, client: DeviceControl) -> None:
+    def _await_card(self, k: int, client: DeviceControl) -> None:
         deadline = time.monotonic() + WAIT_TIMEOUT_S
         while not any(task["id"] == self.task for task in client.get("/tasks")["tasks"]):
             if time.monotonic() > deadline:
@@ -371,6 +382,8 @@ class _Testbed:
                     Exit.TIMEOUT,
                 )
             time.sleep(0.1)
+
+    def _accept_at(self, k: int, client: DeviceControl) -> None:
         if k in self._never_woken:
             return
         if self.world.peers[k].rows is not None:
@@ -439,10 +452,31 @@ class _Testbed:
             if plan.joins_at > 0:
                 yield plan.joins_at, lambda k=k: self._join(k)  # type: ignore[misc]
         for fault in self.world.faults:
-            yield fault.at, lambda fault=fault: self._begin_fault(fault)  # type: ignore[misc]
+            if fault.at > 0:
+                yield fault.at, lambda fault=fault: self._begin_fault(fault)  # type: ignore[misc]
             until = fault.at if fault.until is None and fault.kind == "restart" else fault.until
             if until is not None:
                 yield until, lambda fault=fault: self._end_fault(fault)  # type: ignore[misc]
+
+    def _begin_opening_faults(self, running: Sequence[int]) -> set[int]:
+        """Begin the faults at 0 s, and return the devices that they take out of the task.
+
+        Such a device first accepts the task, as in the simulator, while it has no partner.
+        """
+        withdrawn: set[int] = set()
+        opening = [fault for fault in self.world.faults if fault.at == 0]
+        # New rows must be in place before a device accepts, and an owner needs a running daemon.
+        opening.sort(key=lambda fault: (fault.kind in WITHDRAWALS, fault.kind != "leave"))
+        for fault in opening:
+            if fault.kind not in WITHDRAWALS:
+                self._begin_fault(fault)
+                continue
+            for k in fault.peers:
+                if k in running and k not in withdrawn:
+                    self._accept_at(k, self.clients[k])
+                withdrawn.add(k)
+                self._begin_fault(dataclasses.replace(fault, peers=(k,)))
+        return withdrawn
 
     def _join(self, k: int) -> None:
         self._start(k)

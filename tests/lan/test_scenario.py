@@ -70,3 +70,21 @@ def test_both_sides_keep_exchanging_during_a_partition(needs: Callable[[str | No
             if 0.7 < event["at"] < 45
         }
         assert len(within) >= 3, f"{half} did not go on exchanging"
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("kind", ["partition", "cut", "crash", "leave"])
+def test_no_exchange_crosses_a_fault_at_the_start(
+    needs: Callable[[str | None], None], kind: str
+) -> None:
+    needs(Lan.why_not())
+    text = f"""
+    data = {{ source = "iris" }}
+    peers = {{ count = 3 }}
+    stop = {{ seconds = 5 }}
+    fault = [{{ kind = "{kind}", at_s = 0, peers = [0] }}]
+    """
+    found = run_live(build_world(expand_cells(parse(text, "three"))[0], 1), 1, "lan")
+    exchanging = {event["peer"] for event in found.trace if event["kind"] == "exchange.committed"}
+    assert exchanging == {1, 2}
+    assert found.violations == ()

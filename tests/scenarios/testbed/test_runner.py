@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
-from unittest.mock import Mock, call
+from unittest.mock import MagicMock, Mock, call
 
 import pytest
 
@@ -112,3 +113,22 @@ def test_ending_a_partition_keeps_other_faults(tmp_path):
     testbed._end_fault(first)
     a, b, _ = lan.hosts
     assert lan.mock_calls == [call.partition([a]), call.partition([a], [b]), call.partition([b])]
+
+
+def test_faults_at_the_start_begin_before_two_devices_take_part(tmp_path, monkeypatch):
+    faults = (Fault(0, "crash", (1,)), Fault(0, "partition", (0,), 5), Fault(1, "cut", (2,)))
+    world = replace(build_world(expand_cells(parse(THREE, "three"))[0], 1), faults=faults)
+    testbed = _Testbed(world, tmp_path, [Mock()] * 3, Mock())
+    testbed.devices = [Mock()] * 3
+    steps = []
+    monkeypatch.setattr("scenarios.testbed.runner.DeviceControl", MagicMock())
+    monkeypatch.setattr("scenarios.testbed.runner.RunMonitor", Mock())
+    monkeypatch.setattr(testbed, "_provision", Mock())
+    monkeypatch.setattr(testbed, "_build_request", Mock())
+    monkeypatch.setattr(testbed, "_await_card", lambda k, _: steps.append("card"))
+    monkeypatch.setattr(testbed, "_accept_at", lambda k, _: steps.append(k))
+    monkeypatch.setattr(testbed, "_begin_fault", lambda fault: steps.append(fault.kind))
+    testbed.open()
+    assert steps[:6] == ["card", "card", "card", "partition", 1, "crash"]
+    assert sorted(steps[6:]) == [0, 2]
+    assert sorted(at for at, _ in testbed._iter_steps()) == [1, 5]
