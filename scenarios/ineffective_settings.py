@@ -24,6 +24,7 @@ from .array_sources import is_array_source
 from .cells import Cell, ScenarioError, ScenarioFile
 from .datasets import SYNTHETIC_SOURCE
 from .expectation_bounds import describe_vacuous_expectations
+from .missed_events import find_faults_without_effect
 from .results import CellResult, Results
 from .scenario import DEFAULT_PEERS, expand_cells, partition_dataset
 from .settings import OWN_GOSSIP, SETTING_DEPENDENCIES, Data, Protocol
@@ -335,6 +336,8 @@ def _has_default_partition(cell: Cell, seed: int, key: str) -> bool:
 
 def _warn_of_run(cell: Cell, result: CellResult) -> Iterator[str]:
     """Yield warnings about an experiment that did not go as its author probably intended."""
+    for name, reason in find_faults_without_effect(cell, result).items():
+        yield f"{name} never acted in the cell {cell.name}: {reason}."
     if not cell.has_user_code:
         return
     rounds = cell.algorithm.rounds

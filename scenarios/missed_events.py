@@ -12,8 +12,11 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+import msgspec
+
 from .cells import Cell
 from .results import CellResult, is_online
+from .settings import ScheduledFault
 from .sim.inputs_and_results import Fault, Outcome, World
 
 
@@ -34,6 +37,9 @@ TRIGGERS: Final = {
 ONLINE_FAULTS: Final = ("crash", "restart", "cut", "leave")
 """The kinds of faults that act only on a running peer."""
 
+PASSING_FAULTS: Final = ("stop", "partition", "one_way", "clog", "slow_cpu")
+"""The kinds of faults that act on a peer if it runs at any time before they end."""
+
 UPKEEP_EVENTS: Final = {
     "sleeps": "sleep",
     "rotations": "rotation",
@@ -45,18 +51,50 @@ UPKEEP_EVENTS: Final = {
 """The kind of fault that each count in `[upkeep]` stands for."""
 
 
+def add_missed_events(cell: Cell, world: World, outcome: Outcome, result: CellResult) -> CellResult:
+    """Return the result with the events that did not happen, and the faults that fail its test."""
+    missed = find_missed_events(cell, world, outcome, result)
+    idle = {}
+    if cell.has_strict_tests:
+        # A fault has acted even if the run did not last until its end.
+        ends = set(_list_ends_after(cell, world, _find_end(outcome)))
+        idle = {name: reason for name, reason in missed.items() if name not in ends}
+        idle |= find_faults_without_effect(cell, result)
+    return msgspec.structs.replace(result, missed_events=missed, idle_faults=idle)
+
+
 def find_missed_events(
     cell: Cell, world: World, outcome: Outcome, result: CellResult
 ) -> dict[str, str]:
     """Return the reason for each scheduled event that did not happen, keyed by its name."""
-    # A skipped step lies after the end, even if the daemons were stopped later than it was due.
-    end_s = min(outcome.seconds, math.nextafter(outcome.first_skipped_s, -math.inf))
+    end_s = _find_end(outcome)
     reason = f"the run ended at {outcome.seconds:.6g} s"
-    missed = dict.fromkeys(_list_events_after(cell, world, end_s), reason)
+    names = (*_list_starts_after(cell, world, end_s), *_list_ends_after(cell, world, end_s))
+    missed = dict.fromkeys(names, reason)
     for fault in world.faults:
         if fault.at < end_s and (cause := _explain_idle_fault(cell, world, outcome, result, fault)):
             missed[_name_fault(fault.kind, fault.at)] = cause
     return missed
+
+
+def find_faults_without_effect(cell: Cell, result: CellResult) -> dict[str, str]:
+    """Return the reason for each attack or fault that was due but found nobody to act through.
+
+    These are not among the `missed_events`, which an earlier release's run must reproduce.
+    """
+    idle = {}
+    # A share of 0 declares no attacker, as in the control cell of a sweep.
+    if cell.attack.kind != "none" and cell.attack.share > 0:
+        attackers = [peer for peer in result.peers if peer.liar is not None]
+        name = f"[attack] {cell.attack.kind}"
+        if not attackers:
+            idle[name] = f"a share of {cell.attack.share:g} rounds to no peer"
+        elif not any(peer.bytes_sent for peer in attackers):
+            idle[name] = "no attacker sent anything"
+    for declared in cell.faults:
+        if declared.kind in PASSING_FAULTS and not _has_found_running_peer(declared, result):
+            idle[_name_fault(declared.kind, declared.at_s)] = "its peers were offline throughout"
+    return idle
 
 
 def find_missed_upkeep(cell: Cell, faults: Sequence[Fault]) -> dict[str, str]:
@@ -75,28 +113,53 @@ def _name_fault(kind: str, at_s: float) -> str:
     return f"[[fault]] {kind} at {at_s:g} s"
 
 
-def _list_events_after(cell: Cell, world: World, end_s: float) -> Iterator[str]:
-    """Yield the names of the events that were due too late for a run that ended at `end_s`."""
+def _find_end(outcome: Outcome) -> float:
+    # A skipped step lies after the end, even if the daemons were stopped later than it was due.
+    return min(outcome.seconds, math.nextafter(outcome.first_skipped_s, -math.inf))
+
+
+def _list_starts_after(cell: Cell, world: World, end_s: float) -> Iterator[str]:
+    """Yield the names of the faults and joins that had not begun when a run ended at `end_s`."""
     for fault in cell.faults:
-        name = _name_fault(fault.kind, fault.at_s)
         if fault.at_s >= end_s:
-            yield name
-        elif fault.until_s is not None and fault.until_s > end_s:
-            yield f"The end at {fault.until_s:g} s of {name}"
+            yield _name_fault(fault.kind, fault.at_s)
     if cell.peers.late and cell.peers.late_at_s >= end_s:
         yield f"The join at [peers] late_at_s = {cell.peers.late_at_s:g}"
+    if cell.churn.kind != "none" and not _has_churned(cell, world, end_s):
+        yield "The first absence of [churn]"
+
+
+def _list_ends_after(cell: Cell, world: World, end_s: float) -> Iterator[str]:
+    """Yield the names of the last steps that were still due when a run ended at `end_s`."""
+    for fault in cell.faults:
+        if fault.until_s is not None and fault.at_s < end_s < fault.until_s:
+            yield f"The end at {fault.until_s:g} s of {_name_fault(fault.kind, fault.at_s)}"
     has_late_edit = any(fault.kind == "rows_change" and fault.at >= end_s for fault in world.faults)
     if cell.data.grows_every_s is not None and has_late_edit:
         yield "The last append of [data] grows_every_s"
-    if cell.churn.kind == "none":
-        return
+    until_s = cell.churn.until_s
+    if until_s is not None and until_s > end_s and _has_churned(cell, world, end_s):
+        yield f"The return of all peers at [churn] until_s = {until_s:g}"
+
+
+def _has_churned(cell: Cell, world: World, end_s: float) -> bool:
     # Each absence is a `stop`, and so are some of the file's own faults.
     n_stops = sum(fault.kind == "stop" and fault.at < end_s for fault in world.faults)
     n_scripted = sum(fault.kind == "stop" and fault.at_s < end_s for fault in cell.faults)
-    if n_stops == n_scripted:
-        yield "The first absence of [churn]"
-    elif cell.churn.until_s is not None and cell.churn.until_s > end_s:
-        yield f"The return of all peers at [churn] until_s = {cell.churn.until_s:g}"
+    return n_stops > n_scripted
+
+
+def _has_found_running_peer(declared: ScheduledFault, result: CellResult) -> bool:
+    """Return True if one of a fault's peers would have been online at some time while it lasted."""
+    schedule = (declared.kind, declared.at_s)
+    own = [fault for fault in result.faults if (fault["kind"], fault["at"]) == schedule]
+    others = [fault for fault in result.faults if fault not in own]
+    until_s = math.inf if declared.until_s is None else declared.until_s
+    # A peer comes online only when it joins, or when another fault ends.
+    changes = [fault["until"] or fault["at"] for fault in others]
+    moments = [declared.at_s, *(at for at in changes if declared.at_s < at < until_s)]
+    peers = [peer for fault in own for peer in fault["peers"]]
+    return any(is_online(peer, at, others) for peer in peers for at in moments)
 
 
 def _explain_idle_fault(

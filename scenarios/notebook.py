@@ -150,7 +150,8 @@ class Run:
     def assert_passed(self) -> None:
         """Assert that every expectation holds and no invariant was violated.
 
-        A scenario that names no `release` is judged by the current rules.
+        If the scenario names release 0.13 or later, each declared fault and attack must also have
+        acted. A scenario that names no `release` is judged by the rules of release 0.12.
 
         Raises
         ------
@@ -224,6 +225,7 @@ def _list_unmet_checks(result: CellResult) -> list[str]:
             findings[name] = current.verdict
     unmet = [(name, verdict) for name, verdict in findings.items() if verdict != HOLDS]
     unmet += [(name, verdict) for name, verdict in result.verdicts.items() if is_failure(verdict)]
+    unmet += [(name, f"It never acted: {reason}.") for name, reason in result.idle_faults.items()]
     return [f'cell {result.cell}, seed {result.seed}, "{name}": {text}' for name, text in unmet]
 
 

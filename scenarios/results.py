@@ -203,6 +203,10 @@ class CellResult(msgspec.Struct, frozen=True):
     """The score of always giving the same answer, if it is known."""
     current_verdicts: dict[str, CurrentVerdict] = {}
     """The expectations in `findings` that today's rules would decide the other way."""
+    idle_faults: dict[str, str] = {}
+    """The reason for each declared fault or attack that never acted, keyed by its name. It is
+    recorded only if the scenario's release fails a test for it.
+    """
 
     @property
     def key(self) -> tuple[str, int]:
@@ -429,6 +433,7 @@ def _prepare_for_json(result: CellResult) -> CellResult:
         missed_deadlines=result.missed_deadlines or msgspec.UNSET,
         constant_score=msgspec.UNSET if result.constant_score is None else result.constant_score,
         current_verdicts=result.current_verdicts or msgspec.UNSET,
+        idle_faults=result.idle_faults or msgspec.UNSET,
     )
 
 

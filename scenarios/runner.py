@@ -256,7 +256,7 @@ def _run_any_kind(
     cell: Cell, seed: int, on: RunBackend, cache: BaselineCache
 ) -> tuple[CellResult, list[TraceEvent], PeerMeasurements | None]:
     from .baselines import compute_baselines, score_constant_answer
-    from .missed_events import find_missed_events
+    from .missed_events import add_missed_events
 
     if cell.data.partition == "vertical":
         from .vertical import run_vertical_cell
@@ -305,10 +305,10 @@ def _run_any_kind(
         ),
         missed_deadlines=outcome.missed_deadlines,
     )
-    missed = find_missed_events(cell, world, outcome, result)
+    result = add_missed_events(cell, world, outcome, result)
     tests = [plan.test for plan in world.peers if plan.test] or [world.test]
     constant = score_constant_answer(result.metric, tests) if result.scores else None
-    result = msgspec.structs.replace(result, missed_events=missed, constant_score=constant)
+    result = msgspec.structs.replace(result, constant_score=constant)
     return result, outcome.trace, outcome.measurements
 
 

@@ -42,6 +42,7 @@ def run_upkeep_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, PeerMea
     fleet = run.fleet
     peers = tuple(recorder.summarize(device) for device in fleet.devices)
     pooled = recorder.score_rows(concatenate_rows([logger.rows for logger in fleet.loggers]))
+    missed = find_missed_upkeep(cell, run.faults)
     result = CellResult(
         cell=cell.name,
         axes=dict(cell.axes),
@@ -59,7 +60,8 @@ def run_upkeep_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, PeerMea
         faults=tuple(serialize_fault(fault) for fault in run.faults),
         samples=tuple(recorder.samples),
         coverage=tuple(recorder.coverage),
-        missed_events=find_missed_upkeep(cell, run.faults),
+        missed_events=missed,
+        idle_faults=missed if cell.has_strict_tests else {},
         constant_score=0.0,
     )
     return result, recorder.measurements

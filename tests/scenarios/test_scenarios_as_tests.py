@@ -141,3 +141,48 @@ def test_expectation_can_subtract_the_constant_score(tmp_path):
 def test_partition_of_all_peers_is_reported(tmp_path):
     run = define(fault=[{"kind": "partition", "at_s": 1, "share": 1}]).run(tmp_path)
     assert list(run.results.cells[0].missed_events) == ["[[fault]] partition at 1 s"]
+
+
+ATTACK = {"kind": "sign_flip", "share": 0.3}
+GONE = {"kind": "stop", "at_s": 0, "peers": [0]}
+
+IDLE = {
+    "crash of a sleeper": {"fault": [SLEEP, {"kind": "crash", "at_s": 1, "peers": [2]}]},
+    "partition of a sleeper": {"fault": [SLEEP, SLEEP | {"kind": "partition", "at_s": 1}]},
+    "fault after the end": {"fault": [SLEEP | {"at_s": 2}], "stop": {"seconds": [1, 4]}},
+    "attackers round to nobody": {"attack": ATTACK | {"share": [0.1, 0.3]}},
+    "attacker is switched off": {"attack": ATTACK, "fault": [GONE]},
+    "attacker is cut off": {"attack": ATTACK, "fault": [GONE | {"kind": "partition"}]},
+}
+
+
+@pytest.mark.parametrize("name", IDLE)
+def test_assertion_fails_if_a_fault_or_attacker_never_acted(tmp_path, name):
+    define(release=__version__, **IDLE[name]).run(tmp_path)
+    with pytest.raises(AssertionError, match=r"(?s)^1 check failed.*never acted"):
+        Run.load(tmp_path).assert_passed()
+
+
+@pytest.mark.parametrize("release", [None, "0.12.0"])
+@pytest.mark.parametrize("name", ["crash of a sleeper", "attackers round to nobody"])
+def test_earlier_release_only_warns_of_an_idle_fault(tmp_path, name, release):
+    with pytest.warns(UserWarning, match="never (acted|happened)"):
+        run = define(release=release, **IDLE[name]).run(tmp_path)
+    run.assert_passed()
+    assert "idle_faults" not in (tmp_path / "result.json").read_text()
+
+
+@pytest.mark.parametrize(
+    "tables",
+    [
+        {"attack": ATTACK | {"share": [0, 0.3]}},
+        {"attack": ATTACK | {"kind": ["none", "sign_flip"]}},
+        {"fault": [SLEEP | {"kind": "partition", "until_s": [0, 2, 60]}]},
+        {"fault": [SLEEP, SLEEP | {"kind": "partition", "at_s": 1, "until_s": 3}]},
+        {"fault": [GONE]},
+    ],
+)
+def test_assertion_passes_for_control_cells_and_faults_that_acted(tmp_path, tables):
+    run = define(release=__version__, **tables).run(tmp_path)
+    run.assert_passed()
+    assert not any(cell.idle_faults for cell in run.results.cells)
