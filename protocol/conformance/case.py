@@ -108,6 +108,10 @@ class Case:
     """True if no conformance level requires the case, although one requires its clause."""
     needs_training: bool = False
     """True if the case applies a rule of an earlier level to the parts of a trained model."""
+    needs_secagg: bool = False
+    """True if the case needs secure aggregation, whatever the level of its clause."""
+    varies_setting: bool = False
+    """True if the case is one of many that each try a setting on a new task, with new members."""
     seed: int = 1
     """The seed from which a case of the profile `history` generates its steps."""
 
@@ -144,6 +148,8 @@ def case(
     is_last: bool = False,
     is_optional: bool = False,
     needs_training: bool = False,
+    needs_secagg: bool = False,
+    varies_setting: bool = False,
 ) -> Callable[[Script], Script]:
     """Return a decorator that registers a function as a conformance test of a specification
     clause.
@@ -165,6 +171,8 @@ def case(
                 is_last,
                 is_optional,
                 needs_training,
+                needs_secagg,
+                varies_setting,
             )
         )
         return run

@@ -129,6 +129,8 @@ def find_level(case: Case) -> ConformanceLevel | None:
     needs_inviter = case.profile == "join" and case.role is Role.LISTENER
     if case.is_optional or needs_inviter:
         return None
+    if case.needs_secagg:
+        return SECURE
     level = next((level for level in LEVELS if level.has_clause(case.clause)), None)
     if level is MEMBER and case.profile in ("exchange", "owner"):
         return OPEN  # A mere member takes part in no task.

@@ -62,6 +62,8 @@ def _name_batch(case: Case) -> str:
         return case.clause  # A stalled exchange may keep a peer from starting other cases' ones.
     section = case.clause.rpartition(".")[0]
     chapter = int(section.partition(".")[0])
+    if case.varies_setting:
+        return f"settings {min(chapter, 12)}"  # Together they bring too many tasks for one peer.
     if section in CROWDED_SECTIONS:
         return section
     if case.profile in ("records", "owner") and chapter >= 7:

@@ -29,6 +29,9 @@ RELAYED_SECTIONS = ("3.3", "5.2")
 COSTLY_STEP = 10
 """The gate runs one in so many of the cases that take several seconds."""
 
+SETTING_STEP = 12
+"""The same for the cases that vary a setting, which come from a few tables."""
+
 
 def prepare_kit(folder: Path) -> Kit:
     kit = Kit(int(time.time()), os.urandom(16))
@@ -59,16 +62,20 @@ def is_long(case: Case) -> bool:
 
 
 def is_costly(case: Case) -> bool:
-    """Return True if a case starts a process or waits for a timeout."""
+    """Return True if a case starts a process, or waits for a timeout or for silence."""
     starts_process = case.profile == "restart" or case.role in (Role.JOINER, Role.PARTICIPANT)
-    return starts_process or case.is_slow
+    return starts_process or case.is_slow or case.varies_setting
 
 
 @pytest.mark.timeout(900)
 def test_daemon_passes_the_quick_cases_and_a_sample_of_the_others(tmp_path: Path) -> None:
     """The histories and the minute of failed dials are left to the full run."""
     direct = [case for case in cases() if case.role is not Role.RELAYED and not is_long(case)]
-    sample = {case.id for case in list(filter(is_costly, direct))[::COSTLY_STEP]}
+    costly = list(filter(is_costly, direct))
+    sample = {
+        case.id for case in [each for each in costly if not each.varies_setting][::COSTLY_STEP]
+    }
+    sample |= {case.id for case in [each for each in costly if each.varies_setting][::SETTING_STEP]}
     selected = [case for case in direct if case.id in sample or not is_costly(case)]
     managed = ManagedRun(OwnDaemon(), create_daemon, tmp_path, 20.0, jobs=3, is_strict=True)
     outcomes = list(managed.run(selected))

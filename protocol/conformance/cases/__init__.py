@@ -57,6 +57,7 @@ from . import (  # noqa: F401
     task_definitions,
     task_notices,
     tasks,
+    thresholds,
     tls,
     trained_parts,
     training_outcome,

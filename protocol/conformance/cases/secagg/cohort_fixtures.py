@@ -60,6 +60,11 @@ CARD: Final[TaskChanges] = {
 TOLERANCE: Final = 1e-9
 """Tolerance for differences in the order of floating-point operations."""
 
+DECISION_S: Final = 0.3
+"""Time for a peer to decide on a cohort. One that decides on a timer would otherwise meet the next
+cohort first, and pass whatever its release rule.
+"""
+
 POINT: Final = hashlib.sha256(b"chinwag point\0").digest()
 """Digest of the empty initial state of step 0 of `statistics` (SPEC 5.9.6)."""
 
@@ -247,6 +252,7 @@ class ScriptedCohort:
         To avoid waiting for a timeout, this starts another session and checks that the peer's next
         contribution goes to that one.
         """
+        self.members[0].wire.pause(DECISION_S)
         for participant in self.members:
             participant.wire.expect_alive()
             participant.last = None
