@@ -66,10 +66,15 @@ class TrainingProbe:
     """A simulated partner that keeps a model of the tested peer's state in `expected`."""
 
     def __init__(
-        self, t: Trial, own: Table = COPIES, partner: Table = PARTNER_TABLE, encoding: str = "f32"
+        self,
+        t: Trial,
+        own: Table = COPIES,
+        partner: Table = PARTNER_TABLE,
+        encoding: str = "f32",
+        alpha: float = 0.01,
     ) -> None:
         # With varied rows, the penalty's effect would depend on how often a gradient is clipped.
-        alpha = 0.0 if own is VARIED_TABLE else 0.01
+        alpha = 0.0 if own is VARIED_TABLE else alpha
         fields = describe_open_task("logistic")
         self.fixture = offer_task(t, **fields, alpha=alpha, encoding=encoding)
         self.fixture.accept_table(own)
@@ -244,6 +249,21 @@ def mean_loss(t: Trial) -> None:
     probe.check_first_weights()
     probe.exchange(is_echo=True)
     probe.check_weights("after a local update")
+
+
+@case("7.5.1", "the penalty is the card's `alpha`", profile=OWNER)
+def penalty_follows_alpha(t: Trial) -> None:
+    # Only the penalty shrinks the mean of the coefficients over the classes, whatever the scale.
+    norms = []
+    for alpha in (0.001, 0.1):
+        probe = TrainingProbe(t, COMPLETE_COPIES, alpha=alpha)
+        probe.exchange()
+        norms.append(np.linalg.norm(probe.read_weights()[:-1].mean(axis=1)))
+    if norms[1] > 0.9 * norms[0]:
+        raise Failed(
+            "the target ignores the card's `alpha`: with 0.001 and with 0.1, a local update leaves "
+            f"mean coefficients of the norms {norms[0]:.3g} and {norms[1]:.3g}"
+        )
 
 
 def pooled_scale(t: Trial, table: Table = COMPLETE_COPIES) -> None:

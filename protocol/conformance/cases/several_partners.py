@@ -1,20 +1,28 @@
-"""Cases in which the tested peer initiates exchanges with several partners (SPEC 5.5, 5.6).
+"""Cases in which the tested peer initiates exchanges with several partners (SPEC 5.1, 5.5, 5.6).
 
 Each case has a task of its own, so that the loss of its partners disturbs no other case.
 """
 
 from __future__ import annotations
 
-from protocol.messages import Aborted, Done, Ping, Pong, Propose, Resolve
+from collections.abc import Sequence
+from typing import Final
 
-from ..case import case
+from protocol.messages import Aborted, Done, Ping, Pong, Propose, Records, Resolve
+
+from ..case import Level, case
+from ..fixtures import ROWS, Kit
 from ..peer_test_harness import Trial
+from ..verdicts import Failed, Hung
 from .averaging_initiator import PATIENCE_S, AnsweredProposal
 from .data_changes_and_leaving import accept_and_exchange
-from .exchange_fixtures import ScriptedExchange, check_arrays_close
+from .exchange_fixtures import POLL_S, ScriptedExchange, check_arrays_close
 from .restarts.fixtures import restart_case, restart_target
 from .result_download import wait_for_message
 from .task_fixtures import OWNER, announce_task
+
+MAX_PROPOSALS: Final = 40
+"""A uniform choice leaves out one of three neighbours so often in one of 3.7 million runs."""
 
 
 def await_proposal(partner: ScriptedExchange) -> AnsweredProposal:
@@ -73,6 +81,43 @@ def crossing_on_both_sides(t: Trial) -> None:
             partner.expect_refusal("busy")
             answer.run_until_commit()
         partner.wire.link.close()
+
+
+@case(
+    "5.1.9",
+    "proposals go to each of three neighbours",
+    profile=OWNER,
+    level=Level.SHOULD,
+    varies_setting=True,
+)
+def partners_vary(t: Trial) -> None:
+    fixture, first, _ = accept_and_exchange(t)
+    partners = [first, first.connect_new_peer(), first.connect_new_peer()]
+    records = tuple(t.kit.record(partner.me, tasks=(fixture.id,)) for partner in partners)
+    first.wire.send_messages(Records(records))
+    counts = [0] * len(partners)
+    while not all(counts):
+        if sum(counts) == MAX_PROPOSALS:
+            raise Failed(f"the three neighbours got {counts} proposals, not equal shares")
+        index = find_chosen_partner(partners)
+        counts[index] += 1
+        # New statistics keep the average moving, so that the target has no reason to rest.
+        partners[index].ours = Kit.statistics(ROWS * sum(counts), starter=1.0)
+        answer = await_proposal(partners[index])
+        answer.run_until_commit()
+        answer.wire.send_messages(Done(xid=answer.proposal.xid))
+
+
+def find_chosen_partner(partners: Sequence[ScriptedExchange]) -> int:
+    """Wait for the tested peer's next proposal, and return the index of its recipient."""
+    clock = partners[0].trial.clock
+    deadline = clock() + PATIENCE_S
+    while clock() < deadline:
+        for index, partner in enumerate(partners):
+            partner.wire.pause(POLL_S / len(partners))
+            if any(isinstance(message, Propose) for message in partner.wire.inbox):
+                return index
+    raise Hung("timed out waiting for PROPOSE")
 
 
 @restart_case("5.5.1", "after a restart: exchanges in doubt with three partners are all resolved")

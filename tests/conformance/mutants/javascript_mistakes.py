@@ -344,4 +344,25 @@ JAVASCRIPT_MISTAKES = (
         "this.seen ??= new Set();\n    if (!this.seen.has(values.join()) && this.seen.add(values.join()) && !own?.values?.equals(values)) this",
         ("19.1.3",),
     ),
+    Mutant(
+        "first-neighbour",
+        "tests/interop/js/peer.js",
+        "free[Math.floor(Math.random() * free.length)]",
+        "free[0]",
+        ("5.1.9",),
+    ),
+    Mutant(
+        "constant-alpha",
+        "tests/interop/js/weights.js",
+        "this.participation.task.alpha",
+        "0.01",
+        ("7.5.1",),
+    ),
+    Mutant(
+        "counts-unusable-rows",
+        "tests/interop/js/participation.js",
+        "this.rows = samples.length;",
+        "this.rows = rows.length;",
+        ("7.2.2",),
+    ),
 )
