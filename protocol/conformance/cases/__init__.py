@@ -72,6 +72,7 @@ from .secagg import (  # noqa: F401
     group_runs,
     groups,
     iterations,
+    plans,
     release_ledger,
     sessions,
     standardization,

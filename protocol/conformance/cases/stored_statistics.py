@@ -5,6 +5,8 @@
 from __future__ import annotations
 
 import struct
+from dataclasses import replace
+from functools import partial
 from hashlib import sha256
 from operator import attrgetter
 
@@ -17,6 +19,8 @@ from protocol.membership.identity import Identity, PeerId
 from protocol.messages import Fetch, Result
 from protocol.signed_envelopes import sign_card
 from protocol.stored_statistics import (
+    MAX_CONTRIBUTORS,
+    RESTRICTED,
     SHARED,
     STATISTICS_CARD,
     WITHDRAWN,
@@ -31,11 +35,12 @@ from protocol.tensors import Arrays, decode, encode
 
 from ..case import case
 from ..fixtures import ROWS, STATISTICS, Kit
+from ..live_network import wait_until
 from ..peer_test_harness import Trial, Wire
 from ..reference_statistics import build_manifest
 from ..verdicts import Failed
 from . import weight_averaging
-from .exchange_fixtures import READY_S, check_arrays_close, decode_payload
+from .exchange_fixtures import READY_S, check_arrays_close, decode_payload, request_result
 from .exchange_fixtures import ROWS as OURS
 from .restarts.fixtures import restart_case, restart_target
 from .task_fixtures import OWNER, TaskFixture, accept_task
@@ -170,6 +175,57 @@ def result_is_the_mean(t: Trial) -> None:
         decode(STATISTICS, wire.receive_payload(xid, result.size), "f64"), expected, "the result"
     )
     check_merge_epoch(result, index)
+
+
+def replace_card(
+    fixture: TaskFixture, wire: Wire, signer: Identity, number: int, state: str
+) -> None:
+    """Forward a member's card that has no values, and wait until the tested peer has stored it."""
+    content = DeviceStatistics(fixture.id, number, int(fixture.trial.kit.now), state)
+    entry = IndexEntry(signer.peer, number, content.signed)
+    wire.send_messages(StatisticsIndex(fixture.id, (entry,)))
+    wire.expect(StatisticsRequest, task=fixture.id, peer=signer.peer)
+    wire.send_messages(StatisticsCard(sign_card(STATISTICS_CARD, content.encode(), signer.key)))
+    wait_for_index(wire, fixture, signer.peer, number)
+
+
+def check_merge_is_prevented(t: Trial, n_shared: int, *, is_restricted: bool) -> None:
+    """Check that one more card prevents the merge of `n_shared` cards, until it is withdrawn."""
+    fixture, wire = start_task(t)
+    obstacle = t.kit.new_member()
+    if is_restricted:
+        replace_card(fixture, wire, obstacle, 1, RESTRICTED)
+    else:
+        offer_statistics(t, fixture, wire, Kit.statistics(OURS), obstacle)
+    signers = [
+        offer_statistics(t, fixture, wire, Kit.statistics(OURS)) for _ in range(n_shared - 1)
+    ]
+    index = wait_for_index(wire, fixture, signers[-1].peer)
+    others = replace(index, entries=tuple(e for e in index.entries if e.peer != obstacle.peer))
+    merge = compute_merge_epoch(others)
+
+    def fetch_starter() -> bytes | None:
+        found = request_result(t, t.handshake(), fixture.id)
+        return found[0].starter if found else None
+
+    if fetch_starter() in (merge.starter, compute_merge_epoch(index).starter):
+        cause = "a `restricted` card" if is_restricted else f"{n_shared + 1} `shared` cards"
+        raise Failed(f"the target serves a merge although it holds {cause}")
+    replace_card(fixture, wire, obstacle, 2, WITHDRAWN)
+
+    def check_merge() -> None:
+        if fetch_starter() != merge.starter:
+            raise Failed(f"the target does not serve the merge of {n_shared} `shared` cards")
+
+    wait_until(check_merge, "the merge after a withdrawal", READY_S)
+
+
+case("19.1.4", "a restricted card prevents a merge, and a withdrawn one does not", profile=OWNER)(
+    partial(check_merge_is_prevented, n_shared=2, is_restricted=True)
+)
+case("19.1.4", "64 shared cards are merged, and 65 are not", profile=OWNER, varies_setting=True)(
+    partial(check_merge_is_prevented, n_shared=MAX_CONTRIBUTORS, is_restricted=False)
+)
 
 
 @case("19.1.4", "the weights follow each new merge, also into a lower epoch", profile=OWNER)

@@ -247,9 +247,10 @@ class ScriptedFleet:
         """
         self.declare_all(self.make_offer())
         session, inputs = self.run_session(self.first_permit, n_supporters)
-        self.latest = self.expect_offer(
+        self.last_offer = self.expect_offer(
             lambda offer: offer.status == "ready" and offer.number, "an offer after the session"
-        ).number
+        )
+        self.latest = self.last_offer.number
         self.account = replace(self.account, highest=1)
         return self.make_total(StandingSnapshot(self.target, session, 1, 0)), inputs
 
@@ -390,13 +391,10 @@ def carried_version_is_not_entered(t: Trial) -> None:
         raise Failed("the target offers its present rows for a version that holds earlier ones")
 
 
-@case(
-    "20.3.1",
-    "an update that would lose a sleeper waits until a member ends the wait",
-    profile=OWNER,
-)
-def update_waits(t: Trial) -> None:
-    fleet = ScriptedFleet(t)
+def begin_wait(t: Trial, fleet: ScriptedFleet) -> Callable[[int], None]:
+    """Make an update wait for a paused member. Return a function with which another member then
+    reports the Unix time at which that wait began.
+    """
     paused = t.kit.new_member()
     t.handshake(paused, needs=(LEDGER, ABSENT_DEVICES)).deliver(
         Statements((sign_statement(paused, Offer(fleet.scope, Status.PAUSED, 0, ())),))
@@ -408,7 +406,21 @@ def update_waits(t: Trial) -> None:
         lambda offer: offer.attendance is not None and offer.attendance.wait is not None,
         "an offer that reports a wait",
     )
-    fleet.declare(
-        fleet.members[0], replace(offer, attendance=Attendance(total, (SESSION,), (), Wait(1, 0)))
-    )
+
+    def report(since: int) -> None:
+        attendance = Attendance(total, (SESSION,), (), Wait(1, since))
+        fleet.declare(fleet.members[0], replace(offer, attendance=attendance))
+
+    return report
+
+
+@case(
+    "20.3.1",
+    "an update that would lose a sleeper waits until a member ends the wait",
+    profile=OWNER,
+)
+def update_waits(t: Trial) -> None:
+    fleet = ScriptedFleet(t)
+    report_start = begin_wait(t, fleet)
+    report_start(0)
     fleet.expect_entry(fleet.make_permit(1, 1, {fleet.target, *fleet.partners}, set()))
