@@ -2,6 +2,7 @@
 each is caught.
 """
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -13,9 +14,17 @@ from protocol.conformance.cases import cases
 from protocol.conformance.runner import select_cases
 
 from .mutants.history_mistakes import HISTORY_MISTAKES
+from .mutants.ignored_settings import (
+    MAX_CASES,
+    MAX_SETTINGS,
+    OTHER_FIELDS,
+    SETTINGS,
+    generate_mutant,
+)
 from .mutants.javascript import JAVASCRIPT_MUTANTS
 from .mutants.javascript_mistakes import JAVASCRIPT_MISTAKES
 from .mutants.legal_variants import LEGAL_VARIANTS
+from .mutants.measure_settings import select_related
 from .mutants.mechanical import list_changes
 from .mutants.table import MUTANTS
 
@@ -54,8 +63,9 @@ def test_mutant_names_are_unique():
         MUTANTS,
         JAVASCRIPT_MUTANTS + JAVASCRIPT_MISTAKES + LEGAL_VARIANTS,
         [mutant for mutant, _ in HISTORY_MISTAKES],
+        [generate_mutant(setting) for setting in SETTINGS],
     ],
-    ids=["Python", "JavaScript", "histories"],
+    ids=["Python", "JavaScript", "histories", "settings"],
 )
 def test_mutated_text_occurs_exactly_once(mutants):
     edits = [edit for mutant in mutants for edit in mutant.edits]
@@ -68,6 +78,20 @@ def test_every_mutant_has_a_relevant_case():
     assert [
         m.name for m in MUTANTS if not select_cases(cases(), PROFILES, Role(m.role), m.clauses)
     ] == []
+
+
+@pytest.mark.slow
+def test_every_setting_has_a_few_cases():
+    assert len({setting.name for setting in SETTINGS}) == len(SETTINGS) <= MAX_SETTINGS
+    counts = {each.name: len(select_related(generate_mutant(each))) for each in SETTINGS}
+    assert [name for name, count in counts.items() if not 0 < count <= MAX_CASES] == []
+
+
+def test_every_optional_field_of_the_schemas_is_a_setting_or_is_set_aside():
+    schemas = (ROOT / "tests/interop/js/structures.js").read_text(encoding="utf-8")
+    fields = {setting.path.rpartition(".")[2] for setting in SETTINGS}
+    assert fields <= set(re.findall(r"(\w+): ", schemas))
+    assert set(re.findall(r"(\w+): optional\(", schemas)) - fields == OTHER_FIELDS
 
 
 def test_mechanical_changes_leave_strings_and_comments_alone():
