@@ -15,7 +15,7 @@ from sklearn.utils.multiclass import check_classification_targets
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.mapping.class_label_mapping import class_key
 from protocol.cards.multi_model_tasks import AUTO_CLUSTERS, draft_submodels, list_target_tasks
-from protocol.cards.task_record import MAX_CLUSTERS
+from protocol.cards.task_record import MAX_CLUSTERS, MAX_TARGETS
 from protocol.cards.tasks import Target, Task
 from protocol.wire import WireError
 
@@ -198,6 +198,8 @@ def add_targets(task: Task, classes: Sequence[NDArray[Any]]) -> Task:
     """Return a multi-target copy of a task definition. `classes[k]` holds the class labels of
     target k, and is empty for regression.
     """
+    if len(classes) > MAX_TARGETS:
+        raise ValueError(f"{len(classes)} targets are too many: a task has {MAX_TARGETS} at most.")
     try:
         targets = [
             Target(f"{task.target.name} {k}", tuple(map(str, names)))

@@ -123,3 +123,8 @@ def test_simulation_warns_of_what_batched_updates_would_leave_out():
     with pytest.warns(NetworkWarning, match="on 3 of its 4 peers"):
         model = GossipRegressor(network=Network.local(site="site", updates="batched")).fit(frame, y)
     assert [each.about["peers"] for each in model.target_models_] == [3, 3]
+
+
+def test_too_many_targets_are_refused_with_the_limit():
+    with pytest.raises(ValueError, match="17 targets are too many: a task has 16 at most"):
+        GossipRegressor().fit(X, np.tile(X[:, :1], 17))
