@@ -188,6 +188,7 @@ def main() -> None:
         joining_trials.list_small_site_trials(),
         joining_trials.list_fault_trials(),
         joining_trials.list_tuning_trials(),
+        joining_trials.list_real_site_trials(),
         joining_trials.list_held_out_trials(),
     )
     trials = [trial for trial in listed if not options.group or trial.group in options.group]

@@ -13,7 +13,6 @@ import zlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from importlib import import_module, resources
-from itertools import islice
 from typing import Any, Final
 
 import msgspec
@@ -43,6 +42,7 @@ from scenarios.datasets import concatenate_rows
 from .. import real_sites
 from .joining_tables import FAULT, list_fault_tables, list_general_tables
 from .public_tables import MAX_ROWS, MIN_DISTINCT_VALUES, MIN_ROWS, find_labels, load_frame
+from .site_tables import RawFiles, SiteTable, list_site_tables, read_list
 from .trials import NETWORK
 
 REGRESSIONS: Final = (
@@ -73,7 +73,10 @@ N_SITES: Final = 3
 N_SMALL_SITES: Final = 10
 N_COPIES: Final = 4
 N_HELD_OUT_TABLES: Final = 100
-N_HELD_OUT_SMALL_TABLES: Final = 60
+"""The first tables of `held_out_tables.tsv` are dealt to three sites, and the others to ten."""
+
+MIN_CATEGORY_ROWS: Final = 5
+"""The rows from which a real site adds one of its categories to the task."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +129,7 @@ class JoiningTrial:
     """A shared linear model and each site's training rows.
 
     The first sites have one of `tests` each. `whole_file` has all rows of the first site, if it has
-    a file of which some are held out.
+    a file of which some are held out. `files` are the rows before Chinwag has read them.
     """
 
     group: str
@@ -135,6 +138,7 @@ class JoiningTrial:
     sites: Sequence[Rows]
     tests: Sequence[Rows]
     whole_file: Rows | None = None
+    files: RawFiles | None = None
 
     @property
     def fault(self) -> int | None:
@@ -158,12 +162,7 @@ def list_tuning_trials() -> Iterator[JoiningTrial]:
         else:
             subjects = [_repeat(site, 0.05).reset_index(names="subject_id") for site in sites]
             yield _train("repeated subjects", name, subjects, test.reset_index(names="subject_id"))
-    for table in real_sites.TABLES:
-        model = "lda" if real_sites.is_classification(table) else "ridge"
-        task, parts = real_sites.load_sites(table, model, 0)
-        sites, tests = zip(*parts, strict=True)
-        shared = fit_local_model(task, concatenate_rows(sites))
-        yield JoiningTrial("real sites", table.name, shared, sites, tests)
+    yield _load_ames()
     for log in LOGS:
         yield from _list_log_trials("logs", log)
 
@@ -188,9 +187,45 @@ def list_fault_trials() -> Iterator[JoiningTrial]:
 
 def list_held_out_trials() -> Iterator[JoiningTrial]:
     """Yield the trials that were set aside before tuning."""
-    yield from islice(_list_held_out_tables(), N_HELD_OUT_TABLES + N_HELD_OUT_SMALL_TABLES)
+    yield from _list_held_out_tables("held-out tables", slice(N_HELD_OUT_TABLES), N_SITES)
+    yield from list_held_out_small_site_trials()
     for log in HELD_OUT_LOGS:
         yield from _list_log_trials("held-out logs", log)
+
+
+def list_held_out_small_site_trials(every: int = 1) -> Iterator[JoiningTrial]:
+    """Yield the trials with ten sites that were set aside before tuning."""
+    part = slice(N_HELD_OUT_TABLES, None, every)
+    return _list_held_out_tables("held-out tables, ten sites", part, N_SMALL_SITES)
+
+
+def list_real_site_trials() -> Iterator[JoiningTrial]:
+    """Yield a trial for each table with its own sites that Chinwag accepts."""
+    for table in list_site_tables():
+        try:
+            yield load_real_sites(table)
+        except DataError as error:
+            print(f"{table.name} is refused: {error.sentence}", file=sys.stderr)
+
+
+def load_real_sites(table: SiteTable) -> JoiningTrial:
+    """Divide a table by its sites, each of which is tested on half of its own rows.
+
+    The largest site drafts the task and allows blanks, and the others add their frequent
+    categories. Raises DataError if Chinwag refuses a file.
+    """
+    frame, keys = table.load()
+    has_classes = not pd.api.types.is_numeric_dtype(frame[table.target])
+    frame = _name_target(frame, table.target, has_classes=has_classes)
+    parts = [frame[frame[table.site] == key].drop(columns=table.site) for key in keys]
+    frames = [part[len(part) // 2 :] for part in parts]
+    tests = [part[: len(part) // 2] for part in parts]
+    trial = _train("real sites", table.name, frames, pd.concat(tests), sites_differ=True)
+    [new_rows] = trial.tests
+    owners = np.repeat(range(len(tests)), [len(test) for test in tests])
+    assert len(owners) == len(new_rows), table.name
+    own_rows = [new_rows.take(np.flatnonzero(owners == k)) for k in range(len(tests))]
+    return replace(trial, tests=own_rows, whole_file=None, files=RawFiles(frames, tests))
 
 
 def train_securely(task: Task, sites: Sequence[Rows]) -> Model:
@@ -211,26 +246,26 @@ def list_unseen_tables() -> list[str]:
     return sorted(unseen, key=lambda name: zlib.crc32(name.encode()))
 
 
-def _list_held_out_tables() -> Iterator[JoiningTrial]:
-    """Yield trials on the unseen tables, first for three sites and then for ten."""
-    seen: set[str] = set()
-    count = 0
-    for name in list_unseen_tables():
-        package, item = name.split("::")
-        frame = None if item in seen else choose_target(load_frame(package, item), count)
-        if frame is None:
-            continue
-        seen.add(item)
-        is_small = count >= N_HELD_OUT_TABLES
-        group = "held-out tables, ten sites" if is_small else "held-out tables"
+def _list_held_out_tables(group: str, part: slice, n_sites: int) -> Iterator[JoiningTrial]:
+    """Yield trials on a part of the fixed list, which has each table's name and target."""
+    for name, target in read_list("held_out_tables.tsv")[part]:
+        frame = load_frame(*name.split("::"))
+        frame = _name_target(frame, target, has_classes=target not in frame.select_dtypes("number"))
         frame = frame.sample(min(len(frame), MAX_ROWS), random_state=0)
-        *sites, test = _deal(frame, N_SMALL_SITES if is_small else N_SITES)
+        *sites, test = _deal(frame, n_sites)
         try:
             yield _train(group, name, sites, test)
         except DataError as error:
             print(f"{name} is refused: {error.sentence}", file=sys.stderr)
-            continue
-        count += 1
+
+
+def _load_ames() -> JoiningTrial:
+    """Return house prices by neighbourhood, on which the neural network is known to lose."""
+    [table] = [table for table in real_sites.TABLES if table.name == "modeldata::ames"]
+    task, parts = real_sites.load_sites(table, "ridge", 0)
+    sites, tests = zip(*parts, strict=True)
+    shared = fit_local_model(task, concatenate_rows(sites))
+    return JoiningTrial("Ames by neighbourhood", table.name, shared, sites, tests)
 
 
 def list_tuning_tables() -> Iterator[tuple[str, Any]]:
@@ -285,7 +320,9 @@ def _repeat(frame: Any, noise: float) -> Any:
     return copies
 
 
-def _train(group: str, name: str, frames: Sequence[Any], test: Any) -> JoiningTrial:
+def _train(
+    group: str, name: str, frames: Sequence[Any], test: Any, *, sites_differ: bool = False
+) -> JoiningTrial:
     """Train the default task on the files of the sites, adding the secure sums in this process."""
     labels = pd.concat([*frames, test])["y"]
     classes = () if pd.api.types.is_numeric_dtype(labels) else sorted(set(labels))
@@ -294,13 +331,31 @@ def _train(group: str, name: str, frames: Sequence[Any], test: Any) -> JoiningTr
         for path, frame in zip(paths, [*frames, test], strict=True):
             frame.to_csv(path, index=False)
         profile = profile_source(paths[0], "y", {} if classes else {"y": "number"})
-        card = propose_card(derive_card_fields(profile, more_classes=classes))
+        texts = [column.name for column in profile.columns if column.texts and column.name != "y"]
+        more_texts = _list_frequent_texts(frames, texts) if sites_differ else None
+        card = propose_card(
+            derive_card_fields(profile, more_classes=classes, more_texts=more_texts)
+        )
+        if sites_differ:
+            for column in card["columns"]:
+                column["is_gappy"] = "texts" not in column
         schema = msgspec.convert({"name": "trial", **card}, NewTask)
         task = build_task(schema, TaskOptions(), NETWORK, now=0).task
         splits = [load_split(task, {"source": path}) for path in paths[:-1]]
         new_rows = read_rows(task, paths[-1], {}, allow_missing=True)
     sites = [split.train for split in splits]
-    return JoiningTrial(group, name, train_securely(task, sites), sites, [new_rows], splits[0].rows)
+    shared = train_securely(task, sites)
+    files = RawFiles(frames, [test])
+    return JoiningTrial(group, name, shared, sites, [new_rows], splits[0].rows, files)
+
+
+def _list_frequent_texts(frames: Sequence[Any], names: Sequence[str]) -> dict[str, list[str]]:
+    """Return the values of each named column that are frequent at some site."""
+    texts = {}
+    for name in frames[0].columns.intersection(names):
+        counts = pd.concat([frame[name].value_counts() for frame in frames])
+        texts[name] = sorted(set(map(str, counts[counts >= MIN_CATEGORY_ROWS].index)))
+    return texts
 
 
 def _narrow_range(trial: JoiningTrial) -> JoiningTrial:
@@ -311,7 +366,7 @@ def _narrow_range(trial: JoiningTrial) -> JoiningTrial:
     parts = np.array_split(np.argsort(rows.X[:, column], kind="stable"), N_SITES)
     kind = "classes" if trial.shared.task.is_classification else "numbers"
     sites = [rows.take(np.sort(part)) for part in parts]
-    return replace(trial, group=f"narrow range, {kind}", sites=sites, whole_file=None)
+    return replace(trial, group=f"narrow range, {kind}", sites=sites, whole_file=None, files=None)
 
 
 def _remove_classes(trial: JoiningTrial) -> JoiningTrial:
@@ -319,7 +374,9 @@ def _remove_classes(trial: JoiningTrial) -> JoiningTrial:
     first, *others = trial.sites
     sites = [first.take(np.flatnonzero(first.y % 2 == 0)), *others]
     shared = fit_local_model(trial.shared.task, concatenate_rows(sites))
-    return replace(trial, group="missing classes", shared=shared, sites=sites, whole_file=None)
+    return replace(
+        trial, group="missing classes", shared=shared, sites=sites, whole_file=None, files=None
+    )
 
 
 def _move_faults(trial: JoiningTrial) -> JoiningTrial:
@@ -328,7 +385,9 @@ def _move_faults(trial: JoiningTrial) -> JoiningTrial:
     faults = first.take(np.flatnonzero(first.y == trial.fault))
     fine = first.take(np.flatnonzero(first.y != trial.fault))
     sites = [fine, concatenate_rows([second, faults]), *others]
-    return replace(trial, group="rare faults, none at the site", sites=sites, whole_file=None)
+    return replace(
+        trial, group="rare faults, none at the site", sites=sites, whole_file=None, files=None
+    )
 
 
 def _list_log_trials(group: str, log: Log) -> Iterator[JoiningTrial]:

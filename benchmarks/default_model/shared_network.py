@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import pickle
+from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 from unittest.mock import patch
+from urllib.parse import quote
 
 from peer.learning.fitted_models import Model
 from peer.learning.models import fit
 from peer.tabular.io.memory_source import MemorySource
 from peer.tabular.train_test_split_keys import find_time_axis
+from peer.worker.jobs import fit_local_model
 from peer.worker.model_evidence import tune_as_network
 from protocol.cards.open_revisions import make_open
 from protocol.cards.task_drafts import replace_task
@@ -19,6 +24,8 @@ from scenarios.sim.simulator import PeerPlan, Simulation, World
 from scenarios.sim.trainer import SimulatedTrainer
 
 from .joining_trials import JoiningTrial, train_securely
+
+Training = Callable[[JoiningTrial], list[Model]]
 
 GOSSIP_S: Final = 300.0
 """Virtual seconds of gossip. Training usually ends within 30, but many tiny sites can disagree for
@@ -64,6 +71,27 @@ def train_by_gossip(trial: JoiningTrial) -> list[Model]:
         assert host.node.status(host.now())["tasks"][0]["is_settled"], trial.name
         models.append(fit(task, *published))
     return models
+
+
+def train_alone(trial: JoiningTrial) -> list[Model]:
+    """Return the network that each tested site trains on its own rows."""
+    task = tune_as_network(trial.shared.task)
+    return [fit_local_model(task, rows) for rows in trial.sites[: len(trial.tests)]]
+
+
+def load_or_train(train: Training, trial: JoiningTrial, folder: Path | None) -> list[Model]:
+    """Return the networks of `train`, which `folder` keeps, so that another rule for the variants
+    can be scored on the same networks.
+    """
+    if folder is None:
+        return train(trial)
+    path = folder / quote(f"{train.__name__} {trial.group} {trial.name}.pickle", safe=" ")
+    if not path.exists():
+        content = pickle.dumps(train(trial))
+        folder.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+    networks: list[Model] = pickle.loads(path.read_bytes())  # noqa: S301 (written above)
+    return networks
 
 
 def is_log(trial: JoiningTrial) -> bool:

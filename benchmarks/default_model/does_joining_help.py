@@ -1,0 +1,123 @@
+"""Measure the README's results: the neural network beside random forests on the raw columns.
+
+    python -m benchmarks.default_model.does_joining_help [--networks FOLDER]
+
+This needs the extra `bench`. A score is accuracy or R² in points, and at least 0. Every Chinwag
+score is that of `auto`. Gossip takes most of the time, so it runs on every third table of each
+list. FOLDER keeps the trained networks, and a later run only scores them.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from statistics import fmean
+from typing import Final
+
+from . import joining_trials, raw_forests, shared_network
+from .joining import TOLERANCE, score_variants
+from .joining_trials import JoiningTrial
+from .site_tables import list_site_tables
+
+GOSSIP_EVERY: Final = 3
+
+HEADER: Final = (
+    "sites",
+    "tables",
+    "Chinwag alone",
+    "by gossip",
+    "secure aggregation",
+    "forest alone",
+    "forest pooled",
+    "secure gains, loses against Chinwag alone",
+    "gossip gains, loses against Chinwag alone",
+    "secure gains, loses against the forest alone",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The scores on one table."""
+
+    alone: float
+    gossip: float | None
+    secure: float
+    forest_alone: float
+    forest_pooled: float
+
+
+def measure(trial: JoiningTrial, folder: Path | None, *, with_gossip: bool) -> Result:
+    def score_auto(train: shared_network.Training) -> float:
+        networks = shared_network.load_or_train(train, trial, folder)
+        return score_variants(trial, networks, ["auto"])["auto"]
+
+    assert trial.files is not None
+    result = Result(
+        alone=score_auto(shared_network.train_alone),
+        gossip=score_auto(shared_network.train_by_gossip) if with_gossip else None,
+        secure=score_auto(shared_network.train_by_secure_aggregation),
+        forest_alone=raw_forests.score_alone(trial.files),
+        forest_pooled=raw_forests.score_pooled(trial.files),
+    )
+    print(trial.name, result, file=sys.stderr)
+    return result
+
+
+def count_changes(changes: Sequence[float]) -> str:
+    """Count the gains and the losses of more than TOLERANCE points."""
+    n_gains = sum(change > TOLERANCE for change in changes)
+    n_losses = sum(change < -TOLERANCE for change in changes)
+    return f"{n_gains}, {n_losses}"
+
+
+def format_row(title: str, results: Sequence[Result]) -> str:
+    """Format the means of some tables. Gossip is shown only if it has run on all of them."""
+    gossip = [each.gossip for each in results if each.gossip is not None]
+    gossip_mean = gossip_changes = "–"
+    if len(gossip) == len(results):
+        gossip_mean = f"{fmean(gossip):.1f}"
+        pairs = zip(gossip, results, strict=True)
+        gossip_changes = count_changes([score - each.alone for score, each in pairs])
+    cells = [
+        title,
+        str(len(results)),
+        f"{fmean(each.alone for each in results):.1f}",
+        gossip_mean,
+        f"{fmean(each.secure for each in results):.1f}",
+        f"{fmean(each.forest_alone for each in results):.1f}",
+        f"{fmean(each.forest_pooled for each in results):.1f}",
+        count_changes([each.secure - each.alone for each in results]),
+        gossip_changes,
+        count_changes([each.secure - each.forest_alone for each in results]),
+    ]
+    return f"| {' | '.join(cells)} |"
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--networks", type=Path, help="a folder that keeps the trained networks")
+    folder = parser.parse_args().networks
+    print(f"| {' | '.join(HEADER)} |\n{'|---' * len(HEADER)}|")
+
+    names = [table.name for table in list_site_tables()]
+    real = [
+        measure(trial, folder, with_gossip=trial.name in names[::GOSSIP_EVERY])
+        for trial in joining_trials.list_real_site_trials()
+    ]
+    print(format_row("real sites", real))
+    third = [each for each in real if each.gossip is not None]
+    print(format_row("real sites, a third", third), flush=True)
+
+    trials = joining_trials.list_held_out_small_site_trials(every=GOSSIP_EVERY)
+    small = [measure(trial, folder, with_gossip=True) for trial in trials]
+    print(format_row("ten small sites, a third", small))
+    print(f"\nChinwag refuses {len(names) - len(real)} of the {len(names)} tables with real sites.")
+
+
+if __name__ == "__main__":
+    main()
