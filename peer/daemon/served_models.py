@@ -8,11 +8,12 @@ model are paced by a token bucket, because a log never stops changing.
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -29,8 +30,9 @@ from ..home.served_files import (
     ServedIndex,
     hash_shared_model,
     list_served_tasks,
+    read_metadata,
 )
-from ..worker.requests import ModelRenewed, ReadSettings, RenewModel
+from ..worker.requests import REPORT_KEY, ModelRenewed, ReadSettings, RenewModel
 
 PAUSE_PER_CPU_SECOND: Final = 200.0
 """Seconds of pause for each CPU second of a renewal, which allows seven CPU minutes a day."""
@@ -152,7 +154,12 @@ class ServedModels:
                 return None
             job = await asyncio.to_thread(_plan_renewal, state, inputs)
             if self._is_due(state, job, inputs, is_asked=is_asked):
-                job = msgspec.structs.replace(job, is_interim=inputs.is_training)
+                # A model that never stops changing would outdate its report before it is read.
+                is_quiet = state.next_renewal < self._clock() - MAX_PAUSE_S
+                with_report = is_quiet and not inputs.is_training
+                job = msgspec.structs.replace(
+                    job, is_interim=inputs.is_training, with_report=with_report
+                )
                 await self._renew(state, Train(task, job, inputs.arrays))
                 state.is_interim = inputs.is_training
                 state.run = inputs.run
@@ -161,6 +168,22 @@ class ServedModels:
         if index is None or not index.basis.has_settings_of(job.basis):
             return None
         return index
+
+    async def find_report(self, task: TaskId) -> Mapping[str, Any] | None:
+        """Return the report that was stored with a task's model, if that model is up to date.
+
+        It saves starting the trainer merely to show the scores of a resting model.
+        """
+        state = self._get_state(task)
+        async with state.lock:
+            inputs = self._get_inputs(task)
+            found = await asyncio.to_thread(state.file.read)
+            if inputs is None or found is None:
+                return None
+            job = await asyncio.to_thread(_plan_renewal, state, inputs)
+        index, content = found
+        text = read_metadata(content).get(REPORT_KEY)
+        return json.loads(text) if text and index.basis == job.basis else None
 
     def _get_state(self, task: TaskId) -> _TaskState:
         if task not in self._states:

@@ -2,7 +2,7 @@
 
 `chinwag status` and the web page ask for a report whenever they show a score. Computing it wakes
 the trainer and may cross-validate the local model, so it is repeated only when the model, the rows
-or the owner's choice of model has changed.
+or the owner's choice of model has changed. The report on a resting model is stored with it.
 """
 
 from __future__ import annotations
@@ -40,14 +40,17 @@ class ModelReports:
             # The status does not tell when the model of a further target changes.
             _, result = await run_model_job(self._daemon, request, CompareVariants(target=target))
             return result.report
-        task_id = resolve_task(self._daemon, request)[0].hex()
+        task, _ = resolve_task(self._daemon, request)
+        task_id = task.hex()
         async with self._lock:  # Concurrent requests share one computation.
             basis = self._find_basis(task_id)
             cached = self._reports.get(task_id)
             if cached is not None and cached.basis == basis:
                 return cached.report
-            _, result = await run_model_job(self._daemon, request, CompareVariants())
-            report = result.report
+            report = await self._daemon.served_models.find_report(task)
+            if report is None:
+                _, result = await run_model_job(self._daemon, request, CompareVariants())
+                report = result.report
             if basis is not None:
                 self._reports[task_id] = _CachedReport(basis, report)
             return report

@@ -536,6 +536,7 @@ def renew_model(
     file = ServedFile(home, task_id)
     problem = job.problem
     gain = None
+    report = None
     try:
         predictor = predictor or _read_predictor(home, task, job.settings)
     except DataError as error:
@@ -552,8 +553,10 @@ def renew_model(
             gain = msgspec.structs.replace(
                 gain, favours_network=not is_log and not task.has_submodels
             )
+        if job.with_report:
+            report = predictor.report_variant(shared, job.basis.serving)
     index = ServedIndex(job.basis, served.first.variant, problem, gain)
-    store_served_model(file, served, index)
+    store_served_model(file, served, index, report)
     return served, index
 
 

@@ -5,7 +5,7 @@ queries that need those rows.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 import numpy as np
@@ -141,6 +141,17 @@ class RowPredictor:
         if not is_offered or 0 not in self._servers or 0 not in shared:
             return None
         return self._servers[0].measure_gain(shared[0], serving.use, known)
+
+    def report_variant(
+        self, shared: Mapping[int, Model], serving: Serving
+    ) -> Mapping[str, Any] | None:
+        """Return the report on the first target, unless it has no test rows, or the status scores
+        its served model anyway.
+        """
+        server = self._servers.get(0)
+        if serving == Serving() or server is None or 0 not in shared or not server.split.test:
+            return None
+        return server.report(shared[0], msgspec.structs.asdict(serving))
 
     def run(
         self, query: ModelQuery[JobResult], serving: Serving, shared: Mapping[int, Model]

@@ -7,7 +7,7 @@ signed task definition.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, Any, Final, TypedDict
 
 from msgspec import Struct, field
 
@@ -95,12 +95,16 @@ class ModelRenewed(JobResult, frozen=True):
     cpu_s: float
 
 
+REPORT_KEY: Final = "chinwag.report.1"
+"""Key of the JSON report in the metadata of a stored model."""
+
+
 class RenewModel(Job[ModelRenewed], frozen=True):
     """Store the served variant of the model in the arrays `statistics/…` and `weights/…`.
 
     The rows are read with `settings`, or are the task's opened ones if that is None. `problem` says
     why those are an earlier snapshot. A model that `is_interim` is not compared with `auto`, which
-    would delay its training by seconds.
+    would delay its training by seconds. `with_report` also stores the scores of a variant.
     """
 
     card: bytes
@@ -108,6 +112,7 @@ class RenewModel(Job[ModelRenewed], frozen=True):
     settings: ReadSettings | None
     problem: str | None = None
     is_interim: bool = False
+    with_report: bool = False
 
 
 class MappedTask(Struct, frozen=True):

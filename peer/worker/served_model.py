@@ -24,6 +24,7 @@ from ..learning.encoded_dataset import InputConventions, NumberConvention
 from ..learning.export.formats import CARD, build_model, list_arrays
 from ..learning.fitted_models import Model
 from ..learning.stats.sufficient_statistics import Floats
+from .requests import REPORT_KEY
 
 CONTENTS: Final = "chinwag.contents"
 """Key of the `_Contents` in a file's metadata."""
@@ -92,14 +93,19 @@ class _Contents(msgspec.Struct, frozen=True):
     """
 
 
-def store_served_model(file: ServedFile, served: ServedModel, index: ServedIndex) -> None:
+def store_served_model(
+    file: ServedFile,
+    served: ServedModel,
+    index: ServedIndex,
+    report: Mapping[str, Any] | None = None,
+) -> None:
     """Write a served model to its file, or delete the outdated file if that is impossible.
 
     The disk may be full, and a plug-in's model may not be restorable from its arrays. Predictions
     then compute the model from the rows.
     """
     try:
-        content = _encode(served, index)
+        content = _encode(served, index, report)
         _decode(served.task, content)
         file.write(content)
     except (OSError, KeyError, TypeError, ValueError):
@@ -113,7 +119,7 @@ def read_served_model(file: ServedFile, task: Task) -> ServedModel | None:
     return None if found is None else _decode(task, found[1])
 
 
-def _encode(served: ServedModel, index: ServedIndex) -> bytes:
+def _encode(served: ServedModel, index: ServedIndex, report: Mapping[str, Any] | None) -> bytes:
     arrays: dict[str, Floats] = {}
 
     def add(model: Model) -> _ModelEntry:
@@ -138,6 +144,8 @@ def _encode(served: ServedModel, index: ServedIndex) -> bytes:
         INDEX: msgspec.json.encode(index, enc_hook=str.__str__).decode(),
         CONTENTS: msgspec.json.encode(contents).decode(),
     }
+    if report is not None:
+        metadata[REPORT_KEY] = msgspec.json.encode(report).decode()
     return save(arrays, metadata)
 
 

@@ -7,6 +7,7 @@ import msgspec
 import numpy as np
 import pytest
 
+from peer.core.model_jobs import CompareVariants, Serving, UseModel
 from peer.daemon.served_models import BURST_S, MAX_PAUSE_S, MIN_PAUSE_S, ServedModels, ServingInputs
 from peer.home.config import TaskTable
 from peer.home.served_files import RowsVersion, ServedFile, delete_served_files
@@ -86,6 +87,33 @@ def test_model_is_compared_with_auto_only_after_its_training(device):
     n_renewals = device.n_renewals
     device.refresh()
     assert device.n_renewals == n_renewals
+
+
+def test_report_on_a_resting_model_needs_no_trainer_even_after_a_restart(device, tmp_path):
+    device.choose(use="auto")
+    device.refresh()
+    job = UseModel(b"", Serving(use="auto"), CompareVariants())
+    computed = device.runner.run(job, TASK_ID, device.arrays)[1].report
+    restarted = ServedModels(tmp_path, device.get_inputs, None)
+    stored = asyncio.run(restarted.find_report(TASK_ID))
+    assert stored == msgspec.json.decode(msgspec.json.encode(computed))
+    assert stored["served"] == "auto"
+
+
+@pytest.mark.parametrize("change", ["rows", "model", "choice", "training"])
+def test_stored_report_describes_only_the_present_model(device, change):
+    assert asyncio.run(device.models.find_report(TASK_ID)) is not None
+    if change == "rows":
+        device.write(210)
+        device.read()
+    elif change == "choice":
+        device.choose(use="best")
+    else:
+        device.arrays = device.arrays | {"statistics/sums": device.arrays["statistics/sums"] * 0.9}
+    if change == "training":
+        device.is_training = True
+        device.refresh()
+    assert asyncio.run(device.models.find_report(TASK_ID)) is None
 
 
 def test_rows_that_the_trainer_has_not_read_cause_no_renewal(device):
