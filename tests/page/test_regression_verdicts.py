@@ -115,4 +115,4 @@ def test_commands_that_compare_suggests_work(sites):
     assert own_score.partition(": ")[2] in screens[1]
     assert float(own_score.partition("R² ")[2].split()[0]) > 0.9
     device.chinwag(*shlex.split(trees[trees.index("task new") :]), "--yes")
-    assert "boosted-regressor" in device.chinwag("task", "show", "prices-trees").out
+    assert "gradient-boosted trees" in device.chinwag("task", "show", "prices-trees").out
