@@ -37,7 +37,8 @@ class ServedTask(NamedTuple):
 
     def observe_basis(self) -> Basis:
         serving = Serving(**self.table.serving)
-        return Basis(serving, RowsVersion.observe(self.table), hash_shared_model(self.arrays))
+        digest = serving.add_rules_version(hash_shared_model(self.arrays))
+        return Basis(serving, RowsVersion.observe(self.table), digest)
 
 
 def obtain_served_model(home: Path, wanted: ServedTask) -> tuple[ServedModel, ServedIndex]:

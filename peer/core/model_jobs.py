@@ -29,6 +29,14 @@ class Serving(Struct, frozen=True):
         """Return True if the served model is the shared one, whatever this device's rows are."""
         return not task.has_submodels and (self == Serving() or not task.has_target)
 
+    def add_rules_version(self, digest: str) -> str:
+        """Mark a shared model's digest with the version of the rules that personalize it.
+
+        A stored model of other rules then counts as outdated. It is fitted again once its rows can
+        be read, and keeps its numbers if the rules agree on it.
+        """
+        return digest if self.use in ("shared", "local") else f"{digest} rules 2"
+
 
 class ModelQuery(Job[R_co], frozen=True, kw_only=True):
     """Base class of the uses of a model. `target` selects one of several targets."""

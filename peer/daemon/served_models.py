@@ -227,7 +227,8 @@ class ServedModels:
 def _plan_renewal(state: _TaskState, inputs: ServingInputs) -> RenewModel:
     """Return the job that would store the present model, with the trainer's rows if they apply."""
     rows = RowsVersion.observe(inputs.table)
-    basis = Basis(Serving(**inputs.table.serving), rows, state.hash_model(inputs.arrays))
+    serving = Serving(**inputs.table.serving)
+    basis = Basis(serving, rows, serving.add_rules_version(state.hash_model(inputs.arrays)))
     if state.read is not None and state.read.rows != rows and not inputs.is_learning:
         state.read = None  # The trainer's rows are outdated, and nothing will replace them.
     read = state.read

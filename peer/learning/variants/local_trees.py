@@ -64,6 +64,15 @@ LOG_CORRELATION: Final = 0.3
 validation rows, which flatters it most in a log, whose rows are few independent observations.
 """
 
+MIN_OWN_WEIGHT: Final = 0.25
+"""Least weight of the trees that learn the target, at a site that differs from the others.
+Validation flatters a neural network, which has seen its rows. Trees cannot follow the trend of a
+log, so a log gets no such weight.
+"""
+
+TIME_CORRELATION: Final = 0.8
+"""Correlation of a feature's consecutive values from which the rows may be a log."""
+
 MIN_SHIFT: Final = 0.2
 """Difference between the pooled and the own mean and deviation of a feature, in deviations, from
 which other devices are taken to know more of its range.
@@ -86,12 +95,18 @@ def sample_rows(rows: Rows, limit: int = MAX_ROWS) -> Rows:
     return rows.take(indices)
 
 
-def adapt_model(shared: Model, base: Model, train: Rows) -> Model | None:
-    """Return `base` with local trees and limited to the own range, or None if it needs neither."""
+def adapt_model(
+    shared: Model, base: Model, train: Rows, *, site_differs: bool = False
+) -> Model | None:
+    """Return `base` with local trees and limited to the own range, or None if it needs neither.
+
+    `site_differs` is True if personalization has found a correction.
+    """
     if not can_have_trees(base.task):
         return None
     rows = sample_rows(train)
-    local = _fit_trees(base, rows)
+    trusts_own_trees = site_differs and base.task.is_auto_tuned and not _has_time_order(rows)
+    local = _fit_trees(base, rows, MIN_OWN_WEIGHT if trusts_own_trees else 0.0)
     own_range = _find_own_range(shared, rows)
     if local is None and (base is shared or (own_range[1] == NO_THRESHOLD).all()):
         return None
@@ -112,6 +127,13 @@ def assign_blocks(rows: Rows) -> NDArray[np.intp]:
     return np.sort(keys).searchsorted(keys) * N_BLOCKS // len(rows)
 
 
+def _has_time_order(rows: Rows) -> bool:
+    """Return True if some feature changes little from row to row, as a time or a reading does."""
+    centred = np.ma.masked_invalid(rows.X).anom(axis=0).filled(0.0)
+    products = (centred[1:] * centred[:-1]).sum(axis=0)
+    return bool((products > TIME_CORRELATION * np.square(centred).sum(axis=0) + TINY).any())
+
+
 def _find_own_range(shared: Model, rows: Rows) -> Floats:
     """Return the bounds (2, d) of the features of which other devices have other values.
 
@@ -128,7 +150,7 @@ def _find_own_range(shared: Model, rows: Rows) -> Floats:
     return np.where(shift > MIN_SHIFT * pooled + TINY, bounds, [[-NO_THRESHOLD], [NO_THRESHOLD]])
 
 
-def _fit_trees(base: Model, rows: Rows) -> LocalTrees | None:
+def _fit_trees(base: Model, rows: Rows, min_own_weight: float) -> LocalTrees | None:
     """Fit trees that improve `base`, or return None if validation shows no clear gain."""
     outputs: NDArray[np.int64] = np.arange(1)
     if isinstance(base, Classifier):
@@ -169,7 +191,7 @@ def _fit_trees(base: Model, rows: Rows) -> LocalTrees | None:
     changes[1] -= predicted
 
     scale = np.sqrt(rows.weights)[:, None]
-    weights = _choose_weights(scale * errors, scale * changes, blocks)
+    weights = _choose_weights(scale * errors, scale * changes, blocks, min_own_weight)
     if weights is None:
         return None
     trees = combine_trees(parts, weights.repeat(N_FOLDS) / N_FOLDS)
@@ -198,9 +220,11 @@ def _compute_inclusion(rows: Rows, strata: NDArray[np.int64]) -> Floats:
     return inclusion
 
 
-def _choose_weights(errors: Floats, changes: Floats, blocks: NDArray[np.intp]) -> Floats | None:
+def _choose_weights(
+    errors: Floats, changes: Floats, blocks: NDArray[np.intp], min_own_weight: float
+) -> Floats | None:
     """Return the weights of two `changes` (2, n, outputs) that best explain `errors` (n, outputs),
-    or None if the gain is not clear.
+    or None if the gain is not clear. Except in a log, the second is at least `min_own_weight`.
     """
     grid = np.array(list(product(np.linspace(0.0, 1.0, 21), repeat=2)))
     grid = grid[grid.sum(axis=1) <= MAX_TOTAL_WEIGHT]
@@ -211,4 +235,7 @@ def _choose_weights(errors: Floats, changes: Floats, blocks: NDArray[np.intp]) -
     gains = np.bincount(blocks, (errors**2 - remaining**2).sum(axis=1))
     is_log = (errors[1:] * errors[:-1]).sum() > LOG_CORRELATION * (errors**2).sum()
     margin = STANDARD_ERRORS / 2.0 if is_log else STANDARD_ERRORS
-    return weights if gains.mean() > margin * gains.std() / len(gains) ** 0.5 else None
+    least = 0.0 if is_log else min_own_weight
+    if not gains.mean() > margin * gains.std() / len(gains) ** 0.5:
+        return np.array([0.0, least]) if least else None
+    return np.asarray(grid[np.where(grid[:, 1] >= least, losses, np.inf).argmin()])

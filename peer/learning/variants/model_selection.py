@@ -186,7 +186,9 @@ class ModelVariants:
 
     @cached_property
     def _adapted(self) -> Model | None:
-        return adapt_model(self._updated, self.get(self._base_of_auto), self.train)
+        base = self.get(self._base_of_auto)
+        is_corrected = self._personalized[0] is not self._updated
+        return adapt_model(self._updated, base, self.train, site_differs=is_corrected)
 
 
 def apply_decision_rule(

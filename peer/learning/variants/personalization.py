@@ -22,9 +22,11 @@ from ..encoded_dataset import Rows
 from ..fitted_models import Classifier, Model
 from ..holdout import N_FOLDS
 from ..models.linear import LogLinear
+from ..models.neural import HiddenLayers
 from ..stats.sufficient_statistics import Floats
 from .offset_glm import OffsetGlm
 from .personalized_models import Correction, extract_features
+from .steady_columns import restrict_basis
 
 PENALTIES: Final = (
     (10.0, np.inf),
@@ -180,7 +182,7 @@ def personalize(shared: Model, rows: Rows, validation: CrossValidation) -> tuple
             path = [pair for pair in path if np.isinf(pair[1])]
     if not validation.is_possible or is_corrected.sum() < min(len(is_corrected), 2):
         return shared, losses[0]
-    fitter = _CorrectionFitter(shared, rows, is_corrected)
+    fitter = _CorrectionFitter(shared, rows, is_corrected, validation.rows)
     losses += [fitter.validate(validation, penalties) for penalties in path]
     fine_tune = getattr(shared, "fine_tune", None)
     if fine_tune is not None and has_all_classes(shared, rows):
@@ -200,14 +202,19 @@ class _CorrectionFitter:
     Features are decorrelated by PCA first to speed up the optimizer.
     """
 
-    def __init__(self, shared: Model, rows: Rows, is_corrected: NDArray[np.bool_]) -> None:
+    def __init__(
+        self, shared: Model, rows: Rows, is_corrected: NDArray[np.bool_], sample: Rows
+    ) -> None:
         self._shared, self._is_corrected = shared, is_corrected
         features = extract_features(shared, rows.X)
         self._mean = features.mean(axis=0)
         extent = np.ptp(features, axis=0)
         # Each step replaces the last, because a copy of a long table takes much memory.
         features = features - self._mean
-        self._basis = _compute_basis(features, extent)
+        floor = _find_floor(shared, features, extent)
+        self._basis = _compute_basis(features, extent, floor)
+        if not shared.task.is_auto_tuned:  # Its stronger penalty restrains such a slope already.
+            self._basis = restrict_basis(shared, sample, self._basis)
         features = features @ self._basis
         design = np.column_stack([np.ones(len(rows)), features])
         del features
@@ -236,13 +243,23 @@ class _CorrectionFitter:
         )
 
 
-def _compute_basis(centred: Floats, extent: Floats) -> Floats:
+def _find_floor(shared: Model, centred: Floats, extent: Floats) -> Floats:
+    """Return the least deviation (h,) by which each feature is divided.
+
+    It keeps a rare category, or a hidden unit that is hardly ever active, from being scaled up
+    until the penalty no longer restrains it. Hidden units have a common scale, and columns do not.
+    """
+    if isinstance(shared, HiddenLayers):
+        return np.full(len(extent), np.linalg.norm(centred) / centred.size**0.5)
+    return np.where(extent == 1.0, 0.5, 0.0)
+
+
+def _compute_basis(centred: Floats, extent: Floats, floor: Floats) -> Floats:
     """Return the matrix (h, r) that maps centred features to the principal components of their
     standardized values.
     """
     covariance = centred.T @ centred / len(centred)
-    # The floor keeps a rare category from being scaled up until the penalty no longer restrains it.
-    deviation = np.maximum(np.sqrt(covariance.diagonal()), np.where(extent == 1.0, 0.5, 0.0))
+    deviation = np.maximum(np.sqrt(covariance.diagonal()), floor)
     factor = np.divide(
         1.0, deviation, out=np.zeros(len(extent)), where=(extent > 0.0) & (deviation > 0.0)
     )

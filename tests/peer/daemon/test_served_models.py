@@ -89,6 +89,18 @@ def test_model_is_compared_with_auto_only_after_its_training(device):
     assert device.n_renewals == n_renewals
 
 
+@pytest.mark.parametrize(("use", "n_renewals"), [("personalized", 1), ("auto", 1), ("shared", 0)])
+def test_correction_of_earlier_rules_is_fitted_again_once(device, monkeypatch, use, n_renewals):
+    device.choose(use=use)
+    with monkeypatch.context() as earlier:
+        earlier.setattr(Serving, "add_rules_version", lambda self, digest: digest)
+        device.refresh()
+    before = device.n_renewals
+    device.refresh()
+    device.refresh()
+    assert device.n_renewals == before + n_renewals
+
+
 def test_report_on_a_resting_model_needs_no_trainer_even_after_a_restart(device, tmp_path):
     device.choose(use="auto")
     device.refresh()

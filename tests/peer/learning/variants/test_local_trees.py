@@ -18,11 +18,12 @@ from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import kind_of
 from peer.learning.models.boosted import NO_TREE_NOTICE
 from peer.learning.trees.extra_trees import ExtraTrees, grow_trees
-from peer.learning.variants.local_trees import assign_blocks
+from peer.learning.variants.local_trees import MIN_OWN_WEIGHT, adapt_model, assign_blocks
 from peer.learning.variants.model_selection import ModelVariants
 from peer.learning.variants.tree_gain import measure_tree_gain
 from peer.worker.dataset_split import load_split
 from peer.worker.jobs import fit_local_model
+from peer.worker.model_evidence import tune_as_network
 from scenarios.datasets import concatenate_rows
 
 
@@ -73,6 +74,26 @@ def test_auto_is_best_without_a_gain(make_task):
     own, other = (draw(lambda X: X.sum(axis=1), 300, seed) for seed in (0, 1))
     variants = join(make_task(model="ridge"), own, other)
     assert variants.resolve("auto") == variants.best
+
+
+@pytest.mark.parametrize("case", ["differs", "similar", "linear", "sorted", "drifting"])
+def test_own_trees_have_a_minimum_weight_only_beside_a_network_of_other_sites(make_task, case):
+    """The base is the true model, so validation alone would reject the trees."""
+    random = np.random.default_rng(0)
+    X = random.normal(size=(200, 2))
+    noise = random.normal(0.0, 0.1, 200)
+    if case == "sorted":
+        X = X[X[:, 0].argsort()]
+    if case == "drifting":
+        noise = 0.1 * np.sin(np.arange(200) / 3)
+    rows = Rows(X, X.sum(axis=1) + noise)
+    base = fit_local_model(make_task(model="ridge"), rows)
+    if case != "linear":
+        base = replace(base, task=tune_as_network(base.task))
+    adapted = adapt_model(base, base, rows, site_differs=case != "similar")
+    local = adapted and adapted.adaptation.local
+    own_weight = 1.0 - local.base_weight if local else 0.0
+    assert (own_weight >= MIN_OWN_WEIGHT) == (case == "differs")
 
 
 def test_range_that_only_the_others_know_is_kept(make_task):

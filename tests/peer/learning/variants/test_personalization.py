@@ -10,13 +10,19 @@ from peer.demo.digits import COLUMNS, write_partitions
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.learning.export.formats import load, serialize_model
+from peer.learning.models import fit
+from peer.learning.models.base import CohortInfo
+from peer.learning.models.neural import NeuralRegression
+from peer.learning.secagg.multi_step_algorithm import run_locally
+from peer.learning.secagg.training import train
 from peer.learning.training import local_baseline
+from peer.learning.variants import personalization
 from peer.learning.variants.model_selection import ModelVariants
 from peer.learning.variants.offset_glm import OffsetGlm
 from peer.tabular.loader import read_rows
 from peer.worker.jobs import fit_local_model
-from protocol.cards.task_drafts import draft_task
-from protocol.cards.tasks import Column, Target
+from protocol.cards.task_drafts import draft_task, replace_task
+from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.model_registry import KINDS
 from scenarios.datasets import concatenate_rows
 
@@ -154,3 +160,62 @@ def test_decision_rules_find_a_rare_class(model):
         variants.get(threshold=0.15).predict(rows.X),
         variants.shared.predict_proba(rows.X)[:, 1] > 0.15,
     )
+
+
+def draw_workshop(n, heat_deviation, load_slope, seed, heat_slope=0.5):
+    rng = np.random.default_rng(seed)
+    load, heat = rng.normal(0, 1, n), rng.normal(20, heat_deviation, n)
+    power = 50 + load_slope * load + heat_slope * (heat - 20) + rng.normal(0, 2, n)
+    return Rows(np.column_stack([load, heat]), power)
+
+
+def personalize_workshop(model, own):
+    """Personalize a model of which the other device's heat has a deviation of 5."""
+    classes = ("low", "high") if KINDS[model].does == "classifies" else ()
+    columns = (Column("load", False), Column("heat", False))
+    task = draft_task(columns, Target("power", classes), model, KINDS[model].alpha)
+    task = replace_task(task, privacy="sums", updates="batched", thresholds=Thresholds(1, 3))
+    sites = [own, draw_workshop(320, 5, 4, 99)]
+    if classes:
+        sites = [Rows(rows.X, (rows.y > 50).astype(np.int64)) for rows in sites]
+    runs = [train(task, rows, CohortInfo(2, k)) for k, rows in enumerate(sites)]
+    shared = fit(task, run_locally(runs)[0]["statistics"])
+    return ModelVariants(shared, sites[0], partial(fit_local_model, task)).get("personalized")
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("model", ["ridge", "rff-ridge"])
+def test_noise_in_a_steady_column_gives_no_slope(model, seed):
+    personalized = personalize_workshop(model, draw_workshop(96, 0.01, 8, seed))
+    predicted = personalized.predict(np.array([[0.0, 28.0], [0.0, 12.0]]))
+    assert predicted == pytest.approx([54, 46], abs=5)
+    assert personalized.score(draw_workshop(300, 0.01, 8, 50)) > 0.88
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_noise_in_a_steady_column_does_not_turn_a_class_around(seed):
+    personalized = personalize_workshop("lda", draw_workshop(96, 0.01, -8, seed))
+    assert personalized.predict(np.array([[0.0, 32.0], [0.0, 8.0]])).tolist() == [1, 0]
+    assert personalized.predict(np.array([[-2.0, 20.0], [2.0, 20.0]])).tolist() == [1, 0]
+
+
+@pytest.mark.parametrize("model", ["ridge", "rff-ridge"])
+@pytest.mark.parametrize(
+    ("deviation", "slope"), [(2, 0.5), (0.3, 8)], ids=["varying column", "clear slope"]
+)
+def test_other_corrections_keep_their_numbers(model, deviation, slope, monkeypatch):
+    own = draw_workshop(96, deviation, 8, 0, slope)
+    restricted = personalize_workshop(model, own)
+    monkeypatch.setattr(personalization, "restrict_basis", lambda shared, sample, basis: basis)
+    assert np.array_equal(restricted.coef, personalize_workshop(model, own).coef)
+
+
+def test_hidden_unit_that_is_hardly_active_is_not_scaled_up():
+    """The second unit is barely active in one own row, whose target is an outlier."""
+    task = draft_task((Column("a", False),), Target("y", ()), "mlp-regressor")
+    layers = [[[1.0, 1.0]], [5.0, -0.999], [[1.0], [0.0]], [-5.0], np.zeros((0, 0)), []]
+    shared = NeuralRegression(task, np.zeros(1), {}, np.ones(1), *map(np.array, layers))
+    a = np.linspace(-1, 1, 100)
+    y = 3 * a + np.random.default_rng(0).normal(0, 0.5, 100) + 2 * (a == 1)
+    personalized = ModelVariants(shared, Rows(a[:, None], y), None).get("personalized")
+    assert personalized.predict(np.array([[2.0]])) == pytest.approx([6], abs=2)
