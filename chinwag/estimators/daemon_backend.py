@@ -31,7 +31,6 @@ from chinwag.estimators.backend_interface import (
 from chinwag.estimators.category_proposals import propose_frame_values
 from peer.client import routes
 from peer.client.models import find_published_result
-from peer.client.served_records import read_served
 from peer.client.task_lookup import fetch_task, load_saved_task, open_data_sources
 from peer.core.events import TaskId
 from peer.core.persisted_records import Saved
@@ -50,6 +49,7 @@ from peer.tabular.io.file_validation import MAX_FILE_BYTES
 from peer.tabular.loader import read_rows
 from peer.tabular.series.readings import years_to_seconds
 from peer.text.shell_quoting import append_next_step
+from peer.web.served_records import read_served
 from protocol.cards.task_revisions import list_categories
 from protocol.cards.tasks import Column, Task
 

@@ -15,9 +15,9 @@ from numpy.typing import NDArray
 from .encoded_dataset import Rows
 from .fitted_models import Model
 from .metrics import Predictions, compute_metrics, compute_weighted_metrics, get_positive_class
-from .score_fields import MIN_TEST_CLASS_ROWS, MIN_TEST_UNITS
 from .stats.sufficient_statistics import Floats
 from .validation import describe_interval
+from .verdict_limits import MIN_TEST_CLASS_ROWS, MIN_TEST_UNITS
 
 RESAMPLES: Final = 200
 

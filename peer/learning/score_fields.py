@@ -14,14 +14,6 @@ MIN_SCORE_GAP: Final = 0.02
 smaller ones significant too.
 """
 
-MIN_TEST_UNITS: Final = 8
-"""Minimum number of independent test rows or groups for an interval or a verdict."""
-
-MIN_TEST_CLASS_ROWS: Final = 5
-"""Minimum test rows of each class for a verdict on AUC. The bootstrap understates the error of
-fewer.
-"""
-
 
 def compare_scores(metric: str, first: float, second: float) -> str:
     """Return a phrase such as "AUC 0.97 against 0.70"."""

@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from ..client.served_records import read_served
-from ..learning.score_fields import MIN_TEST_CLASS_ROWS, MIN_TEST_UNITS
+from ..learning.verdict_limits import MIN_TEST_CLASS_ROWS, MIN_TEST_UNITS
 from ..reports.metric_display import METRIC_NAMES, format_number
 from ..text.formatting import format_list, format_score, plural
+from .served_records import read_served
 
 if TYPE_CHECKING:
     from .responses.model_report import ModelReport

@@ -11,10 +11,10 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
-from ...client.served_records import read_served
 from ...client.task_lookup import fetch_task
 from ...local_api.api_client import Control
 from ...terminal.output import get_output
+from ...web.served_records import read_served
 from ..activity_handlers import create_handler
 from ..datasets.options import ColumnValueParam, accept_task
 from ..membership.commands import unneeded_yes_option

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Final
 
 from ...client import routes
 from ...client.responses import unwrap_response
-from ...client.served_records import read_served
 from ...local_api.api_client import Control, ControlError
 from ...reports.metric_display import describe_decision_rule, describe_serving
+from ...web.served_records import read_served
 from ...web.task_headline import format_metric, is_training, serves_shared_model
 
 if TYPE_CHECKING:

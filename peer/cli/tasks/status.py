@@ -8,11 +8,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ...client.responses import unwrap_response
-from ...client.served_records import read_served
 from ...reports.metric_display import list_advice
 from ...terminal.output import CommandOutput
 from ...terminal.status_blocks import StatusBlock, format_commands
 from ...text.formatting import format_bytes, format_count, format_list, format_score, plural
+from ...web.served_records import read_served
 from ...web.task_headline import DOUBTFUL_CAUSES, Headline, build_headline, is_training
 from .served_scores import describe_certainty, describe_served_model
 

@@ -751,8 +751,8 @@ RESULTS = (
     Mutant(
         "serves-local-only-result",
         STATISTICS,
-        "            self._shared,\n",
-        "            self.result,\n",
+        "        return self._shared\n",
+        "        return self.result\n",
         ("5.7.2",),
     ),
     Mutant(

@@ -262,7 +262,8 @@ def test_unsupported_task_is_listed_but_cannot_be_accepted(peer: MixedVersionPee
         ["model forest"],
     )
     ordinary, shown = peer.node.status(Seconds(peer.now))["tasks"]
-    assert set(shown) == set(ordinary) - {"other_waits"}  # This key is omitted when empty.
+    # The first key is omitted when empty, and the second needs a known model.
+    assert set(shown) == set(ordinary) - {"other_waits", "served"}
     assert (shown["state"], shown["why"]) == ("offered", NEEDS_UPDATE)
     peer.dispatch(ev.AcceptTask(number))
     [refused] = peer.get_events("command.refused")

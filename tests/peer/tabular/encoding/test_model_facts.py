@@ -93,7 +93,7 @@ def test_model_file_does_not_depend_on_the_unlisted_categories(make_file, tmp_pa
 def test_stored_model_remembers_the_unlisted_categories(make_file):
     model, conventions = train(make_file, 7)
     served = ServedModel(model.task, {0: ServedTarget(model)}, InputForm([]), conventions)
-    content = served_model._encode(served, None)
+    content = served_model._encode(served, None, None)
     assert served_model._decode(model.task, content).conventions.unlisted == conventions.unlisted
     # Earlier releases refuse conventions with more than their four or five fields.
     contents = json.loads(read_metadata(content)[served_model.CONTENTS])

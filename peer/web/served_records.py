@@ -5,12 +5,11 @@ This module imports no schema at run time, so that `chinwag status` starts quick
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from .responses import view_response
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, cast
 
 if TYPE_CHECKING:
-    from ..web.responses.task_status import Served, TaskStatus
+    from .responses.task_status import Served, TaskStatus
 
 
 def read_served(task: TaskStatus) -> Served:
@@ -30,15 +29,15 @@ def read_served(task: TaskStatus) -> Served:
     if task.served_id:
         origin = "earlier-revision"
     phase = "working" if is_working else "converged"
-    record: Served = view_response(
-        {
-            "origin": origin,
-            "n_devices": task.peers,
-            "n_rows": task.rows_total,
-            "is_unfinished": is_unfinished,
-            "is_converged": origin == "joint" and not (is_working or is_unfinished),
-            "phase": "ended" if task.state in ("left", "ended") else phase,
-            "progress": progress,
-        }
+    record = SimpleNamespace(
+        origin=origin,
+        n_devices=task.peers,
+        n_rows=task.rows_total,
+        own_rows="unknown",
+        may_hold_removed_rows=None,
+        is_unfinished=is_unfinished,
+        is_converged=origin == "joint" and not (is_working or is_unfinished),
+        phase="ended" if task.state in ("left", "ended") else phase,
+        progress=progress,
     )
-    return record
+    return cast("Served", record)
