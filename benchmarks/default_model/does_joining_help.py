@@ -1,10 +1,10 @@
 """Measure the README's results: the neural network beside random forests on the raw columns.
 
-    python -m benchmarks.default_model.does_joining_help [--networks FOLDER]
+    python -m benchmarks.default_model.does_joining_help
 
 This needs the extra `bench`. A score is accuracy or R² in points, and at least 0. Every Chinwag
 score is that of `auto`. Gossip takes most of the time, so it runs on every third table of each
-list. FOLDER keeps the trained networks, and a later run only scores them.
+list.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import argparse
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from statistics import fmean
 from typing import Final
 
@@ -49,10 +48,9 @@ class Result:
     forest_pooled: float
 
 
-def measure(trial: JoiningTrial, folder: Path | None, *, with_gossip: bool) -> Result:
+def measure(trial: JoiningTrial, *, with_gossip: bool) -> Result:
     def score_auto(train: shared_network.Training) -> float:
-        networks = shared_network.load_or_train(train, trial, folder)
-        return score_variants(trial, networks, ["auto"])["auto"]
+        return score_variants(trial, train(trial), ["auto"])["auto"]
 
     assert trial.files is not None
     result = Result(
@@ -100,13 +98,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--networks", type=Path, help="a folder that keeps the trained networks")
-    folder = parser.parse_args().networks
+    parser.parse_args()
     print(f"| {' | '.join(HEADER)} |\n{'|---' * len(HEADER)}|")
 
     names = [table.name for table in list_site_tables()]
     real = [
-        measure(trial, folder, with_gossip=trial.name in names[::GOSSIP_EVERY])
+        measure(trial, with_gossip=trial.name in names[::GOSSIP_EVERY])
         for trial in joining_trials.list_real_site_trials()
     ]
     print(format_row("real sites", real))
@@ -114,7 +111,7 @@ def main() -> None:
     print(format_row("real sites, a third", third), flush=True)
 
     trials = joining_trials.list_held_out_small_site_trials(every=GOSSIP_EVERY)
-    small = [measure(trial, folder, with_gossip=True) for trial in trials]
+    small = [measure(trial, with_gossip=True) for trial in trials]
     print(format_row("ten small sites, a third", small))
     print(f"\nChinwag refuses {len(names) - len(real)} of the {len(names)} tables with real sites.")
 

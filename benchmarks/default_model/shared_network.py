@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import pickle
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 from typing import Final
 from unittest.mock import patch
-from urllib.parse import quote
 
 from peer.learning.fitted_models import Model
 from peer.learning.models import fit
@@ -77,21 +74,6 @@ def train_alone(trial: JoiningTrial) -> list[Model]:
     """Return the network that each tested site trains on its own rows."""
     task = tune_as_network(trial.shared.task)
     return [fit_local_model(task, rows) for rows in trial.sites[: len(trial.tests)]]
-
-
-def load_or_train(train: Training, trial: JoiningTrial, folder: Path | None) -> list[Model]:
-    """Return the networks of `train`, which `folder` keeps, so that another rule for the variants
-    can be scored on the same networks.
-    """
-    if folder is None:
-        return train(trial)
-    path = folder / quote(f"{train.__name__} {trial.group} {trial.name}.pickle", safe=" ")
-    if not path.exists():
-        content = pickle.dumps(train(trial))
-        folder.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(content)
-    networks: list[Model] = pickle.loads(path.read_bytes())  # noqa: S301 (written above)
-    return networks
 
 
 def is_log(trial: JoiningTrial) -> bool:

@@ -142,7 +142,7 @@ def find_task(home: Path, name: str) -> FoundTask | None:
 def _may_be_twins(card: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
     """Return True if scripts seem to have created two tasks at once (`twin_tasks.py`)."""
     is_simultaneous = abs(card["created"] - other["created"]) <= MAX_TWIN_GAP_S
-    return is_simultaneous and "custom" in card and card["custom"] == other.get("custom")
+    return is_simultaneous and card.get("custom") == other.get("custom")
 
 
 def fetch_peer_id(home: Path) -> bytes:

@@ -17,7 +17,7 @@ from protocol.custom_models.task_definition import CustomTask, open_custom_task
 def list_twins(home: Path, task: CustomTask) -> list[str]:
     """Return the sorted ids of the open, accepted tasks with the name and settings of `task`."""
     cards = Control.of(home).get("/tasks")["tasks"]
-    namesakes = [card for card in cards if card["name"] == task.name and "custom" in card]
+    namesakes = [card for card in cards if card["name"] == task.name]
     ids = [
         card["id"] for card in namesakes if card["decision"] == "accepted" and not card["is_closed"]
     ]

@@ -82,7 +82,8 @@ def _may_change(status: TaskStatus | None, *, at_once: bool) -> bool:
 
 def _describe_task(card: Task, status: TaskStatus | None) -> Removal:
     if status is None or not status.withdrawal:
-        return Removal([OLDER_DAEMON, card.removal], False, card.removal, "chinwag status")
+        lines = list(filter(None, (OLDER_DAEMON, card.removal)))
+        return Removal(lines, False, card.removal, "chinwag status")
     withdrawal = status.withdrawal
     lines = list(filter(None, (withdrawal.finding, withdrawal.why)))
     if withdrawal.is_removed is not False:
