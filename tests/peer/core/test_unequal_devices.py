@@ -156,7 +156,7 @@ def test_tuned_network_shortens_its_updates_until_the_devices_agree():
     def count_steps_after(n_exchanges):
         for _ in range(n_exchanges):
             weights.apply_exchange(pull, 0.01, START + 1.0)
-        weights.is_training = False
+        weights.updates.is_running = False
         return weights.next_job().job.steps
 
     assert count_steps_after(1) == 40
@@ -190,7 +190,7 @@ def test_next_run_is_served_only_after_the_handover(has_deleted_rows):
     weights.publish()
     weights.state.run.is_damaged = has_deleted_rows
     weights.begin_run(1)
-    weights.prepare(scaling, START + 1.0)
+    weights.adopt_scaling(scaling, START + 1.0)
     weights.state.n_exchanges += 20
     assert weights.publish() is None
     weights.state.n_exchanges += HANDOVER_EXCHANGES
