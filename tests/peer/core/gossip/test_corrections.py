@@ -178,3 +178,19 @@ def test_restored_device_waits_for_a_sleeper(end):
     network.run(12.0)
     assert network.count_runs() == 1
     assert network.get_status()["wait"] is None
+
+
+def test_restore_does_not_bring_back_the_run_that_held_deleted_rows():
+    network = Regression(*map(draw_rows, range(3)))
+    restored, _, sleeper = network.devices
+    backup = Backup(restored)
+    rows = draw_rows(0)
+    network.rewrite(0, rows.take(np.arange(len(rows) // 2)), 25.0)
+    assert network.get_status()["served"]["run"] == 1
+    for device in (restored, sleeper):
+        device.power_off(is_silent=False, is_durable=True)
+    backup.restore()
+    network.wake(restored)
+    network.run(25.0)
+    runs = [device.get_status(network.id)["served"]["run"] for device in network.devices[:2]]
+    assert min(runs) >= 1
