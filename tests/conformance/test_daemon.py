@@ -30,7 +30,7 @@ COSTLY_STEP = 10
 """The gate runs one in so many of the cases that take several seconds."""
 
 SETTING_STEP = 12
-"""The same for the cases that vary a setting, which come from a few tables."""
+"""The gate runs one in so many of the cases that vary a setting."""
 
 
 def prepare_kit(folder: Path) -> Kit:

@@ -620,8 +620,9 @@ class Participation:
             return []
         records: list[Any] = []
         # A task that has ended trains no more, so a fresh fit would remove nothing.
-        for wait in () if self._has_ended else self.refit_waits:
-            records += wait.advance(now)
+        if not self._has_ended:
+            for wait in self.refit_waits:
+                records += wait.advance(now)
         if not self._has_ended and self.epochs.restart_at is None and self._needs_epoch(now):
             # Another peer's epoch cancels the request even if it does not start from step 0.
             self.epochs.request(now)

@@ -36,7 +36,7 @@ class OwnRows(StrEnum):
 
 
 class Phase(StrEnum):
-    """What is still to change the served model."""
+    """The state of the training that produces the served model."""
 
     WORKING = "working"
     """Work is under way that ends by itself."""

@@ -36,7 +36,7 @@ class ModelFacts(msgspec.Struct, frozen=True):
     usual_ranges: Mapping[str, tuple[float, float]] = {}
     """The range in which a number that looks like a code is an ordinary value."""
     treatments: Mapping[str, str] = {}
-    """What becomes of a category that the card does not list, as the predicate of a sentence."""
+    """The phrase that describes how an unlisted category is read, such as "counts as other"."""
     unlisted: Mapping[str, tuple[str, ...]] = {}
     """The keys of such categories in this device's training file."""
 

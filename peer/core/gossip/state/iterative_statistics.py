@@ -130,8 +130,10 @@ class IterativeStatistics(StatisticsPart):
 
     @property
     def is_finished(self) -> bool:
-        if self.result is None or not super().is_finished:
-            return self.result is None
+        if self.result is None:
+            return True
+        if not super().is_finished:
+            return False
         if self._checked is None or self._checked[0] is not self.result:
             following = kind_of(self._task).next_step(self._task, self.result.arrays)
             self._checked = self.result, following is None

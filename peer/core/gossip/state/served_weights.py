@@ -98,8 +98,10 @@ class ServedWeights:
     @property
     def is_finished(self) -> bool:
         """True if the weights are the outcome of a training, even if a further one is due."""
-        if self.result is None or self.is_frozen:
-            return self.result is None
+        if self.result is None:
+            return True
+        if self.is_frozen:
+            return False
         return bool(self.result.facts["is_settled"]) or self._state.pace.is_idle(self._state.age)
 
     @property

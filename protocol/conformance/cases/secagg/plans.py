@@ -105,7 +105,7 @@ def busy_peer_is_awaited(t: Trial) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """What a member declares after an aggregate of the first version."""
+    """A member's declarations after an aggregate of the first version."""
 
     offers: str | None = "unchanged"
     """The list of its offer that names the version."""
