@@ -18,6 +18,7 @@ from .statements.__main__ import EARLY, NAMES, play, start
 from .statements.checker import Checker
 from .statements.events import explain_impossible
 from .statements.kinds import KINDS, OTHER_OPTIONS, PATH_OPTIONS, RANGES, Kind, draft, name_path
+from .statements.network import N_LARGE
 
 pytestmark = pytest.mark.slow
 
@@ -36,6 +37,9 @@ KNOWN_FAULTS = (
     ("k-means", "close"),
     ("private-steps", "leave-early"),
     ("batched", "pause-after-refused-gossip"),
+    ("weights", "leave-without-quorum"),
+    ("groups", "leave-without-quorum"),
+    ("group-runs", "leave-early"),
 )
 """Pairs in which a statement was once untrue."""
 
@@ -53,6 +57,16 @@ def test_statements_are_true(kind, name):
         Checker(network).watch()
     if explain_impossible(network.task, name) is None:
         play(network, name)
+
+
+@pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.is_large])
+def test_large_network_converges_with_more_devices_than_fit_one_sum(kind):
+    network = start(kind, 0)
+    network.run(10.0)
+    for device in network.devices:
+        served = network.read_status(device).served
+        assert (served.n_devices, served.phase) == (N_LARGE, "converged")
+        assert served.may_hold_removed_rows == (network.task.epsilon is not None)
 
 
 def test_every_option_is_known_to_choose_a_code_path_or_not():

@@ -46,7 +46,7 @@ from .state.training_pace import FULL_RATE_EXCHANGES
 from .state.weights import WeightsPart
 
 REVIEW_EVERY_S: Final = 1.0
-"""Minimum interval between checks for departures and for an outdated scaling. It also limits a
+"""Minimum interval between routine checks of the contributors and the scaling. It also limits a
 peer's rate of revisions.
 """
 
@@ -79,6 +79,7 @@ class RunTracker:
     told: dict[LinkId, set[Contributor]] = field(default_factory=dict)
     """The contributors that each neighbour already knows."""
     reviewed_at: float = 0.0
+    n_reviewed_departures: int = 0
     adopted_at: float = 0.0
     restart_at: float | None = None
 
@@ -117,8 +118,11 @@ class TrainingRunSync(Extension):
             if not _is_training(tracker, now):
                 tracker.restart_at = None
                 continue
-            if abs(now - tracker.reviewed_at) >= REVIEW_EVERY_S:
+            # Until a departure is reviewed, the model counts as free of withdrawn rows.
+            has_news = tracker.participation.n_departures > tracker.n_reviewed_departures
+            if has_news or abs(now - tracker.reviewed_at) >= REVIEW_EVERY_S:
                 tracker.reviewed_at = now
+                tracker.n_reviewed_departures = tracker.participation.n_departures
                 if records := tracker.earlier_model.review(tracker.weights, now):
                     actions.append(Persist(tuple(records)))
                 actions += self._review(tracker, now)

@@ -315,7 +315,7 @@ class SecAggCoordinator:
         if participation is None or not participation.task.uses_ledger:
             return []
         records = self._ledger_tasks.get_tracker(participation).end_wait()
-        schedule = self._get_schedule(participation)
+        schedule = self.get_schedule(participation)
         if schedule is not None and schedule.force_update(has_waited=bool(records)):
             return [Persist(tuple(records)), TaskChanged(task.hex())]
         return [Persist(tuple(records))] if records else []
@@ -353,7 +353,7 @@ class SecAggCoordinator:
             status["warning"] = self._ledger_tasks.warn_about_open_tasks(participation)
         if participation.task.uses_ledger:
             status |= self._ledger_tasks.describe(participation, status, now)
-            schedule = self._get_schedule(participation)
+            schedule = self.get_schedule(participation)
             if schedule is not None:
                 status |= describe_group_runs(self.ledger.context, schedule)
             return status
@@ -379,7 +379,7 @@ class SecAggCoordinator:
         block = None
         if participation.denial is None:  # Otherwise the owner's own terms are the reason to show.
             block = self._ledger_tasks.find_block(participation, now)
-        schedule = self._get_schedule(participation)
+        schedule = self.get_schedule(participation)
         if needs_approval:
             waits.append(Wait(WaitCause.OWN_APPROVAL, action=Remedy(RemedyKind.APPROVE)))
         elif schedule is not None and is_running:
@@ -453,7 +453,7 @@ class SecAggCoordinator:
         ):
             state = replace(state, permit=None, is_owed=False)
         actions += self._apply_effects(self._sums.update_participant(task, state, now), now)
-        if self._get_schedule(participation) is None:
+        if self.get_schedule(participation) is None:
             # A run over groups has its own deadline for a group that does not form.
             self.ledger.note_holdouts(task, self._sums.find_holdouts(task), now)
         return actions + self._submit_scores(participation, part, now)
@@ -478,7 +478,7 @@ class SecAggCoordinator:
         others = [member for member in run.cohort.members if member != self._me]
         return [member for member in others if self.link_to(member) is None]
 
-    def _get_schedule(self, participation: Participation) -> RunSchedule | None:
+    def get_schedule(self, participation: Participation) -> RunSchedule | None:
         """Return the state of a task's runs over groups, or None unless the task is large enough to
         need them.
         """
@@ -503,7 +503,7 @@ class SecAggCoordinator:
         schedule = self._group_runs.get_schedule(participation.task_id)
         if schedule is None or self.get_run(participation.task_id) is not None:
             return True
-        if self._get_schedule(participation) is None:
+        if self.get_schedule(participation) is None:
             return now >= schedule.readiness.settled_at and not schedule.is_final
         return schedule.may_form_session(now)
 
@@ -524,7 +524,7 @@ class SecAggCoordinator:
             max_members, now, is_ready=status == Status.READY
         )
         is_called = False
-        schedule = self._get_schedule(participation)
+        schedule = self.get_schedule(participation)
         if schedule is not None:
             is_called = schedule.needs_rows
             # The starter of a run decides for all groups whether it may omit absent devices.

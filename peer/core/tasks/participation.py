@@ -164,6 +164,8 @@ class Participation:
         """True if nothing that is derived from anybody's rows can be stored for this task."""
         self.active_at = -math.inf
         """The time of the last exchange, job or news that can have moved the model."""
+        self.n_departures = 0
+        """The number of departures that this device has heard of since it started."""
         self._has_ended = False
         self.is_closed = False
         """True if the author has closed the task or a revision has superseded it."""
@@ -453,6 +455,7 @@ class Participation:
         """Begin to remove the rows of a participant that has left, paused or been revoked."""
         if self.has_ended(now):
             return
+        self.n_departures += 1
         self.statistics.note_departure()
         self.note_activity(now)
         self.epochs.request(now)

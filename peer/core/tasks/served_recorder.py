@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from protocol.release_rule.statements import Status
 
@@ -17,6 +17,10 @@ from .participation_status import count_served_model, list_away, measure_progres
 from .served_record import Origin, OwnRows, Phase, ServedRecord
 from .serving_revision import find_serving_revision, list_live_revisions
 from .status_fields import TaskStatus
+from .withdrawal import PROMPT_POLICIES
+
+if TYPE_CHECKING:
+    from ..secagg.groups.group_run_schedule import RunSchedule
 
 SELF_ENDING_CAUSES: Final = (
     WaitCause.READING,
@@ -33,8 +37,8 @@ REFIT_CAUSES: Final = (WaitCause.REMOVAL, WaitCause.RESTORED_RUN)
 """The waits that begin with an epoch, which finds out whether all contributors are present."""
 
 PATIENCE_S: Final = 30.0
-"""Seconds without any exchange or job after which gossip counts as waiting. A connected partner may
-refuse for hours, for example outside its sharing hours.
+"""Seconds without any exchange or job after which work that needs others counts as waiting. A
+connected partner may refuse for hours, for example outside its sharing hours.
 """
 
 WEIGHT_ORIGINS: Final = {
@@ -45,11 +49,19 @@ WEIGHT_ORIGINS: Final = {
 
 
 class ServedRecorder:
-    """Builds the record of one task. `status` is that task's status so far."""
+    """Builds the record of one task. `status` is that task's status so far, and `schedule` has its
+    runs over groups, if it needs them.
+    """
 
     def __init__(
-        self, ledger: LedgerState, participation: Participation, status: TaskStatus, now: float
+        self,
+        ledger: LedgerState,
+        participation: Participation,
+        schedule: RunSchedule | None,
+        status: TaskStatus,
+        now: float,
     ) -> None:
+        self._schedule = schedule
         self._ledger = ledger
         self._context = ledger.context
         self._newest = participation
@@ -63,8 +75,6 @@ class ServedRecorder:
         count = count_served_model(served)
         n_devices = None if count is None else count.peers
         origin = self._find_origin(n_devices)
-        coverage = self._status["coverage"] if served is self._newest else None
-        contributors = None if coverage is None else [each["name"] for each in coverage["devices"]]
         own_rows = self._find_own_rows(origin)
         weights = served.gossip_weights
         is_unfinished = not (served.statistics if weights is None else weights.served).is_finished
@@ -77,7 +87,7 @@ class ServedRecorder:
             n_devices=n_devices,
             n_rows=None if count is None else round(count.rows),
             is_estimated=count is not None and count.is_peers_estimated,
-            contributors=contributors,
+            contributors=self._list_contributors(n_devices),
             own_rows=own_rows,
             may_hold_removed_rows=self._may_hold_removed_rows(origin),
             is_unfinished=is_unfinished,
@@ -101,6 +111,14 @@ class ServedRecorder:
         if weights is not None:
             return WEIGHT_ORIGINS.get(weights.served.phase, Origin.JOINT)
         return Origin.JOINT if (n_devices or 0) > 1 else Origin.LOCAL
+
+    def _list_contributors(self, n_devices: int | None) -> list[str] | None:
+        coverage = self._status["coverage"]
+        if coverage is None or self._served is not self._newest:
+            return None
+        names = [each["name"] for each in coverage["devices"]]
+        # The coverage may describe only this device's group, or a total that is not served yet.
+        return names if len(names) == n_devices else None
 
     def _find_own_rows(self, origin: Origin) -> OwnRows:
         served = self._served
@@ -150,7 +168,22 @@ class ServedRecorder:
         revoked = self._ledger.absences.revoked
         if not gone.union(revoked).isdisjoint(members) or self._ledger.holds_deleted_rows(scope):
             return True
-        return self._served is not self._newest or self._lacks_latest_total()
+        if self._served is not self._newest:
+            return True
+        return self._lacks_latest_total() or self._has_group_lost_member()
+
+    def _has_group_lost_member(self) -> bool:
+        """Return True if the model of a task with groups holds a device that no longer takes part.
+
+        The ledger covers only this device's own group, so the peer records decide.
+        """
+        participants = self._context.view.list_participants(self._newest.task_id)
+        participants.append(self._context.me)
+        if self._schedule is not None:
+            return self._schedule.holds_others_than(participants)
+        part = self._newest.statistics
+        assert isinstance(part, SecureStatistics)
+        return part.has_groups and part.group_totals.outnumbers(participants)
 
     # What is still to change it
 
@@ -194,6 +227,13 @@ class ServedRecorder:
             return True
         if self._lacks_latest_total() and self._context.view.count_present(newest.task_id):
             return True
+        if self._schedule is not None and self._schedule.is_called:
+            return True
+        # Another group does not report whether it can remove a member, so it is given some time.
+        is_prompt = newest.task.updates in PROMPT_POLICIES and newest.task.epsilon is None
+        is_recent = self._now < newest.active_at + PATIENCE_S
+        if is_prompt and is_recent and self._has_group_lost_member():
+            return True
         is_blocked = any(cause in BLOCKED_CAUSES for cause in causes)
         return not is_blocked and (state.running is not None or state.decision.plan is not None)
 
@@ -201,6 +241,9 @@ class ServedRecorder:
         """Return True if the others have a newer aggregate, which this device has yet to fetch."""
         part = self._newest.statistics
         assert isinstance(part, SecureStatistics)
+        outcome = None if self._schedule is None else self._schedule.outcome
+        if part.result is not None and outcome is not None:
+            return outcome.epoch > part.result.epoch
         if part.result is None or part.group or part.has_groups:
             return False
         latest, _ = self._ledger.get_latest(self._newest.task_id)

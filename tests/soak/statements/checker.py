@@ -94,14 +94,17 @@ class Checker:
 
     def _names_loss(self, status, device):
         """Return True if a status says that the model lacks a device that is switched off."""
-        if status.coverage:
-            return device.config.name not in [each.name for each in status.coverage.devices]
+        if status.served.contributors is not None:
+            return device.config.name not in status.served.contributors
         n_members = len(self.network.devices) - len(self.withdrawn)
         return not device.is_up and (status.peers or 0) < n_members
 
     def _check_rows(self, where, device, status, errors):
         network = self.network
         notes = " ".join(list_notes(status))
+        names = status.served.contributors
+        if names is not None:
+            assert len(names) == status.served.n_devices, f"Included: {where}, {names} are named"
         for owner, groups in network.groups.items():
             if owner in self.withdrawn or self._names_loss(status, owner):
                 continue
@@ -119,7 +122,11 @@ class Checker:
             assert is_known or (recall or 0.0) < 0.5, f"Scored: {where}, {name} has recall {recall}"
 
     def _list_groups(self, devices):
-        return {group for device in devices for group in self.network.groups[device]}
+        """Return the groups of rows that only these devices have."""
+        groups = self.network.groups
+        others = groups.keys() - set(devices)
+        shared = {group for device in others for group in groups[device]}
+        return {group for owned in groups.values() for group in owned} - shared
 
     def _check_removals(self):
         """Check the claims of the previous tick, which leaves the news half a second to spread."""

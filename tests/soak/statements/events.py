@@ -5,6 +5,7 @@ from protocol.cards.task_notices import NOTICES
 from scenarios.upkeep.backups import Backup
 from tests.peer.status.test_advice import revise
 
+from .checker import NEWS_S
 from .network import ADDED_GROUP, DELETED_GROUP
 
 
@@ -94,6 +95,21 @@ def leave_before_restart(network, checker):
         other.stop()
     for other in others:
         network.wake(other)
+    checker.watch(may_hang=network.task.epsilon is not None)
+
+
+def leave_without_quorum(network, checker):
+    """Most devices sleep through a departure, so that no secure sum can remove the rows."""
+    first, _, *sleepers, device = network.devices
+    sleepers = sleepers or [first]
+    for sleeper in sleepers:
+        switch_off(network, sleeper)
+    device.feed(ev.LeaveTask(network.id, erase=False))
+    checker.withdrawn.add(device)
+    checker.watch(seconds=40.0)
+    for sleeper in sleepers:
+        network.wake(sleeper)
+    network.run(NEWS_S)
     checker.watch(may_hang=network.task.epsilon is not None)
 
 
@@ -192,6 +208,7 @@ EVENTS = {
         leave,
         leave_before_restart,
         leave_beside_sleeper,
+        leave_without_quorum,
         revoke,
         sleep,
         restore,

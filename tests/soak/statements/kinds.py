@@ -20,15 +20,18 @@ RANGES = dict.fromkeys(COLUMNS, (-2.0, 8.0))
 
 
 class Kind(NamedTuple):
-    """A model with its author's options. `is_wide` stands for a table too wide to be stored."""
+    """A model with its author's options. `is_wide` stands for a table too wide to be stored, and
+    `is_large` for a network too large for one secure sum.
+    """
 
     model: str
     options: TaskOptions
     is_wide: bool = False
+    is_large: bool = False
 
 
-def make_kind(model, privacy, *, is_wide=False, **options):
-    return Kind(model, TaskOptions(model=model, privacy=privacy, **options), is_wide)
+def make_kind(model, privacy, *, is_wide=False, is_large=False, **options):
+    return Kind(model, TaskOptions(model=model, privacy=privacy, **options), is_wide, is_large)
 
 
 SECOND_TARGET = (NewTarget("z", CLASSES),)
@@ -54,6 +57,12 @@ KINDS = {
     "trees": make_kind("boosted-classifier", "sums", updates="immediate", settings={"size": 5}),
     "private": make_kind("lda", "sums", epsilon=8.0, ranges=RANGES),
     "private-steps": make_kind("logistic", "sums", epsilon=8.0, ranges=RANGES),
+    "groups": make_kind("lda", "sums", is_large=True, updates="immediate"),
+    "batched-groups": make_kind("lda", "sums", is_large=True, updates="batched"),
+    "private-groups": make_kind(
+        "lda", "sums", is_large=True, epsilon=8.0, ranges=RANGES, wait_for_absent=86_400
+    ),
+    "group-runs": make_kind("lda", "sums", is_large=True, updates="immediate", is_evaluated=True),
 }
 
 PATH_OPTIONS = {

@@ -31,16 +31,25 @@ MAX_DISTANCE = 2.0
 DELETED_GROUP = 4
 ADDED_GROUP = 5
 
+N_LARGE = 10
+MAX_COHORT = 6
+"""The devices of a large network, and the limit on a sum that divides them in two."""
+
 LIFETIME_S = 600
 """The time until the task's end date. Every other event is over by then."""
 
 
 class Network(Consortium):
-    """Devices with one group of rows each. The first also has `DELETED_GROUP`."""
+    """Devices with one group of rows each. The first also has `DELETED_GROUP`.
+
+    Events happen to the first two devices and to the last. All others share one group of rows.
+    """
 
     def __init__(self, kind, seed):
-        is_secure = kind.options.privacy == "sums"
-        super().__init__(4 if is_secure else 3, seed)
+        n_devices = 4 if kind.options.privacy == "sums" else 3
+        super().__init__(N_LARGE if kind.is_large else n_devices, seed)
+        if kind.is_large:
+            self.limit_cohorts(MAX_COHORT)
         author = self.devices[0]
         self.devices[1].skew_clock(-20.0)
         peers = [device.peer for device in self.devices]
@@ -50,7 +59,8 @@ class Network(Consortium):
         card = sign_card("task", self.task.encode(), author.identity.key)
         self.id = card_id(card)
         self.tasks[self.id] = self.task
-        self.groups = {device: [device.number] for device in self.devices}
+        self.groups = {device: [min(device.number, 2)] for device in self.devices}
+        self.groups[self.devices[-1]] = [n_devices - 1]
         self.groups[author].append(DELETED_GROUP)
         n_rows = 30 if self.task.epsilon is None else 600
         self._features = self._generator.normal(CENTRES[:, None], 0.3, (N_GROUPS, n_rows, N_GROUPS))

@@ -5,6 +5,7 @@ roles that it has in it (SPEC 5.11).
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from typing import Final
 
 from protocol.exchange import Epoch
@@ -177,6 +178,10 @@ class RunSchedule:
     def was_refused(self) -> bool:
         """True if a call has ended without taking up the group's pending update."""
         return self.pending_since is not None and self._ended_at > self.pending_since
+
+    def holds_others_than(self, participants: Iterable[PeerId]) -> bool:
+        """Return True if the current model has a contributor that is not among `participants`."""
+        return not self._list_contributors().issubset(map(shorten_id, participants))
 
     def list_needed_peers(self) -> set[PeerId]:
         """Return the peers outside this device's cohort to which it needs a connection."""

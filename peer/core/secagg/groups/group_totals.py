@@ -7,13 +7,19 @@ aggregates combine to bit-identical results.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import numpy as np
 
 from protocol.cards.tasks import Task
 from protocol.exchange import Epoch
-from protocol.secagg.groups import GroupTotalInfo, find_current_groups, select_disjoint_groups
+from protocol.membership.identity import PeerId
+from protocol.secagg.groups import (
+    GroupTotalInfo,
+    find_current_groups,
+    is_in_group,
+    select_disjoint_groups,
+)
 from protocol.tensors import Arrays
 
 from ....learning.stats.standardization import convert_to_common_units
@@ -48,6 +54,14 @@ class GroupTotals:
         return (group not in known or epoch > known[group]) and group in find_current_groups(
             {**known, group: epoch}
         )
+
+    def outnumbers(self, participants: Collection[PeerId]) -> bool:
+        """Return True if an aggregate in use has more devices than its group has `participants`."""
+        for group in self.in_use:
+            _, mean = self._known[group]
+            if count_peers(mean) > sum(is_in_group(group, peer) for peer in participants):
+                return True
+        return False
 
     def put(self, group: str, epoch: Epoch, mean: Arrays) -> None:
         self._known[group] = epoch, mean
