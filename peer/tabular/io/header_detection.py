@@ -604,11 +604,13 @@ def _is_descriptor(cells: Sequence[str], body: TableBody) -> bool:
     """Return True if a row below the header holds units, types or descriptions rather than data."""
     values, labels = compare_kinds(cells, body.kinds)
     n_units = sum(map(looks_like_unit, labels))
+    # A unit or a type can have digits as a code does, as in m2 or int64.
+    has_known_terms = 2 * n_units > len(labels) or any(map(TYPE_NAME.fullmatch, labels))
     return (
         len(set(labels)) > 3 * len(values)
         and 2 * body.count_recurring(cells) <= n_units
         and not _is_odd_data_row(cells, body)
-        and not body.is_coded_record(cells)
+        and (has_known_terms or not body.is_coded_record(cells))
     )
 
 

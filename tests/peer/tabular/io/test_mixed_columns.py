@@ -59,3 +59,14 @@ def test_record_with_a_code_is_no_header(make_file):
     for content in (RECORDS, states):
         with pytest.raises(DataError, match="has no header"):
             read_table(make_file(content))
+
+
+@pytest.mark.parametrize(
+    ("first", "n_rows"),
+    [("m2,m3", 30), ("ug/m3,ug/m3", 30), ("float64,int64", 30), ("F102,F7", 31)],
+)
+def test_error_codes_do_not_turn_units_or_types_into_a_record(make_file, first, n_rows):
+    lines = [f"{k}.5,{100 + k}" for k in range(30)]
+    lines[20] = "E01,E01"
+    source = make_file("\n".join(["area,volume", first, *lines, ""]))
+    assert read(source) == (["area", "volume"], n_rows)
