@@ -80,15 +80,21 @@ def fingerprint_split(train: Rows, test: Rows, table: Rows | None = None) -> dic
 def fingerprint_columns(rows: Rows) -> Floats:
     """Return a hash of the first values of each column that would change if the rows moved up.
 
-    Those are a target that varies, and the features whose values are mostly distinct. Any other
-    may repeat with a period, as the name of a sensor does in a log.
+    Those are a target that varies, and the features whose values and steps are mostly distinct.
+    Any other may begin alike in a rolling log, as a sensor's name, a minute or a row number does.
     """
     columns = [
-        column for column in rows.X[:HEAD_ROWS].T if 2 * len(np.unique(column)) > len(column)
+        column
+        for column in rows.X[:HEAD_ROWS].T
+        if _is_mostly_distinct(column) and _is_mostly_distinct(np.diff(column))
     ]
     if len(np.unique(rows.y[:HEAD_ROWS])) > 1:
         columns.append(rows.y[:HEAD_ROWS])
     return np.array([digest_fingerprints(column)[0] for column in columns])
+
+
+def _is_mostly_distinct(values: Floats) -> bool:
+    return 2 * len(np.unique(values)) > len(values)
 
 
 def _fingerprint_features(rows: Rows) -> Floats:
