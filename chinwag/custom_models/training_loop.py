@@ -699,7 +699,10 @@ class TrainingRun:
         """Change to an equal task that another script has created at the same time, and close this
         device's own. Return True if the task has changed.
         """
-        twins = list_twins(self._home, self._task)
+        try:
+            twins = list_twins(self._home, self._task)
+        except ControlError:
+            return False  # The next poll waits for a daemon that is restarting.
         if not twins or twins[0] == self._task_id or self._name != self._task.name:
             return False
         if self._read_status().get("round") != self._earlier_rounds:
