@@ -11,7 +11,9 @@ from sklearn.utils import _safe_indexing
 
 from peer.learning.unknown_labels import UnknownLabel, list_revision_options
 from peer.tabular.mapping.class_label_mapping import class_key
+from peer.tabular.profiling.column_profile import MAX_INTEGER_CLASSES
 from peer.tabular.profiling.column_types import MIN_CATEGORY_ROWS
+from peer.text.cell_text import parse_float
 from peer.text.formatting import format_list, plural
 from protocol.cards.task_revisions import accepts_proposals
 from protocol.cards.tasks import Task
@@ -33,7 +35,9 @@ def skip_rare_labels(task: Task, X: Any, y: Any, sample_weight: Any) -> tuple[An
     counts = Counter(label for label in labels if label and class_key(label) not in known)
     rare = {label: n_rows for label, n_rows in counts.items() if n_rows < MIN_CATEGORY_ROWS}
     kept = [index for index, label in enumerate(labels) if label not in rare]
-    if not rare or not kept:
+    # Many different numbers are amounts or identifiers, so y is the wrong column.
+    is_quantity = len(rare) > MAX_INTEGER_CLASSES and None not in map(parse_float, rare)
+    if not rare or not kept or is_quantity:
         return X, y, sample_weight
     unknown = [UnknownLabel(task.target.name, label, n_rows) for label, n_rows in rare.items()]
     command = ["chinwag", "task", "revise", task.name, *list_revision_options(task, unknown)]
