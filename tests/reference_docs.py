@@ -9,6 +9,7 @@ from __future__ import annotations
 import inspect
 import json
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -67,26 +68,62 @@ def render_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     )
 
 
-def render_options(context: click.Context) -> Iterator[str]:
-    """Yield a Markdown table of the command's visible options, if it has any."""
-    options = [
-        parameter for parameter in context.command.params if isinstance(parameter, click.Option)
-    ]
-    if records := [record for option in options if (record := option.get_help_record(context))]:
-        yield render_table(
-            ("Option", "Description"),
-            [(f"`{usage}`", " ".join(text.split())) for usage, text in records],
-        )
+@dataclass(frozen=True, slots=True)
+class OptionHelp:
+    """An option as `--help` shows it. Commands share an option if all fields are equal."""
+
+    name: str
+    usage: str
+    description: str
+    is_required: bool
 
 
-def render_command(parent: click.Context, name: str) -> Iterator[str]:
+def list_options(context: click.Context) -> Iterator[OptionHelp]:
+    """Yield the command's visible options."""
+    for parameter in context.command.params:
+        if not isinstance(parameter, click.Option):
+            continue
+        record = parameter.get_help_record(context)
+        if record is None:
+            continue
+        usage, text = record
+        name = max(parameter.opts, key=len)
+        description = " ".join(text.split())
+        yield OptionHelp(name, usage, description, parameter.required)
+
+
+def render_options(context: click.Context, anchors: dict[OptionHelp, str]) -> Iterator[str]:
+    """Yield a table of the command's new and required options, and links to its other options.
+
+    `anchors` maps each option that the page has described to the anchor of that section. The new
+    options are added to it.
+    """
+    rows = []
+    links = []
+    for option in list_options(context):
+        if option in anchors and not option.is_required:
+            links.append(f"[`{option.name}`](#{anchors[option]})")
+        else:
+            rows.append((f"`{option.usage}`", option.description))
+            anchors[option] = context.command_path.replace(" ", "-")
+    if rows:
+        yield render_table(("Option", "Description"), rows)
+    if links:
+        yield f"Shared options: {', '.join(links)}"
+
+
+def render_command(
+    parent: click.Context, name: str, anchors: dict[OptionHelp, str]
+) -> Iterator[str]:
     """Yield the Markdown blocks that document a command and its subcommands."""
     command = parent.command.get_command(parent, name)
     context = click.Context(command, parent, name)
     is_group = isinstance(command, click.Group)
     yield f"### {context.command_path}"
-    if not is_group:
-        yield f"```\n{' '.join([context.command_path, *command.collect_usage_pieces(context)])}\n```"
+    usage = command.collect_usage_pieces(context)
+    # Without arguments, the usage line would only repeat the heading.
+    if not is_group and usage != ["[OPTIONS]"]:
+        yield f"```\n{' '.join([context.command_path, *usage])}\n```"
     for paragraph in inspect.cleandoc(command.help).strip().split("\n\n"):
         # click marks preformatted paragraphs with a backspace character.
         yield (
@@ -94,10 +131,10 @@ def render_command(parent: click.Context, name: str) -> Iterator[str]:
             if paragraph.startswith("\b")
             else " ".join(paragraph.split())
         )
-    yield from render_options(context)
+    yield from render_options(context, anchors)
     if is_group:
         for subcommand in command.list_commands(context):
-            yield from render_command(context, subcommand)
+            yield from render_command(context, subcommand, anchors)
 
 
 def render_cli() -> Iterator[str]:
@@ -109,22 +146,27 @@ def render_cli() -> Iterator[str]:
         for title, names in sections.items()
     ]
     yield from ("# Command-line reference", NOTICE, render_table(("Purpose", "Commands"), links))
+    yield (
+        "An option that several commands share is described under the first of them, "
+        "and the others link to it."
+    )
     yield from (
         "## Global options",
         "These options may appear before or after the command name. "
         "`--help` shows the everyday commands or options, and any option that the command line already contains.",
     )
-    yield from render_options(context)
+    yield from render_options(context, {})
     yield from (
         "## Exit codes",
         render_table(
             ("Code", "Meaning"), [(str(code.value), EXIT_MEANINGS[code]) for code in Exit]
         ),
     )
+    anchors: dict[OptionHelp, str] = {}
     for title, names in sections.items():
         yield f"## {title}"
         for name in names:
-            yield from render_command(context, name)
+            yield from render_command(context, name, anchors)
 
 
 def describe_type(schema: dict[str, Any]) -> str:

@@ -33,3 +33,16 @@ def test_cli_reference_has_the_sections_and_commands_of_the_help(
     )
     assert in_help[:2] == [("Getting started", ""), ("", "demo")]
     assert in_help == in_page
+
+
+def test_shared_options_link_to_their_description() -> None:
+    page = render_page("cli.md")
+    sections = {}
+    for section in page.split("\n### "):
+        heading, _, body = section.partition("\n")
+        sections[heading.replace(" ", "-")] = body
+    links = re.findall(r"\[`(--[\w-]+)`\]\(#([\w-]+)\)", page)
+    assert ("--pivot", "chinwag-init") in links
+    for option, anchor in links:
+        row = re.compile(rf"^\| `[^`]*{option}[ ,`]", re.MULTILINE)
+        assert row.search(sections[anchor]), option
