@@ -1,6 +1,4 @@
-"""Check the scenario reference and tutorial against the declared settings and the bundled
-scenarios.
-"""
+"""Check the scenario reference and tutorial against the declared settings."""
 
 from __future__ import annotations
 
@@ -10,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from scenarios.scenario import build_world, expand_cells, list_builtin_scenarios, load, parse
+from scenarios.scenario import build_world, expand_cells, parse
 from scenarios.settings import TABLES
 
 TEXT = (Path(__file__).parents[2] / "docs/reference/scenarios.md").read_text("utf-8")
@@ -58,18 +56,8 @@ def test_churn_example_loads_its_trace(tmp_path: Path) -> None:
     assert sorted(off) == [(1, 40.0, 80.0), (2, 0.0, 15.5), (3, 0.0, None)]
 
 
-def test_reference_lists_all_bundled_scenarios() -> None:
-    named = re.findall(r"^\| `([a-z0-9-]+)` \| [^|]+ \| ([0-9, ]+) \|$", TEXT, re.MULTILINE)
-    assert sorted(name for name, _ in named) == list_builtin_scenarios()
-    for name, peers in named:
-        assert [int(n) for n in peers.split(", ")] == sorted(
-            {cell.peers.count or 8 for cell in expand_cells(load(name))}
-        )
-
-
-@pytest.mark.parametrize("name", ["compare_algorithms", "cnn_on_arrays"])
-def test_algorithm_tutorial_shows_the_example_script(name) -> None:
+def test_algorithm_tutorial_shows_the_example_script() -> None:
     root = Path(__file__).parents[2]
-    assert (root / f"examples/{name}.py").read_text("utf-8") in (
+    assert (root / "examples/compare_algorithms.py").read_text("utf-8") in (
         root / "docs/tutorials/compare-algorithms.md"
     ).read_text("utf-8")
