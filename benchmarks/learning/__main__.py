@@ -1,7 +1,7 @@
 """Usage: python -m benchmarks.learning COMMAND
 
 run     Repeat all measurements, and replace results.jsonl.
-show    Print benchmarks/RESULTS.md.
+show    Print benchmarks/results/gossip-exact.tsv.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Final
 from peer import __version__
 
 from .exact import SETTINGS, measure
-from .page import render_page
+from .table import render_table
 
 RESULTS: Final = Path(__file__).with_name("results.jsonl")
 
@@ -35,7 +35,7 @@ def main(args: list[str]) -> int:
             run()
         case ["show"]:
             records = [json.loads(line) for line in RESULTS.read_text().splitlines()]
-            print(render_page(records), end="")
+            print(render_table(records), end="")
         case _:
             print(__doc__, file=sys.stderr)
             return 2

@@ -1,6 +1,4 @@
-"""Check that benchmarks/RESULTS.md matches the recorded measurements, and that those are
-current.
-"""
+"""Check that gossip-exact.tsv matches the recorded measurements, and that those are current."""
 
 import json
 from pathlib import Path
@@ -10,12 +8,12 @@ import pytest
 from benchmarks.learning.__main__ import RESULTS, main
 from benchmarks.learning.exact import SETTINGS, Setting, measure
 
-PAGE = Path(__file__).parents[2] / "benchmarks" / "RESULTS.md"
+TABLE = Path(__file__).parents[2] / "benchmarks" / "results" / "gossip-exact.tsv"
 
 
-def test_results_page_is_up_to_date(capsys):
+def test_results_table_is_up_to_date(capsys):
     assert main(["show"]) == 0
-    assert capsys.readouterr().out == PAGE.read_text("utf-8")
+    assert capsys.readouterr().out == TABLE.read_text("utf-8")
 
 
 @pytest.mark.slow
