@@ -375,13 +375,17 @@ class _TaskPublisher:
             return
         # The score is computed from local rows without noise.
         score = None if self.card.get("epsilon") else result["now"]
-        served = result["served"]
+        # Only a task with a built-in model has the record.
+        served = result.get("served")
+        n_devices = served["n_devices"] if served else result["peers"]
+        n_rows = served["n_rows"] if served else result["rows_total"]
         payload = {
-            "is_ready": served["n_rows"] is not None,
+            "is_ready": n_rows is not None,
             "score": score,
             "metric": result["metric"],
+            "devices": n_devices,
+            "rows": n_rows,
         }
-        payload |= {"devices": served["n_devices"], "rows": served["n_rows"]}
         if payload == self._model:
             return
         discovery = self._build_discovery() if self._model is None else {}

@@ -75,7 +75,7 @@ async def start_publishing(home, settings):
         for topic in event.facts:
             publishers.publish(PublishToBroker(event.task, topic, b"{}"))
 
-    state = {"now": None, "metric": None, "served": {"n_rows": None, "n_devices": None}}
+    state = dict.fromkeys(("rows_total", "now", "metric", "peers"))
     publishers = prediction_publisher.PredictionPublishers(
         home, "cd" * 32, "pi", submit, AsyncMock(), lambda task: state, None, id_secret=b"pi"
     )

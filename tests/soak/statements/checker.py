@@ -23,10 +23,13 @@ QUIET_S = 14.0
 
 MAX_SETTLING_S = 150.0
 
+SCORE_LAG_S = 10.0
+"""Seconds by which a joint score may trail a model that is still changing."""
+
 WELL_KNOWN = 0.5
 """The error below which losing a group makes a model much worse. An unfinished one wavers."""
 
-MAX_DRIFT = 0.35
+MAX_DRIFT = 0.1
 """The change of a known group's error, in units of the tolerance, that counts as none."""
 
 
@@ -38,6 +41,7 @@ class Checker:
         self.withdrawn = set()
         """The devices that have left, are paused or were revoked."""
         self.deleted = set()
+        self._misscored_since = {}
         self._gone = set()
         """The groups that have been called removed."""
 
@@ -65,11 +69,13 @@ class Checker:
                 errors = network.predict(device)
                 where = f"{device.config.name} after {network.queue.now - began:.1f} s"
                 is_converged = find_obstacle(status, 2) is None
+                self._check_score(where, device, status, errors, SCORE_LAG_S)
                 if keeps_rows and device in known:
                     self._check_kept(where, status, known[device], errors)
                 if is_converged and (device is actor or is_heard):
                     self._check_converged(where, claims.setdefault(device, errors), errors)
                     self._check_rows(where, device, status, errors)
+                    self._check_score(where, device, status, errors, 0.0)
                 elif device in claims:
                     self._check_converged(where, claims[device], errors)
                 if not is_converged and status.state != "ended":
@@ -116,10 +122,17 @@ class Checker:
             own = self.deleted if device is network.devices[0] else ()
             for group in (*own, *self._list_groups(self.withdrawn)):
                 assert errors[group] >= 1.0, f"Removed: {where}, group {group} has {errors}"
+
+    def _check_score(self, where, device, status, errors, max_lag_s):
         recalls = (status.evaluation and status.evaluation.recall) or {}
-        for name, recall in recalls.items():
-            is_known = errors[int(name[1:])] < 1.0
-            assert is_known or (recall or 0.0) < 0.5, f"Scored: {where}, {name} has recall {recall}"
+        recalled = [name for name, recall in recalls.items() if (recall or 0.0) >= 0.5]
+        unknown = [name for name in recalled if errors[int(name[1:])] >= 1.0]
+        if not unknown:
+            self._misscored_since.pop(device, None)
+            return
+        now = self.network.queue.now
+        lag_s = now - self._misscored_since.setdefault(device, now)
+        assert lag_s < max_lag_s, f"Scored: {where}, the model lacks {unknown} despite {recalls}"
 
     def _list_groups(self, devices):
         """Return the groups of rows that only these devices have."""

@@ -14,6 +14,13 @@ def switch_off(network, device):
     network.run(0.1)
 
 
+def train(network, checker):
+    """Nothing disturbs the task, and one with a joint score must come to show it."""
+    checker.watch(network.devices[0])
+    for device in network.devices:
+        assert bool(network.read_status(device).evaluation) == bool(network.task.is_evaluated)
+
+
 def add_rows(network, checker):
     device = network.devices[1]
     network.groups[device].append(ADDED_GROUP)
@@ -70,8 +77,9 @@ def pause_after_refused_gossip(network, checker):
     revision = revise(network, network.id, [author, device], privacy="open")
     device.feed(ev.AcceptTask(revision))
     network.run(5.0)
-    revise(network, revision, [author, device], privacy="sums")
-    device.feed(ev.AcceptTask(device.resolve(network.id)))
+    secure = revise(network, network.id, network.devices, privacy="sums")
+    assert device.resolve(network.id) == secure
+    device.feed(ev.AcceptTask(secure))
     network.run(1.0)
     device.feed(ev.PauseSharing())
     checker.withdrawn.add(device)
@@ -111,6 +119,14 @@ def leave_without_quorum(network, checker):
         network.wake(sleeper)
     network.run(NEWS_S)
     checker.watch(may_hang=network.task.epsilon is not None)
+
+
+def leave_together(network, checker):
+    """Two devices leave, so that a small network has too few to train again."""
+    for device in (network.devices[1], network.devices[-1]):
+        device.feed(ev.LeaveTask(network.id, erase=False))
+        checker.withdrawn.add(device)
+    checker.watch(seconds=60.0)
 
 
 def revoke(network, checker):
@@ -154,7 +170,7 @@ def leave_beside_sleeper(network, checker):
     _, device, *_, sleeper = network.devices
     switch_off(network, sleeper)
     device.feed(ev.PauseSharing())
-    network.run(3.0)
+    network.run(8.0)
     device.feed(ev.ResumeSharing())
     network.run(70.0)
     checker.watch(seconds=30.0)
@@ -198,6 +214,7 @@ def expire(network, checker):
 EVENTS = {
     event.__name__.replace("_", "-"): event
     for event in (
+        train,
         add_rows,
         delete_rows,
         delete_rows_beside_sleeper,
@@ -209,6 +226,7 @@ EVENTS = {
         leave_before_restart,
         leave_beside_sleeper,
         leave_without_quorum,
+        leave_together,
         revoke,
         sleep,
         restore,
@@ -219,7 +237,18 @@ EVENTS = {
     )
 }
 
-EARLY_EVENTS = ("add-rows", "delete-rows", "pause", "leave", "revoke", "sleep", "restart", "close")
+EARLY_EVENTS = (
+    "train",
+    "add-rows",
+    "delete-rows",
+    "pause",
+    "leave",
+    "leave-together",
+    "revoke",
+    "sleep",
+    "restart",
+    "close",
+)
 """The events that also happen during the first training."""
 
 

@@ -66,7 +66,9 @@ class Network(Consortium):
         self._features = self._generator.normal(CENTRES[:, None], 0.3, (N_GROUPS, n_rows, N_GROUPS))
         self._models = {}
         for device in self.devices:
-            device.trainer.rows = device.trainer.test = self.make_rows(device)
+            device.trainer.rows = self.make_rows(device)
+            # A device shares no score unless its test rows are a table of their own.
+            device.trainer.test = self.make_rows(device)
             device.accept(card, self.id)
 
     def make_rows(self, device, factor=1.0):
@@ -83,7 +85,7 @@ class Network(Consortium):
 
     def rewrite(self, device, factor=1.0):
         device.trainer.test = self.make_rows(device, factor)
-        self.set_rows(device, device.trainer.test)
+        self.set_rows(device, self.make_rows(device, factor))
 
     def read_status(self, device):
         return view_response(device.get_status(self.id))

@@ -58,8 +58,9 @@ def test_input_to_an_unfinished_private_training_counts_as_included(way, monkeyp
 @pytest.mark.parametrize("way", ["leave", "pause"])
 def test_rows_in_a_served_earlier_revision_count_as_included(way):
     world, task, a, b, _ = start(3)
-    revision = go_open(world, task, [a, b])
-    revise(world, revision, [a, b], privacy="sums")
+    go_open(world, task, [a, b])
+    secure = revise(world, task, world.devices, privacy="sums")
+    b.feed(ev.AcceptTask(secure))
     withdraw(b, task, way)
     world.run(20.0)
     assert a.get_status(task)["served_id"] == task.hex()
