@@ -38,7 +38,6 @@ from peer.core.privacy_budgets import DEFAULT_CAP
 from peer.drafting.options import TaskOptions, UpdatePolicy
 from peer.drafting.rules import apply_rules
 from peer.learning.encoded_dataset import Rows
-from peer.learning.models import kind_of
 from peer.learning.models.base import CohortInfo
 from peer.learning.multi_model_tasks.device_partition import DevicePartition
 from peer.learning.multi_model_tasks.multi_target import admit_targets, select_target
@@ -474,7 +473,8 @@ class _FitSimulation(Simulation):
         """Return True if a peer has completed the requested exchanges or its statistics have
         converged.
         """
-        disk = self.hosts[peer].disk
+        host = self.hosts[peer]
+        disk = host.disk
         if "weights" in self.task.parts and not self.task.has_private_sums:
             weights = disk.states.get((self.task_id, "weights"))
             return weights is not None and weights.facts["round"] >= (
@@ -487,10 +487,7 @@ class _FitSimulation(Simulation):
         ):
             return True
         result = disk.results.get((self.task_id, "statistics"))
-        if (
-            result is None
-            or not result.facts["is_settled"]
-            or result.facts["peers"] < len(self.hosts) - 0.5
-        ):
+        if host.node is None or result is None or result.facts["peers"] < len(self.hosts) - 0.5:
             return False
-        return kind_of(self.task).next_step(self.task, result.arrays) is None
+        [status] = host.node.status(host.now())["tasks"]
+        return not status["served"]["is_unfinished"]

@@ -102,9 +102,7 @@ class StatusReporter:
             ignored = list_ignored_columns(p, self._gate.get_restrictions(p.task_id))
             task_status |= add_messages(task_status, [*scales, *list_file_messages(p), *ignored])
             task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
-            ledger = self._exchanges.secagg.ledger.state
-            schedule = self._exchanges.secagg.get_schedule(p)
-            record = ServedRecorder(ledger, p, schedule, task_status, now).build()
+            record = ServedRecorder(self._exchanges.secagg, p, task_status, now).build()
             task_status |= describe_record(p, record)
             tasks.append(task_status)
         empty_fields: TaskStatus = {**NO_LEDGER_STATUS, "unreadable": []}

@@ -18,7 +18,7 @@ from .statements.__main__ import EARLY, NAMES, play, start
 from .statements.checker import Checker
 from .statements.events import explain_impossible
 from .statements.kinds import KINDS, OTHER_OPTIONS, PATH_OPTIONS, RANGES, Kind, draft, name_path
-from .statements.network import N_LARGE
+from .statements.network import DELETED_GROUP, N_LARGE
 
 pytestmark = pytest.mark.slow
 
@@ -35,9 +35,11 @@ KNOWN_FAULTS = (
     ("wide", "leave-before-restart"),
     ("stored", "leave-after-close"),
     ("k-means", "close"),
-    ("private-steps", "leave-early"),
+    ("private-steps", "leave-together-early"),
     ("batched", "pause-after-refused-gossip"),
     ("weights", "leave-without-quorum"),
+    ("secure", "delete-rows"),
+    ("trained-targets", "train-early"),
     ("groups", "leave-without-quorum"),
     ("group-runs", "leave-early"),
 )
@@ -67,6 +69,19 @@ def test_large_network_converges_with_more_devices_than_fit_one_sum(kind):
         served = network.read_status(device).served
         assert (served.n_devices, served.phase) == (N_LARGE, "converged")
         assert served.may_hold_removed_rows == (network.task.epsilon is not None)
+
+
+def test_secure_task_has_the_score_of_its_new_model_once_it_has_converged():
+    network = start("secure", 0)
+    author = network.devices[0]
+    network.groups[author].remove(DELETED_GROUP)
+    network.rewrite(author)
+    network.queue.run(
+        network.queue.now + 10.0, lambda: network.read_status(author).served.is_converged
+    )
+    recall = network.read_status(author).evaluation.recall
+    assert recall["c0"] == 1.0
+    assert recall[f"c{DELETED_GROUP}"] is None
 
 
 def test_every_option_is_known_to_choose_a_code_path_or_not():

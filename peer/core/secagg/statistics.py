@@ -412,6 +412,10 @@ class SecureEvaluation(EvaluationPart):
         return [self._make_state_record()]
 
     def summary(self) -> PooledEvaluation | None:
-        if self.mixed is not None:
-            return evaluation.summarize_evaluation(self._task, self.mixed)
-        return None
+        """Return the joint score, or None unless it is that of the model in use. A device that has
+        slept through an update fetches only the model.
+        """
+        model = self._context.parts["statistics"].result
+        if self.mixed is None or model is None or model.epoch != self._epoch:
+            return None
+        return evaluation.summarize_evaluation(self._task, self.mixed)

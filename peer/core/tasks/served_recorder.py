@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from protocol.release_rule.statements import Status
 
 from ...status.waits import BLOCKED_CAUSES, WaitCause
 from ..gossip.state.served_weights import ServedPhase
 from ..gossip.state.training_pace import CHECK_EXCHANGES
-from ..release_rule.ledger_state import LedgerState
+from ..secagg.sessions import SecAggCoordinator
 from ..secagg.statistics import SecureStatistics
 from .participation import Participation
 from .participation_status import count_served_model, list_away, measure_progress
@@ -18,9 +18,6 @@ from .served_record import Origin, OwnRows, Phase, ServedRecord
 from .serving_revision import find_serving_revision, list_live_revisions
 from .status_fields import TaskStatus
 from .withdrawal import PROMPT_POLICIES
-
-if TYPE_CHECKING:
-    from ..secagg.groups.group_run_schedule import RunSchedule
 
 SELF_ENDING_CAUSES: Final = (
     WaitCause.READING,
@@ -49,19 +46,18 @@ WEIGHT_ORIGINS: Final = {
 
 
 class ServedRecorder:
-    """Builds the record of one task. `status` is that task's status so far, and `schedule` has its
-    runs over groups, if it needs them.
-    """
+    """Builds the record of one task. `status` is that task's status so far."""
 
     def __init__(
         self,
-        ledger: LedgerState,
+        secagg: SecAggCoordinator,
         participation: Participation,
-        schedule: RunSchedule | None,
         status: TaskStatus,
         now: float,
     ) -> None:
-        self._schedule = schedule
+        ledger = secagg.ledger.state
+        self._schedule = secagg.get_schedule(participation)
+        self._run = secagg.get_run(participation.task_id)
         self._ledger = ledger
         self._context = ledger.context
         self._newest = participation
@@ -227,6 +223,8 @@ class ServedRecorder:
             return True
         if self._lacks_latest_total() and self._context.view.count_present(newest.task_id):
             return True
+        if self._run is not None and part.result and part.result.epoch == self._run.epoch:
+            return True  # The session that trained the model goes on to sum its joint score.
         if self._schedule is not None and self._schedule.is_called:
             return True
         # Another group does not report whether it can remove a member, so it is given some time.

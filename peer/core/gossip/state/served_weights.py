@@ -10,7 +10,9 @@
 A device that hears of a departure stays CURRENT for the five seconds until the next run begins, and
 is then PREVIOUS_RUN for about ten more. In both, it still predicts from the withdrawn rows, which
 `is_retraining` reports. It serves them for longer if all its remaining partners are switched off.
-A run that had fewer than 80 exchanges is replaced once the new one has as many.
+A run that had fewer than 80 exchanges is replaced once the new one has as many. Any run but the
+first completes 160 exchanges before the next begins, and a device that is left alone serves its own
+model without waiting for exchanges. No run begins in a task that has ended, or in a `robust` one.
 
 A revision with a new class or category also begins a run, which lacks every device that sleeps.
 The earlier model is therefore served until its contributors have joined, for at most three days
