@@ -196,10 +196,11 @@ class TrainerJobs:
             size = self._watch.describe_size(task)
             ledger = self._node.ledger
             approval = ledger.find_approval(task)
+            served = status.get("served")
             entries = {
                 "unread": self._node.pacer.describe(task, now),
                 "source_size": size,
-                "classes": describe_classes(ledger.context.table, task, approval),
+                "classes": describe_classes(ledger.context.table, task, served, approval),
             }
             is_learning = (
                 status["state"] in ("running", "blocked", "failed") and "forecast" not in status

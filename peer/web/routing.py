@@ -143,6 +143,11 @@ async def submit_command(daemon: Daemon, event: Event) -> None:
             raise ControlError(message, None, Exit.REFUSED)
 
 
+def find_task_status(daemon: Daemon, task_id: TaskId) -> Mapping[str, Any]:
+    """Return the status of a task, which is empty if the task is no longer listed."""
+    return next((task for task in daemon.status()["tasks"] if task["id"] == task_id.hex()), {})
+
+
 def resolve_task(daemon: Daemon, request: Request) -> tuple[TaskId, Mapping[str, Any]]:
     """Resolve the id, id prefix or name in the request path to a task id and summary, or raise a
     404 error.

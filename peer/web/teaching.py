@@ -31,7 +31,7 @@ from .requests import RequestModel
 from .responses import ResponseModel
 from .routes.media import require_embedding
 from .routes.task_lifecycle import LifecycleEndpoints, send_notice
-from .routing import resolve_task, submit_command
+from .routing import find_task_status, resolve_task, submit_command
 
 if TYPE_CHECKING:
     from ..daemon.process_lifecycle import Daemon
@@ -113,7 +113,8 @@ class Teacher:
         """Return the classes that this device's examples or the shared model hold."""
         has_partners = any(dataset.task["name"] in peer["tasks"] for peer in self.daemon.peers())
         table = self.daemon.node.ledger.context.table
-        return list_classes(table, dataset.task_id, has_partners=has_partners)
+        served = find_task_status(self.daemon, dataset.task_id).get("served")
+        return list_classes(table, dataset.task_id, served, has_partners=has_partners)
 
     async def settle_label(self, request: Request, dataset: TaughtDataset, choice: Label) -> Taught:
         """Return the task's spelling of a label. A new class is proposed, or else asked about."""

@@ -331,7 +331,8 @@ class History(Consortium):
 
     def check_classes(self, site, model, coverage):
         table = site.device.node.ledger.context.table
-        classes = describe_classes(table, site.device.resolve(self.neural), None)
+        served = site.device.get_status(self.neural)["served"]
+        classes = describe_classes(table, site.device.resolve(self.neural), served, None)
         claimed = classes["learned_from_others"] if classes else []
         # A device cannot train afresh while its partners sleep, and says so.
         is_waiting = len(self.awake) == 1 and "withdrawn rows" in (coverage["summary"] or "")

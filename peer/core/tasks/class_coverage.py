@@ -19,6 +19,7 @@ from ..release_rule.exposure_text import count_smallest_group
 from ..release_rule.owner_approvals import PendingApproval
 from .latest_total import find_latest_total
 from .participation import Participation
+from .status_fields import ServedFields
 from .table import TaskTable
 
 ClassState = Literal["shared", "waiting", "learned", "withdrawn", "listed"]
@@ -33,7 +34,7 @@ class ClassSummary(msgspec.Struct, frozen=True):
     | waiting | yes | no |
     | learned | no | yes, from other devices |
     | withdrawn | no | only those that were deleted or renamed |
-    | listed | no | unknown, but the task names the class |
+    | listed | no | unknown, or perhaps only those that were deleted |
     """
 
     label: str
@@ -58,14 +59,14 @@ class ClassCoverage(TypedDict):
 
 
 def describe_classes(
-    table: TaskTable, task_id: TaskId, approval: PendingApproval | None
+    table: TaskTable, task_id: TaskId, served: ServedFields | None, approval: PendingApproval | None
 ) -> ClassCoverage | None:
     """Return the classes that a device has gained and those that wait, or None if it has no joint
     classifier. `approval` is the one with which the owner could release waiting rows, if any.
     """
     if _find_joint_total(table, task_id) is None:
         return None
-    classes = list_classes(table, task_id, has_partners=True)
+    classes = list_classes(table, task_id, served, has_partners=True)
     waiting = [each for each in classes if each.state == "waiting"]
     fewest = min((each.training_examples for each in waiting), default=None)
     if waiting and approval is not None and approval.change is not None:
@@ -81,14 +82,21 @@ def describe_classes(
     }
 
 
-def list_classes(table: TaskTable, task_id: TaskId, *, has_partners: bool) -> list[ClassSummary]:
+def list_classes(
+    table: TaskTable, task_id: TaskId, served: ServedFields | None, *, has_partners: bool
+) -> list[ClassSummary]:
     """Return the classes of a task, without those that no example is known to hold.
 
-    Without a joint total, the device cannot tell which classes its partners have.
+    Without a joint total, the device cannot tell which classes its partners have. If it does
+    not know its own part of the total, a class that it once had counts as learned only when the
+    `served` model has caught up with its rows and still holds that class.
     """
     participation = table.supported[task_id]
     opened = participation.opened
     total = _find_joint_total(table, task_id)
+    uncertain: set[str] = set()
+    if total is not None and total.counted is None:
+        uncertain = _find_uncertain_classes(participation, served)
     summaries = []
     for index, label in enumerate(participation.task.target.classes):
         n_examples = 0 if opened is None else opened.classes.get(label, 0)
@@ -98,9 +106,26 @@ def list_classes(table: TaskTable, task_id: TaskId, *, has_partners: bool) -> li
             state = _find_state(total, index, n_examples) or state
         elif has_partners or opened is None:
             state = state or "listed"
+        if state == "learned" and label in uncertain:
+            state = "listed"
         if state is not None:
             summaries.append(ClassSummary(label, state, n_examples, n_training))
     return summaries
+
+
+def _find_uncertain_classes(participation: Participation, served: ServedFields | None) -> set[str]:
+    """Return the classes that the model may know only from this device's former rows."""
+    labels = participation.own_classes.labels
+    if served is None or served["own_rows"] != "current" or served["may_hold_removed_rows"]:
+        return labels
+    result = participation.statistics.result
+    if result is None or served["is_unfinished"]:
+        return labels
+    if participation.gossip_weights is None:
+        return set()
+    # A run keeps its first counts when labels are corrected, whereas the statistics follow.
+    counts = zip(participation.task.target.classes, result.arrays["counts"], strict=True)
+    return labels - {label for label, count in counts if count > COUNT_TOLERANCE}
 
 
 def _find_state(total: Total, index: int, n_examples: int) -> ClassState | None:

@@ -38,6 +38,7 @@ from ..notifications import (
 from ..persisted_records import Saved, StoreValue
 from .consent_text import has_exact_unlearning
 from .epoch_schedule import EpochSchedule
+from .own_class_history import OwnClassHistory
 from .removal_wait import RESTORE_STORAGE_NAME, RemovalWait
 from .removed_rows import RemovedRowDetector, drop_row_fingerprints
 from .result_fetches import ResultFetches
@@ -105,6 +106,7 @@ class Participation:
         self._model = next(part for part in reversed(self.parts.values()) if part.makes_model)
         self.unlearning = UnlearningTracker(is_exact=has_exact_unlearning(task))
         self._removed_rows = RemovedRowDetector(context)
+        self.own_classes = OwnClassHistory(context)
         self.removal_wait: RemovalWait | None = None
         """The wait after a deletion of rows, if the model has to be fitted afresh to lose them."""
         self.restore_wait: RemovalWait | None = None
@@ -196,6 +198,7 @@ class Participation:
     def erase(self) -> None:
         """Forget the task's model, scores and all other state."""
         self._removed_rows.erase()
+        self.own_classes.erase()
         for part in self.parts.values():
             part.erase()
         for wait in self.refit_waits:
@@ -550,7 +553,7 @@ class Participation:
             self._withdraw()
             return [notice]
         rows = opened.train_rows
-        records: list[Any] = []
+        records: list[Any] = self.own_classes.remember(opened.train_classes)
         if self.gossip_weights is not None:
             # Gossip weights each device's model by its rows, which count with their sample weights.
             rows = max(round(float(arrays["rows"])), 1)

@@ -20,7 +20,7 @@ from ...worker.requests import ReviewModel
 from ..auth import NotFound
 from ..byte_ranges import build_range_response
 from ..responses import ResponseModel
-from ..routing import json_route, resolve_task
+from ..routing import find_task_status, json_route, resolve_task
 from .datasets import FileName
 from .models import BINARY, receive_file
 from .predict import Answers, run_model_job
@@ -106,10 +106,15 @@ def routes(daemon: Daemon) -> list[Route]:
                 paths[key] = example.path
             mistakes.append(Mistake(example.name, mistake.label, mistake.predicted, key))
         previews[card["id"]] = paths
+        learned = result.learned_from_others
+        classes = find_task_status(daemon, task).get("classes")
+        if classes:
+            # The model alone cannot tell a deleted class from one of other devices.
+            learned = [label for label in learned if label in classes["learned_from_others"]]
         return MediaReview(
             embedding.medium,
             embedding.encoder,
-            result.learned_from_others,
+            learned,
             result.test_rows,
             result.wrong,
             mistakes,
