@@ -5,7 +5,7 @@ import { post } from "./api.js";
 import { h } from "./dom.js";
 import { formatList, pluralize } from "./format.js";
 import { getMedium, NOUNS } from "./media-files.js";
-import { getCard, isOnline, refresh, state, updateState } from "./state.js";
+import { getCard, holdsCurrentRows, isOnline, refresh, state, updateState } from "./state.js";
 import { describeWait, renderApproval } from "./task-progress.js";
 
 const POLL_MS = 500;
@@ -95,12 +95,12 @@ function describeSent(task) {
 	const partners = state.peers.filter((peer) => isOnline(peer) && peer.tasks.includes(task.name));
 	if (task.wait) return describeObstacle(task);
 	if (!partners.length) return "This will be shared as soon as another device is online.";
-	if (!task.classes || task.classes.waiting.length || task.is_current === false) return "Sharing …";
+	if (!task.classes || task.classes.waiting.length || !holdsCurrentRows(task)) return "Sharing …";
 	return `Shared with ${formatList(partners.map(({ name }) => name))}.`;
 }
 
 function describeApproved(task, labels) {
-	if (task.is_current && !task.classes?.waiting.length) return labels.length ? `Shared. The others now know ${formatList(labels)}.` : "Shared.";
+	if (holdsCurrentRows(task) && !task.classes?.waiting.length) return labels.length ? `Shared. The others now know ${formatList(labels)}.` : "Shared.";
 	return `You have approved the update. ${task.wait ? describeObstacle(task) : "The devices are adding up their sums …"}`;
 }
 

@@ -4,17 +4,18 @@ import { actionButton } from "./action-button.js";
 import { h } from "./dom.js";
 import { capitalize } from "./format.js";
 import { fetchHeadline, setServing } from "./model-api.js";
+import { isTraining } from "./state.js";
 
 const headlines = new Map(); // By task: the headline, and the state of the task that it belongs to.
 
 /** Return the facts of which a headline must not describe older ones. During training, the scores change too often for that. */
-const findPhase = (task) => JSON.stringify([task.state, task.serving, task.peers > 1, "training_progress" in task || task.assessment]);
+const findPhase = (task) => JSON.stringify([task.state, task.serving, task.served?.origin, isTraining(task) || task.assessment]);
 
 /** Fetch a task's headline if anything that it depends on has changed. */
 export async function loadHeadline(task, onLoaded) {
 	const joint = [task.evaluation?.score?.toFixed(3), task.evaluation?.devices?.toFixed()];
 	const phase = findPhase(task);
-	const key = JSON.stringify([phase, task.served?.is_converged, task.peers, task.now, task.classes, task.assessment, task.auto_gain, joint]);
+	const key = JSON.stringify([phase, task.served?.is_converged, task.served?.n_devices, task.now, task.classes, task.assessment, task.auto_gain, joint]);
 	const known = headlines.get(task.id);
 	if (task.custom || "forecast" in task || known?.isLoading || known?.key === key) return;
 	headlines.set(task.id, { ...known, isLoading: true });

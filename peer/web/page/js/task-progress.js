@@ -6,7 +6,7 @@ import { renderFold, renderSection } from "./controls.js";
 import { h } from "./dom.js";
 import { capitalize, formatList, formatTitle } from "./format.js";
 import { nameOwnColumns, renderAnswerButtons, renderRequestCard, renderRequestTitle, renderShortForm } from "./request-card.js";
-import { declineApproval, findMappingOf, state } from "./state.js";
+import { declineApproval, findMappingOf, isTraining, state } from "./state.js";
 import { awaitsRevisedTotal } from "./task-summary.js";
 import { renderTaskAction } from "./wait-actions.js";
 
@@ -21,8 +21,9 @@ export const needsAttention = (task) => [task, ...(task.other_waits ?? [])].some
 
 /** Render the progress of gossip training or of boosting, or say that training has ended. */
 export function renderProgressBar(task) {
-	const { wait, training_progress: share } = task;
-	if (task.state === "running" && share !== undefined) {
+	const { wait } = task;
+	if (task.state === "running" && isTraining(task)) {
+		const share = task.served.progress;
 		return [h("p", {}, `Training: ${Math.round(100 * share)} % done.`), h("progress", { max: 1, value: share, "aria-label": "Training progress" })];
 	}
 	if (hasConverged(task)) return h("p", { class: "soft" }, "Training has ended: the model has converged.");
@@ -30,15 +31,17 @@ export function renderProgressBar(task) {
 	return h("progress", { max: wait.progress.total, value: wait.progress.done, "aria-label": "Training progress" });
 }
 
+const awaitsNewClass = (task) => Boolean(task.classes) && awaitsRevisedTotal(task) && task.wait.cause === "start";
+
 /** Return the daemon's text on a wait, unless that would call the update after a new class the task's first aggregate. */
 export function describeWait(task) {
-	if (!awaitsRevisedTotal(task) || task.wait.cause !== "start") return task.wait.text;
+	if (!awaitsNewClass(task)) return task.wait.text;
 	return `The model keeps answering. Its update with the new class waits for ${formatList(task.wait.devices)}.`;
 }
 
 /** Explain why a task waits, who has accepted it, and what resolves the wait. */
 export function renderBlock(task) {
-	if (awaitsRevisedTotal(task) && task.wait.cause === "start") return h("p", {}, describeWait(task));
+	if (awaitsNewClass(task)) return h("p", {}, describeWait(task));
 	const accepted = state.peers.filter((peer) => peer.tasks.includes(task.name)).map((peer) => peer.name);
 	return h(
 		"div",

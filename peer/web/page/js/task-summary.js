@@ -4,7 +4,7 @@ import { describeForecast } from "./forecast-view.js";
 import { spellCount, formatList, formatNumber, toPercent, pluralize } from "./format.js";
 import { getMedium } from "./media-files.js";
 import { getReport } from "./model-api.js";
-import { getCard } from "./state.js";
+import { getCard, isShared, isTraining } from "./state.js";
 import { listTargets } from "./submodels.js";
 import { getHeadline } from "./task-headline.js";
 
@@ -47,11 +47,11 @@ const findReportKey = (task) => JSON.stringify([task.assessment, task.serving]);
 
 /** Return true until the scores of the served model have arrived. Those of another model would contradict the headline. */
 export const awaitsServedScores = (task) =>
-	Boolean(task.assessment) && !servesSharedModel(task) && !("training_progress" in task) && reports.get(task.id)?.key !== findReportKey(task);
+	Boolean(task.assessment) && !servesSharedModel(task) && !isTraining(task) && reports.get(task.id)?.key !== findReportKey(task);
 
 /** Fetch the scores of the served model if the status, which describes the plain shared model, does not have them. */
 export async function loadServedScores(task, onLoaded) {
-	if (task.state === "running" && "training_progress" in task) {
+	if (task.state === "running" && isTraining(task)) {
 		reports.delete(task.id); // A report on every passing state would keep the trainer from training.
 		return;
 	}
@@ -107,11 +107,8 @@ export const explainR2 = (result, target) =>
 /** Name a result of `getScore`, for a place that shows only its numbers. */
 export const nameScore = (result) => result.phrases[3];
 
-/** Return true if other devices contributed to the model. */
-export const isShared = (task) => task.peers > 1;
-
-/** Return true if a new class has revised the task, and the last total answers until the revision has its own. */
-export const awaitsRevisedTotal = (task) => Boolean(task.classes) && !isShared(task);
+/** Return true if the task was revised, and an earlier revision's model answers until the new one has its own. */
+export const awaitsRevisedTotal = (task) => Boolean(task.served) && task.served.revision !== task.id;
 
 /** Describe the score in a sentence. `mark(kind, text)` renders each value. */
 export function describeScore(task, mark) {
@@ -121,7 +118,7 @@ export function describeScore(task, mark) {
 	if (!result && listTargets(task).length) return [`Predicts ${formatList(listTargets(task))}.`];
 	if (awaitsRevisedTotal(task)) return ["The next update brings a new score."];
 	if (!result && task.rows && getMedium(getCard(task).columns)) return ["Answers from this device’s own examples."];
-	if (!result) return [task.peers && !task.metric ? (MODEL_DESCRIPTIONS[task.model] ?? "Has learned from these rows.") : "No answer yet."];
+	if (!result) return [task.served?.n_devices && !task.metric ? (MODEL_DESCRIPTIONS[task.model] ?? "Has learned from these rows.") : "No answer yet."];
 	const [before, after, alone] = result.phrases,
 		together = result.format(result.now);
 	if (!isShared(task)) return [before, mark("alone", together), after, ", from this device’s rows alone."];
@@ -138,8 +135,9 @@ const describeBaseline = ({ scores }) =>
 export function describeScoreBasis(task, noun = "row") {
 	const heldOut = getAssessment(task)?.test_rows ?? task.test_rows,
 		isScored = getScore(task) !== null;
-	const devices = task.is_peers_estimated ? `About ${pluralize(task.peers, "device")}` : spellCount(task.peers ?? 0, "device");
-	const describeRows = () => (task.is_rows_estimated ? `about ${estimates.format(task.rows_total)}` : formatNumber(task.rows_total));
+	const { served } = task;
+	const devices = served?.is_estimated ? `About ${pluralize(served.n_devices, "device")}` : spellCount(served?.n_devices ?? 0, "device");
+	const describeRows = () => (task.is_rows_estimated ? `about ${estimates.format(served.n_rows)}` : formatNumber(served.n_rows));
 	return [
 		task.cluster && `This device is in the cluster “${task.cluster}”.`,
 		isShared(task) && `${devices} taught each other, with ${describeRows()} ${noun}s in all.`,

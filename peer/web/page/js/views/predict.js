@@ -17,7 +17,7 @@ const OTHER_CATEGORY = "something else"; // A value outside the task's categorie
 const savedValues = new Map(); // Form values by task id, preserved when a model update re-renders the page.
 
 /** Return true if a task has a model here. One of pictures, sounds or text answers from the device's first examples on. */
-const canBeAsked = (task) => !task.custom && !("forecast" in task) && (task.peers != null || "served_id" in task || Boolean(getMedium(getCard(task).columns)));
+const canBeAsked = (task) => !task.custom && !("forecast" in task) && (task.served?.n_devices != null || Boolean(getMedium(getCard(task).columns)));
 
 export default function predictView(taskName) {
 	const vertical = getVerticalTasks().filter((task) => task.is_lead && task.report.batches),
