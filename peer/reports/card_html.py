@@ -17,7 +17,7 @@ from ..analytics.validation_report import (
 )
 from ..text.formatting import format_count, format_score
 from . import html_layout
-from .metric_display import format_number, list_validation_rows
+from .metric_display import format_number, format_worst_score, list_validation_rows
 from .plots import render_svg
 from .task_descriptions import describe_source_columns, get_alpha_label, get_model_title
 
@@ -178,7 +178,7 @@ def _render_scores(card: ModelCard) -> str:
         del rows[0]
     if evaluation := scores.network:
         rows.append(("federated model on all devices", format_score(evaluation.score, metric)))
-        rows.append(("lowest-scoring device", format_score(evaluation.worst, metric)))
+        rows.append(("lowest-scoring device", format_worst_score(evaluation.worst, metric)))
     title = {"accuracy": "accuracy", "r2": "R²", "explained": "variance explained"}[metric]
     headline = f'<p class="big">{escape(rows[0][1])}</p>'
     if is_federated and scores.now is not None and scores.alone is not None:

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Mapping
 from typing import Any, Final
 
-from ..text.formatting import format_list
+from ..text.formatting import format_list, format_score
 
 METRIC_NAMES: Final = {
     "auc": "AUC",
@@ -38,6 +38,13 @@ def format_number(value: float | None) -> str:
     if value == 0 or 0.001 <= abs(value) < 10:
         return f"{value:.3f}"
     return f"{value:.4g}"
+
+
+def format_worst_score(worst: float | None, metric: str | None) -> str:
+    """Format the lowest device score. Its histogram counts a negative R² in the first bin."""
+    if metric == "r2" and worst == 0.0:
+        return "near zero or negative"
+    return format_score(worst, metric)
 
 
 def format_estimate(estimate: Mapping[str, float | None]) -> str:

@@ -215,6 +215,8 @@ def _format_own_score(task: TaskStatus, report: ModelReport | None) -> str:
     """Format the score on this device's test rows, beside the one that it reaches alone."""
     scores = report or task.assessment
     subject = "" if report or serves_shared_model(task) else "shared model's "
+    if task.served_id and not task.classes:
+        subject = "local model's "  # An earlier revision answers, but only the newest is scored.
     if scores:
         return subject + _format_scores(scores, report.served if report else "shared")
     metric = task.metric

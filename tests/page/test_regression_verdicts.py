@@ -100,6 +100,7 @@ def test_five_screens_give_one_verdict_and_one_pair_of_scores(windows, sites, na
     page.get_by_text(f"R² {served} (alone {alone})").wait_for()
     page.get_by_text("credits the differences").wait_for()
     page.get_by_text("Scores in detail").first.wait_for()
+    assert page.get_by_text("with 95 % intervals").count() == (name != "untested")
     assert audit_page(page, f"learning-{name}", schemes=("light",), widths=(390,)) == []
     page.goto("about:blank")
 

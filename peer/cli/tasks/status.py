@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from ...client.responses import unwrap_response
-from ...reports.metric_display import list_advice
+from ...reports.metric_display import format_worst_score, list_advice
 from ...terminal.output import CommandOutput
 from ...terminal.status_blocks import StatusBlock, format_commands
 from ...text.formatting import format_bytes, format_count, format_list, format_score, plural
@@ -171,7 +171,7 @@ def format_evaluation(task: TaskStatus, evaluation: Evaluation) -> str:
     if evaluation.rows:
         parts[0] += f" on {plural(round(evaluation.rows), 'row')}"
     if evaluation.worst is not None:
-        parts.append(f"worst device {format_score(evaluation.worst, metric)}")
+        parts.append(f"worst device {format_worst_score(evaluation.worst, metric)}")
     parts.append(f"they differ by ±{format_score(evaluation.spread, metric)}")
     remark = JOINT_R2_REMARK if metric == "r2" else ""
     return ", ".join(parts) + remark

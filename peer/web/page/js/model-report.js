@@ -8,6 +8,7 @@ import { h } from "./dom.js";
 import { formatNumber, formatTiny, formatTitle, pluralize, toPercent } from "./format.js";
 import { setServing } from "./model-api.js";
 import { renderNetworkAdvice } from "./model-question.js";
+import { isTraining } from "./state.js";
 import { getHeadline } from "./task-headline.js";
 
 const MAX_BARS = 10;
@@ -82,7 +83,7 @@ export function renderServing(task, card, report) {
 		renderHiddenClass(task),
 		hidden && renderNetworkAdvice(task, card),
 		renderAutoGain(task),
-		better && !gain && !getHeadline(task).advice && report && !("training_progress" in task) && h("p", { class: "trouble" }, `The ${better} model is clearly better on your test rows than the one in use.`),
+		better && !gain && !getHeadline(task).advice && report && !isTraining(task) && h("p", { class: "trouble" }, `The ${better} model is clearly better on your test rows than the one in use.`),
 		rare &&
 			!hidden &&
 			!hasDecisionRule(serving) &&
@@ -135,6 +136,7 @@ function renderSplitAdvice(task, option, column) {
 
 function renderMetrics({ scores, served, test_rows: rows, classes, positive }) {
 	const cell = ({ value, low, high }) => [format(value), low != null && h("small", { class: "interval" }, `${format(low)} to ${format(high)}`)];
+	const hasIntervals = Object.values(scores.shared).some(({ low }) => low != null);
 	// A phone shows only the first columns.
 	const names = Object.keys(scores).sort((a, b) => (b === served) - (a === served));
 	return renderSection(
@@ -147,7 +149,7 @@ function renderMetrics({ scores, served, test_rows: rows, classes, positive }) {
 		h(
 			"p",
 			{ class: "soft" },
-			`Measured on ${pluralize(rows, "test row")} of this device, with 95 % intervals. `,
+			`Measured on ${pluralize(rows, "test row")} of this device${hasIntervals ? ", with 95 % intervals" : ""}. `,
 			`The baseline always answers with the ${classes.length ? "most frequent class" : "average"}.`,
 			scores.alone && " “Alone” is the auto model without the other devices.",
 			positive && ` The positive class is “${positive}”.`,

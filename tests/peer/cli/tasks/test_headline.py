@@ -2,7 +2,7 @@
 
 import pytest
 
-from peer.cli.tasks.status import build_task_block
+from peer.cli.tasks.status import build_task_block, format_evaluation
 from peer.client.responses import view_response
 from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.web.task_headline import build_headline, summarize_report
@@ -148,3 +148,18 @@ def test_repair_precedes_the_advice_to_erase(sample):
     block = build_task_block(CommandOutput(GlobalOptions()), task, None, is_author=False)
     text = " ".join(filter(None, [*block.details, *block.commands]))
     assert text.index("data add") < text.index("--erase")
+
+
+def test_score_is_called_local_while_an_earlier_revision_answers(summarize):
+    fields = {"assessment": assess(0.91, "unclear"), "peers": 1}
+    assert "local" in summarize(**fields, served_id="ab" * 32).own_score
+    assert "local" not in summarize(**fields).own_score
+
+
+@pytest.mark.parametrize(
+    ("metric", "worst", "may_be_negative"),
+    [("r2", 0.0, True), ("r2", 0.12, False), ("accuracy", 0.0, False)],
+)
+def test_lowest_bin_of_r2_is_not_shown_as_zero(sample, metric, worst, may_be_negative):
+    task = view_response(sample.task(metric=metric, evaluation=EVALUATION | {"worst": worst}))
+    assert ("negative" in format_evaluation(task, task.evaluation)) == may_be_negative
