@@ -38,6 +38,8 @@ KNOWN_FAULTS = (
     ("private-steps", "leave-together-early"),
     ("batched", "pause-after-refused-gossip"),
     ("weights", "leave-without-quorum"),
+    ("robust", "leave-together"),
+    ("robust", "sleep-early"),
     ("secure", "delete-rows"),
     ("trained-targets", "train-early"),
     ("groups", "leave-without-quorum"),

@@ -201,7 +201,8 @@ class ServedRecorder:
         view = self._context.view
         if not newest.may_share or newest.problem or not newest.has_rows:
             return False
-        is_leaving_alone = newest.is_alone and newest.awaits_refit
+        holds_departed = newest.awaits_refit or newest.statistics.holds_departed
+        is_leaving_alone = newest.is_alone and holds_departed
         if not is_leaving_alone and not any(each.links for each in view.partners(newest.task_id)):
             return False
         # Each signature of stored statistics can wait a second for every device.

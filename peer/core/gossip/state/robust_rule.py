@@ -8,7 +8,7 @@ variates are not used, because an attacker could claim any value for them.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -24,6 +24,7 @@ from ..rounds.gossip import GossipRounds
 from .epoch_rule import EpochRule
 from .run_state import RunState
 from .sleepers import Sleepers
+from .training_pace import FULL_RATE_EXCHANGES, RETRAIN_EXCHANGES
 from .training_rule import ExchangeOffer
 
 MAX_PARTNERS: Final = 9
@@ -35,6 +36,18 @@ ATTACKERS: Final = 1
 """The number of aggregated models that may be poisoned. Allowing for more costs several points of
 accuracy on skewed data.
 """
+
+MIN_TRAINED_AGE: Final = FULL_RATE_EXCHANGES // 2
+"""The exchanges before which a partner's weights count as untrained. Every partner that stays awake
+replaces such weights long before training ends.
+"""
+
+
+class PartnerWeights(NamedTuple):
+    """A partner's latest weights, and this peer's number of exchanges when they arrived."""
+
+    weights: Floats
+    age: int
 
 
 class RobustRule(EpochRule):
@@ -50,7 +63,7 @@ class RobustRule(EpochRule):
     def begin_epoch(self, taken: Arrays | None = None) -> None:
         super().begin_epoch(taken)
         # The partners' weights are in the previous scaling, and some of them may have left.
-        self._partners: dict[PeerId | None, Floats] = {}
+        self._partners: dict[PeerId | None, PartnerWeights] = {}
 
     def must_restart(self, scaling: Scaling) -> bool:
         # Weights cannot follow a corrected unit. All devices see that in the same statistics, so
@@ -76,12 +89,17 @@ class RobustRule(EpochRule):
         assert isinstance(rounds, GossipRounds)
         own = self._flatten(replica.weights)
         self._partners.pop(rounds.partner_now, None)
-        self._partners[rounds.partner_now] = own + 2 * self._flatten(delta)
+        received = own + 2 * self._flatten(delta)
+        self._partners[rounds.partner_now] = PartnerWeights(received, self._state.age)
         if len(self._partners) > MAX_PARTNERS:
             del self._partners[next(iter(self._partners))]
         if len(self._partners) == 1 and rounds.company > 1:
             return  # A single partner cannot be outvoted, so wait for another.
-        models = [own, *self._partners.values()]
+        if any(each.age < MIN_TRAINED_AGE for each in self._partners.values()):
+            # A partner that fell asleep early holds the model back until the next epoch.
+            pace = self._state.pace
+            pace.n_due = max(pace.n_due, RETRAIN_EXCHANGES)
+        models = [own, *(each.weights for each in self._partners.values())]
         mixed = aggregate_robustly(models, own, ATTACKERS)
         replica.weights = {
             spec.name: mixed[start:stop].reshape(spec.shape)
