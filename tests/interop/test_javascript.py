@@ -95,6 +95,8 @@ def lacks_extension(outcome: CaseOutcome) -> bool:
     JavaScript peer does not advertise.
     """
     is_extension = outcome.case.is_optional or int(outcome.case.clause.partition(".")[0]) >= 10
+    # The thresholds of earlier sections are also tested under these optional update policies.
+    is_extension |= outcome.case.name.startswith(("per-site: ", "immediate: "))
     return outcome.behaviour is Behaviour.UNIMPLEMENTED and is_extension
 
 
