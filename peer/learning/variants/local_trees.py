@@ -70,6 +70,11 @@ Validation flatters a neural network, which has seen its rows. Trees cannot foll
 log, so a log gets no such weight.
 """
 
+EXACT_ERROR_SHARE: Final = 0.01
+"""The unexplained share of a target's variance below which a regression is nearly exact. Trees
+cannot be as precise, so a minimum weight would multiply its error.
+"""
+
 TIME_CORRELATION: Final = 0.8
 """Correlation of a feature's consecutive values from which the rows may be a log."""
 
@@ -170,6 +175,8 @@ def _fit_trees(base: Model, rows: Rows, min_own_weight: float) -> LocalTrees | N
         truth = rows.y[:, None]
         predicted = base.predict(rows.X)[:, None]
         strata = np.sort(rows.y).searchsorted(rows.y) * N_STRATA // len(rows)
+        if np.square(truth - predicted).mean() < EXACT_ERROR_SHARE * truth.var():
+            min_own_weight = 0.0
     errors = truth - predicted
 
     inputs = build_tree_inputs(base, rows.X)

@@ -76,16 +76,16 @@ def test_auto_is_best_without_a_gain(make_task):
     assert variants.resolve("auto") == variants.best
 
 
-@pytest.mark.parametrize("case", ["differs", "similar", "linear", "sorted", "drifting"])
+@pytest.mark.parametrize("case", ["differs", "similar", "linear", "sorted", "drifting", "exact"])
 def test_own_trees_have_a_minimum_weight_only_beside_a_network_of_other_sites(make_task, case):
     """The base is the true model, so validation alone would reject the trees."""
     random = np.random.default_rng(0)
     X = random.normal(size=(200, 2))
-    noise = random.normal(0.0, 0.1, 200)
+    noise = random.normal(0.0, 0.1 if case == "exact" else 0.2, 200)
     if case == "sorted":
         X = X[X[:, 0].argsort()]
     if case == "drifting":
-        noise = 0.1 * np.sin(np.arange(200) / 3)
+        noise = 0.3 * np.sin(np.arange(200) / 3)
     rows = Rows(X, X.sum(axis=1) + noise)
     base = fit_local_model(make_task(model="ridge"), rows)
     if case != "linear":
