@@ -178,7 +178,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.FOUNDER_GONE: "if {devices} was the network's founder and is gone for good, only a recovery can revoke it",
     WaitCause.NO_MAINTAINER: "its author was revoked, so new devices do not receive this task, and nobody can revise it",
     WaitCause.FEWER_DEVICES: (
-        "[if {offline} is gone for good, ]the {n_devices} present devices can go on by themselves"
+        "[if {offline} will not return, ]the {n_devices} present devices can go on by themselves"
         "[{unless_kept} by gossip, in which they see each other's statistics; each owner is asked]"
         "[. That exposes the earlier statistics of {others}, so it begins only with agreement there, or after 30 days of absence]"
     ),
