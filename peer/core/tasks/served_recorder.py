@@ -71,6 +71,11 @@ class ServedRecorder:
         count = count_served_model(served)
         n_devices = None if count is None else count.peers
         origin = self._find_origin(n_devices)
+        n_rows = None if count is None else round(count.rows)
+        if origin is Origin.LOCAL and (n_devices or 0) > 1:
+            # Before the first exchange of weights, the count is that of the statistics.
+            n_devices = 1
+            n_rows = served.n_train_rows
         own_rows = self._find_own_rows(origin)
         weights = served.gossip_weights
         is_unfinished = not (served.statistics if weights is None else weights.served).is_finished
@@ -81,7 +86,7 @@ class ServedRecorder:
             run=None if weights is None else max(weights.served.run_number, 0),
             origin=origin,
             n_devices=n_devices,
-            n_rows=None if count is None else round(count.rows),
+            n_rows=n_rows,
             is_estimated=count is not None and count.is_peers_estimated,
             contributors=self._list_contributors(n_devices),
             own_rows=own_rows,

@@ -49,6 +49,10 @@ class LocalUpdates:
         """True if the weights have had an update since the last exchange or change of rows."""
         self.n_solo = 0
         """The number of updates before this peer met any other."""
+        self.is_stranded = False
+        """True if all partners fell asleep after the scaling was shared, but before this peer had
+        any model. It then trains alone until one returns.
+        """
         self._n_discarded = 0
         self._start: Arrays | None = None
         """The weights from which the running update started, or None if it is no longer wanted."""
@@ -57,6 +61,24 @@ class LocalUpdates:
     def is_ready(self) -> bool:
         """True if the weights can be exchanged."""
         return self.is_done and not self.is_running
+
+    @property
+    def is_solo(self) -> bool:
+        """True if updates are served without an exchange."""
+        state = self._state
+        return state.age == 0 and (state.shared_scaling is None or self.is_stranded)
+
+    def note_partners(self, *, has_partners: bool, has_model: bool) -> None:
+        """Begin or end the training of a stranded peer."""
+        state = self._state
+        if state.age > 0 or state.shared_scaling is None:
+            return
+        if self.is_stranded and has_partners:
+            # All peers of a run start from the same weights.
+            state.replica.reset()
+            self.reset()
+        elif not (has_partners or has_model):
+            self.is_stranded = True
 
     def request(self) -> None:
         """Have the weights updated before their next exchange."""
@@ -71,8 +93,7 @@ class LocalUpdates:
         state = self._state
         if state.scaling is None or state.rows == 0 or self.is_running:
             return False
-        is_solo = state.shared_scaling is None and state.age == 0
-        return not self.is_done or (is_solo and self.n_solo < max_solo)
+        return not self.is_done or (self.is_solo and self.n_solo < max_solo)
 
     def begin(self, plan: UpdatePlan) -> Train:
         """Return the trainer's job for the next update."""
@@ -116,7 +137,7 @@ class LocalUpdates:
         pulled = self._sleepers.pull(trained, self._plan.pull_strength)
         state.replica.add_local_update(self._start, pulled)
         self.is_done = True
-        if state.shared_scaling is None and state.age == 0:
+        if self.is_solo:
             state.replica.update_average()
             self.n_solo += 1
         return True

@@ -218,6 +218,7 @@ class WeightsPart(Part):
     # Local updates and exchanges
 
     def next_job(self, *, has_partners: bool = True) -> Train | None:
+        self.updates.note_partners(has_partners=has_partners, has_model=self.result is not None)
         if not self.updates.is_due(self.rule.count_solo_updates(has_partners=has_partners)):
             return None
         return self.updates.begin(self.rule.plan_update())
@@ -226,7 +227,8 @@ class WeightsPart(Part):
         if not self.updates.finish(arrays):
             return []
         is_alone = self.scale is None
-        self.has_new_model |= is_alone  # Without partners, no exchange would flag the new model.
+        # Without partners, no exchange would flag the new model.
+        self.has_new_model |= is_alone or self.updates.is_solo
         # In a run, the next exchange stores the update. A crash before that loses only these steps,
         # because an exchange in doubt is stored as a difference, and they leave the control variate
         # alone.
