@@ -15,11 +15,11 @@ def make_status(state, is_removed, *, is_imminent=False):
     return {"id": "ab", "withdrawal": withdrawal | {"finding": "Finding.", "why": "Reason."}}
 
 
-def report(*statuses, at_once=False):
+def report(*statuses, at_once=False, card=CARD):
     """Return the report of `leave` beside a daemon that answers with each status in turn."""
     answers = iter(statuses)
     control = SimpleNamespace(get=lambda *request: {"tasks": [next(answers)]})
-    return removal.describe_removal(control, CARD, at_once=at_once)
+    return removal.describe_removal(control, card, at_once=at_once)
 
 
 @pytest.fixture(autouse=True)
@@ -44,10 +44,29 @@ def test_only_an_imminent_or_waived_removal_is_awaited():
     assert report(heard, removed).is_removed is False
 
 
-def test_older_daemon_gives_no_claim_of_a_removal():
-    found = report({"id": "ab", "is_included": False})
-    assert found.is_removed is False
-    assert found.lines == [removal.OLDER_DAEMON, CARD.removal]
+@pytest.mark.parametrize(
+    ("card", "status", "is_removed"),
+    [
+        ({}, {"is_forgotten": True}, True),
+        ({}, {"is_included": False}, False),
+        ({"former_ids": ["cd"]}, {"is_forgotten": True}, False),
+        ({"updates": "per-site"}, {"is_included": False, "contributors": ["b"]}, True),
+        ({"updates": "per-site"}, {"is_included": True, "contributors": ["a"]}, False),
+        ({"updates": "per-site"}, {"is_included": False, "is_forgotten": True}, False),
+        ({"updates": "batched", "epsilon": 1.0}, {"contributors": ["b"]}, False),
+    ],
+)
+def test_older_daemon_gives_a_removal_only_on_evidence(monkeypatch, card, status, is_removed):
+    monkeypatch.setattr(removal, "REMOVAL_WAIT_S", 0.0)
+    found = report({"id": "ab", **status}, card=view_response({"id": "ab", **card}))
+    assert found.is_removed is is_removed
+    assert found.lines == [removal.OLDER_REMOVED if is_removed else removal.OLDER_DAEMON]
+
+
+def test_older_daemon_must_stay_on_until_it_is_heard(monkeypatch):
+    monkeypatch.setattr(removal, "REMOVAL_WAIT_S", 0.0)
+    found = report({"id": "ab", "wait": {"cause": "unheard"}})
+    assert found.lines == [removal.OLDER_DAEMON, CARD.removal, removal.OLDER_UNHEARD]
 
 
 def test_warning_of_sleepers_asks_nothing_on_a_terminal():
