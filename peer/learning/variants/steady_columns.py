@@ -21,6 +21,11 @@ from .personalized_models import extract_features
 MAX_SPREAD_RATIO: Final = 5.0
 """Ratio of the pooled to the own deviation above which a column is steady."""
 
+MAX_CLASSIFIER_RATIO: Final = 100.0
+"""The same for a classifier, if the two means are close. One extreme value on another device can
+explain a smaller ratio, and probabilities stay bounded.
+"""
+
 MAX_CHANGE: Final = 2.0
 """The most that a direction of the correction may change over one pooled deviation of the steady
 columns, in its deviations on the own rows. Random features cannot ignore a column altogether.
@@ -46,6 +51,9 @@ def restrict_basis(shared: Model, sample: Rows, basis: Floats) -> Floats:
     spread = np.where(deviations > 0.0, deviations, distances)
     # An indicator has a floor of its own in the basis.
     is_steady = (spread > MAX_SPREAD_RATIO * X.std(axis=0)) & (np.ptp(X, axis=0) != 1.0)
+    if isinstance(shared, Classifier):
+        is_distant = distances > MAX_SPREAD_RATIO * X.std(axis=0)
+        is_steady &= is_distant | (spread > MAX_CLASSIFIER_RATIO * X.std(axis=0))
     if is_steady.any():
         is_steady[is_steady] = ~_has_clear_slope(shared, sample, X, is_steady)
     if not is_steady.any():

@@ -196,7 +196,7 @@ def test_device_that_sleeps_through_a_departure_is_missing_until_it_joins_the_ne
 def test_old_task_follows_drift_and_becomes_quiet_again():
     network = Network()
     for number in range(3):
-        network.get_weights(number).round += 1_000_000
+        network.get_weights(number).state.n_exchanges += 1_000_000
     network.run(60.0)
     for number in (0, 1):
         network.set_rows(

@@ -210,6 +210,13 @@ def test_other_corrections_keep_their_numbers(model, deviation, slope, monkeypat
     assert np.array_equal(restricted.coef, personalize_workshop(model, own).coef)
 
 
+def test_classifier_keeps_its_numbers_if_only_the_pooled_deviation_is_wider(monkeypatch):
+    own = draw_workshop(96, 0.2, -8, 0)
+    restricted = personalize_workshop("lda", own)
+    monkeypatch.setattr(personalization, "restrict_basis", lambda shared, sample, basis: basis)
+    assert np.array_equal(restricted.coef, personalize_workshop("lda", own).coef)
+
+
 def test_hidden_unit_that_is_hardly_active_is_not_scaled_up():
     """The second unit is barely active in one own row, whose target is an outlier."""
     task = draft_task((Column("a", False),), Target("y", ()), "mlp-regressor")
