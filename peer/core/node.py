@@ -36,6 +36,8 @@ from .overlay.member_fields import NeighbourFields
 from .persisted_records import KeepGuest, Saved
 from .signed_document_sync import MAX_TASKS
 from .tasks.lifecycle import TaskLifecycle
+from .tasks.participation import Participation
+from .tasks.serving_revision import find_serving_revision, list_live_revisions
 
 __all__ = [
     "HOUSEKEEPING_S",
@@ -253,8 +255,12 @@ class Node:
                 actions += self._exchanges.enter(
                     participation, participation.epochs.take_next(), now
                 )
+            # Weights that are trained alone would displace the joint model of an earlier revision.
+            awaits_partners = partners == 0 and self._serves_earlier_weights(participation)
             # A local update and an exchange alternate. Each starts only when the other has ended.
-            actions += participation.advance(partners, now, is_alone=is_alone)
+            actions += participation.advance(
+                partners, now, is_alone=is_alone, awaits_partners=awaits_partners
+            )
             actions += self._exchanges.advance(participation, now, may_dial=room > 0)
         actions += self.extensions.advance(now)
         actions += self.pacer.advance(now)
@@ -281,6 +287,13 @@ class Node:
         if self._has_enough_links:
             return self._view.next_deadline(now, self._wanted, only_wanted=True)
         return self._view.next_deadline(now)
+
+    def _serves_earlier_weights(self, participation: Participation) -> bool:
+        """Return True if an earlier revision still answers for a gossip-trained task."""
+        if participation.gossip_weights is None or not participation.may_share:
+            return False
+        revisions = list_live_revisions(self._context, participation.task_id)
+        return find_serving_revision(revisions).task_id != participation.task_id
 
     def _count_dial_slots(self) -> int:
         return min(MAX_DIALS, MAX_LINKS - len(self._links)) - self._view.dials_under_way

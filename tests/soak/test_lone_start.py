@@ -2,6 +2,9 @@
 
 import pytest
 
+from peer.core import events as ev
+from tests.peer.status.test_advice import revise
+
 from .statements.kinds import KINDS
 from .statements.network import Network
 
@@ -28,3 +31,30 @@ def test_device_without_a_weight_exchange_serves_its_own_model(kind):
     network.run(20.0)
     assert network.read_status(device).served.n_devices == 3
     assert (network.predict(device)[:3] < 1.0).all()
+
+
+@pytest.mark.parametrize(
+    ("kind", "change"), [("weights", {"model": "svm"}), ("robust", {"about": "Another purpose"})]
+)
+def test_device_without_a_weight_exchange_keeps_the_earlier_joint_model(kind, change):
+    network = Network(KINDS[kind], 0)
+    first, device, last = network.devices
+    network.run(8.0)
+    revision = revise(network, network.id, network.devices, **change)
+    for member in (device, last):
+        member.feed(ev.AcceptTask(revision))
+    weights = device.node.ledger.context.table.supported[revision].gossip_weights
+    network.queue.run(network.queue.now + 10.0, lambda: weights.scale is not None)
+    for sleeper in (first, last):
+        sleeper.power_off(is_silent=False, is_durable=True)
+    assert weights.result is None
+
+    network.run(150.0)
+    assert network.read_status(device).served.origin == "earlier-revision"
+    assert (network.predict(device)[:3] < 1.0).all()
+
+    for sleeper in (first, last):
+        network.wake(sleeper)
+    network.run(20.0)
+    served = network.read_status(device).served
+    assert (served.revision, served.n_devices) == (revision.hex(), 3)

@@ -608,20 +608,24 @@ class Participation:
 
     # Scheduling
 
-    def advance(self, partners: int, now: float, *, is_alone: bool) -> list[Action]:
+    def advance(
+        self, partners: int, now: float, *, is_alone: bool, awaits_partners: bool = False
+    ) -> list[Action]:
         """Update the task's model from the current network average, and return any training and
         evaluation jobs that are due.
+
+        `awaits_partners` is True if weights in a shared scaling must not be trained alone.
         """
         self.is_alone = is_alone
         self._has_ended = self.has_ended(now)
-        actions = self._start_due_work(partners, now)
+        actions = self._start_due_work(partners, now, awaits_partners)
         if self._fault_notice is not None:
             actions.append(self._fault_notice)
             self._fault_notice = None
         return actions
 
     @stops_on_fault
-    def _start_due_work(self, partners: int, now: float) -> list[Action]:
+    def _start_due_work(self, partners: int, now: float, awaits_partners: bool) -> list[Action]:
         if not self.may_share or self.opened is None or self.problem:
             return []
         records: list[Any] = []
@@ -637,11 +641,13 @@ class Participation:
             records += part.synchronize(now)
         if records:
             actions.append(Persist(tuple(records)))
+        has_shared_scaling = self._model.scale is not None
+        has_partners = partners > 0 or (awaits_partners and has_shared_scaling)
         if not self.has_ended(now):
             actions += [
                 job
                 for part in self.parts.values()
-                if (job := part.next_job(has_partners=partners > 0)) is not None
+                if (job := part.next_job(has_partners=has_partners)) is not None
             ]
         return actions + self._score(now)
 
