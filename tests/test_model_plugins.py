@@ -10,6 +10,7 @@ import pytest
 from peer.cli.tasks.parameter_types import ModelParam
 from peer.client.task_lookup import load_saved_task
 from peer.core.persisted_records import KeepTask, Saved
+from peer.core.tasks.class_coverage import describe_classes
 from peer.core.tasks.table import open_usable_task
 from peer.doctor.checks import check_model_packages
 from peer.learning import model_plugins
@@ -29,6 +30,8 @@ from protocol.wire import OutOfBounds
 from tests.model_packages import install_documented_package, install_package
 from tests.peer.core.test_forward_compat import MixedVersionPeer
 from tests.peer.core.test_forward_compat import task as sign_changed_task
+from tests.soak.statements.kinds import SECOND_TARGET, make_kind
+from tests.soak.statements.network import Network
 
 MODEL = "nearest-centroid"
 PACKAGE = "chinwag-centroid"
@@ -193,6 +196,33 @@ def test_fault_in_training_names_the_package(site, hook):
 def test_fault_in_a_notice_becomes_the_notice(site):
     install_documented_package(site, break_hook("notice"))
     assert f"{PACKAGE} failed" in kind_of(draft()).notice(draft(), {})
+
+
+HISTOGRAM_FAMILY = """
+class NearestCentroid(Kind):
+    def shapes(self, task):
+        return {"counts": (len(task.target.classes), 2)}
+
+    def add(self, task, found, z, y, weight):
+        np.add.at(found["counts"], (y, (z[:, -1] > 0.0).astype(int)), weight)
+
+    def fit(self, task, statistics, weights, about):
+        counts = statistics["counts"].sum(axis=1)
+        coef = np.zeros((len(counts), len(task.columns)))
+        about = classes_about(task, counts > 0.0, about, "the most frequent class")
+        return Linear(task, coef[0], about, counts > 0.0, coef, counts)
+"""
+
+
+@pytest.mark.parametrize("extra_targets", [(), SECOND_TARGET])
+def test_family_without_class_counts_does_not_break_the_status(site, extra_targets):
+    install_documented_package(site, HISTOGRAM_FAMILY)
+    network = Network(make_kind(MODEL, "sums", updates="immediate", extra_targets=extra_targets), 0)
+    network.run()
+    device = network.devices[0]
+    served = device.get_status(network.id)["served"]
+    assert served["origin"] == "joint"
+    assert describe_classes(device.node.ledger.context.table, network.id, served, None) is None
 
 
 def test_model_file_loads_with_the_package_and_names_it_otherwise(site, monkeypatch):

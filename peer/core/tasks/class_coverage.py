@@ -160,7 +160,9 @@ def _find_joint_total(table: TaskTable, task_id: TaskId) -> Total | None:
         total = Total(result.arrays, None)
     if total is None or (estimate_peer_count(total.statistics) or 1.0) < 1.5:
         return None
-    return total
+    # Another package's model may count something else under this name, such as a histogram's bins.
+    has_class_counts = total.statistics["counts"].shape == (len(task.target.classes),)
+    return total if has_class_counts else None
 
 
 def _find_submodel_total(participation: Participation, statistics: Arrays) -> Total | None:
