@@ -71,7 +71,9 @@ class TableBody:
         self.rows = valued if 4 * len(valued) >= len(same_width) else same_width[1:] or same_width
         # Metadata that a spreadsheet padded to the same width comes first.
         later = self.rows[len(self.rows) // 3 :]
-        self._later_rows = same_width[max(len(same_width) // 3, 1) :]
+        tail = same_width[max(len(same_width) // 3, 1) :]
+        # A log may repeat its header, whose numbered names would pass for codes.
+        self._later_rows = [cells for cells in tail if cells != same_width[0]]
         """Unlike `rows`, these include the records that have a code in place of each number."""
         self.kinds = tuple(_find_column_kind(column) for column in zip(*later, strict=True))
         self.n_used = max((k + 1 for k, kind in enumerate(self.kinds) if kind), default=0)
@@ -179,8 +181,8 @@ class TableBody:
         others = [row for row in self._later_rows if row != cells]
         for cell, kind, column in zip(cells, self.kinds, zip(*others, strict=True), strict=False):
             codes = compare_kinds(column, [kind] * len(column))[1]
-            has_digits = re.search(r"\d", cell) and re.search(r"\d", "".join(codes))
-            if cell in labels and cell not in codes and not has_digits:
+            is_alike = _looks_like_code(cell) and any(map(_looks_like_code, codes))
+            if cell in labels and cell not in codes and not is_alike:
                 return False
         return bool(others)
 
@@ -232,3 +234,9 @@ def _is_ordered_series(cells: Sequence[str]) -> bool:
 def _find_column_kind(cells: Sequence[str]) -> CellKind:
     counts = Counter(filter(None, map(classify_cell, cells)))
     return max(counts, key=lambda kind: (counts[kind], kind), default=CellKind.MISSING)
+
+
+def _looks_like_code(cell: str) -> bool:
+    """Return True if a text has a digit, and is no phrase such as "Temperature at 2 m"."""
+    is_phrase = len(cell.split()) > 2 and not cell.isupper()
+    return not is_phrase and re.search(r"\d", cell) is not None

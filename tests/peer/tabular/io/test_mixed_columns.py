@@ -70,3 +70,19 @@ def test_error_codes_do_not_turn_units_or_types_into_a_record(make_file, first, 
     lines[20] = "E01,E01"
     source = make_file("\n".join(["area,volume", first, *lines, ""]))
     assert read(source) == (["area", "volume"], n_rows)
+
+
+@pytest.mark.parametrize(
+    ("description", "later"),
+    [
+        ("Temperature at 2 m,Load on axle 1", "E01,E01"),
+        ("Temperature at 2 m,Load on axle 1", "ch1,ch2"),
+        ("Sensor 1,Sensor 2", "ch1,ch2"),
+        ("Sensor 1,Sensor 2", "Exported with Logger 3,Page 1 of 1"),
+    ],
+)
+def test_description_with_digits_is_no_record(make_file, description, later):
+    lines = [f"{k}.5,{100 + k}" for k in range(30)]
+    lines.insert(25, later)
+    table = read_table(make_file("\n".join(["ch1,ch2", description, *lines, ""])))
+    assert next(iter(table.blocks())).lines[0] == 3
