@@ -248,6 +248,7 @@ def _derive_fields(
         # they pass --propose.
         keep_single_categories=bool(chosen.propose) or not chosen.is_sure or is_boosted,
         parts=group_values(chosen.parts),
+        is_noisy=chosen.epsilon is not None,
     )
 
 

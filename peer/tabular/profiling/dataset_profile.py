@@ -313,6 +313,7 @@ def derive_card_fields(
     more_texts: Mapping[str, Collection[str]] | None = None,
     parts: Mapping[str, Collection[str]] | None = None,
     keep_single_categories: bool = False,
+    is_noisy: bool = False,
 ) -> CardFields:
     """Derive a new task's features, target and model from the profile of a data file. Raises
     DataError if no valid task can be built.
@@ -320,10 +321,12 @@ def derive_card_fields(
     `more_classes` and `more_texts` add classes and categories that occur only on other devices.
     `parts` selects the features, such as weekday, of each date column. `keep_single_categories`
     includes columns with only one frequent local category, to which other devices may add more.
+    A task that `is_noisy` skips every undeclared label, so its file may have any number of them.
     """
     name = source_label(report.source)
     chosen = model or report.suggested
-    if chosen is None or KINDS[chosen].does == "classifies":
+    has_selection = is_noisy and bool(more_classes)
+    if chosen is None or (KINDS[chosen].does == "classifies" and not has_selection):
         _check_class_limit(report)
     if chosen is None or (report.target is None and KINDS[chosen].has_target):
         raise DataError(

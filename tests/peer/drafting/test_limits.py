@@ -33,6 +33,14 @@ def test_declared_classes_count_towards_the_limit(tmp_path):
         derive_card_fields(profile(tmp_path, list_species(256)), more_classes=["wren"])
 
 
+def test_task_with_noise_can_declare_a_few_of_too_many_labels(tmp_path):
+    report = profile(tmp_path, list_species(300))
+    fields = derive_card_fields(report, "lda", more_classes=list_species(3), is_noisy=True)
+    assert list(fields.target.classes) == list_species(3)
+    with pytest.raises(DataError, match="256 classes at most"):
+        derive_card_fields(report, "lda", more_classes=list_species(3))
+
+
 def test_amounts_are_not_taken_for_too_many_classes(tmp_path):
     report = profile(tmp_path, [f"{k}.25" for k in range(300)])
     assert derive_card_fields(report).model == "ridge"
