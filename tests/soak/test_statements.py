@@ -44,6 +44,7 @@ KNOWN_FAULTS = (
     ("trained-targets", "train-early"),
     ("groups", "leave-without-quorum"),
     ("group-runs", "leave-early"),
+    ("batched", "approve"),
 )
 """Pairs in which a statement was once untrue."""
 

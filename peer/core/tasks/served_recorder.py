@@ -10,6 +10,8 @@ from protocol.release_rule.statements import Status
 from ...status.waits import BLOCKED_CAUSES, WaitCause
 from ..gossip.state.served_weights import ServedPhase
 from ..gossip.state.training_pace import CHECK_EXCHANGES
+from ..release_rule import ledger_waits
+from ..secagg.groups.group_readiness import TRANSIENT_CAUSES
 from ..secagg.sessions import SecAggCoordinator
 from ..secagg.statistics import SecureStatistics
 from .participation import Participation
@@ -226,6 +228,10 @@ class ServedRecorder:
         if state is None or not newest.may_share:
             return part.is_aggregating and not causes
         if state.status == Status.READY and not state.is_compared and state.error is None:
+            return True
+        # A step that takes longer is reported as a wait.
+        is_overdue = self._now >= state.decided_at + ledger_waits.PATIENCE_S
+        if state.decision.cause in TRANSIENT_CAUSES and not is_overdue:
             return True
         if self._lacks_latest_total() and self._context.view.count_present(newest.task_id):
             return True

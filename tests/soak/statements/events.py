@@ -54,6 +54,16 @@ def correct(network, checker):
     checker.watch(device, is_public=False)
 
 
+def approve(network, checker):
+    """The owners allow a batched update that a deletion has blocked, one after the other."""
+    delete_rows(network, checker)
+    for device in network.devices:
+        if network.read_status(device).approval:
+            device.feed(ev.Approve(network.id))
+            checker.watch(device)
+    assert network.predict(device)[DELETED_GROUP] >= 1.0
+
+
 def revise_task(network, checker):
     revise(network, network.id, network.devices, about="Another purpose")
     for device in network.devices[1:]:
@@ -219,6 +229,7 @@ EVENTS = {
         delete_rows,
         delete_rows_beside_sleeper,
         correct,
+        approve,
         revise_task,
         pause,
         pause_after_refused_gossip,
@@ -254,6 +265,8 @@ EARLY_EVENTS = (
 
 def explain_impossible(task, event):
     """Return the reason why an event cannot happen to a task, or None if it can."""
+    if event == "approve" and (task.updates != "batched" or task.epsilon is not None):
+        return "only a batched update waits for an approval"
     if event == "pause-after-refused-gossip":
         if not task.has_private_sums:
             return "only a secure task can go on by gossip"
