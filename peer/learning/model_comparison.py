@@ -34,6 +34,11 @@ AUC compares models better.
 MIN_EFFECT: Final = 0.005
 """Smallest difference worth a verdict, in AUC, accuracy or relative RMSE."""
 
+DECISIVE_RMSE_RATIO: Final = 3.0
+"""Ratio of two models' RMSE that needs no test. A bootstrap can never confirm a difference that
+comes from one row, however large its error is.
+"""
+
 Z: Final = 1.96
 
 
@@ -99,6 +104,9 @@ class Comparison:
         # This is a continuity correction.
         margin += 1.0 / len(self.predictions[name].truth) if metric == "accuracy" else 0.0
         if metric == "rmse":
+            low, high = sorted((self.values[name][metric], self.values[other][metric]))
+            if high > DECISIVE_RMSE_RATIO * low:
+                margin = 0.0
             smallest = (
                 MIN_EFFECT * self.values[other][metric] + 1e-6 * self.values["baseline"][metric]
             )

@@ -6,7 +6,7 @@ from sklearn import metrics as reference
 from sklearn.calibration import calibration_curve
 
 from peer.learning.encoded_dataset import Rows
-from peer.learning.fitted_models import Linear
+from peer.learning.fitted_models import Linear, Regression
 from peer.learning.metrics import (
     Predictions,
     compute_diagnostics,
@@ -113,6 +113,20 @@ def test_equal_models_rarely_get_a_verdict_and_intervals_cover():
         )
         >= 70
     )
+
+
+@pytest.mark.parametrize(("extreme", "verdict"), [(500.0, "worse"), (4.0, "unclear")])
+def test_one_absurd_prediction_decides_a_regression(extreme, verdict):
+    task = draft_task(TASK.columns, Target("y", ()), "ridge", 0.0)
+    rng = np.random.default_rng(0)
+    X = np.column_stack([rng.normal(size=13), np.zeros(13)])
+    X[0, 1] = extreme
+    rows = Rows(X, 3.0 * X[:, 0] + rng.normal(size=13))
+    models = {
+        name: Regression(task, np.zeros(2), {}, np.array([3.0, slope]), np.array(0.0))
+        for name, slope in (("wild", 1.0), ("tame", 0.0))
+    }
+    assert Comparison(models, rows, rows).judge("wild", "tame") == verdict
 
 
 def test_repeated_rows_of_a_group_do_not_narrow_the_interval():
