@@ -11,7 +11,7 @@ from .statements.network import Network
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("kind", ["weights", "network"])
+@pytest.mark.parametrize("kind", ["weights", "network", "robust"])
 def test_device_without_a_weight_exchange_serves_its_own_model(kind):
     network = Network(KINDS[kind], 0)
     first, device, last = network.devices
@@ -19,7 +19,7 @@ def test_device_without_a_weight_exchange_serves_its_own_model(kind):
     network.queue.run(network.queue.now + 3.0, lambda: weights.scale is not None)
     for sleeper in (first, last):
         sleeper.power_off(is_silent=False, is_durable=True)
-    assert weights.result is None
+    assert weights.state.n_exchanges == 0
 
     network.run(120.0)
     served = network.read_status(device).served

@@ -117,7 +117,7 @@ class EpochRule(TrainingRule):
 
     def count_devices(self, sketch: DeviceSketch) -> Mapping[str, Any]:
         assert self._state.scaling is not None
-        return {"peers": self._state.scaling.peers}
+        return {"peers": self._state.scaling.peers if self._state.n_exchanges else 1.0}
 
     def get_evaluation_epoch(self) -> Epoch | None:
         return self._state.epoch

@@ -205,6 +205,8 @@ class WeightsPart(Part):
             return self.resume_training(RETRAIN_CHANGE, now)
         self.epoch_rule.begin_epoch()
         facts = {} if state.scaling is None else self.rule.convert(state.scaling, scaling)
+        if self.served.phase is ServedPhase.LOCAL:
+            facts = {}  # The others' scaling does not make these weights a joint model.
         records: list[Record] = []
         if self.epoch_rule.must_restart(scaling):
             self.begin_run(state.run.number + 1)
