@@ -190,7 +190,7 @@ def describe_model_caveat(saved: Saved, task_id: TaskId, task: Task) -> str | No
         return describe_local_model(task.name)
     if TaskLineage(saved).is_superseded(task_id):
         earlier = "revision or cluster" if task.cluster else "revision"
-        return f"This is the model of an earlier {earlier} of {task.name}; the current one has no joint model yet. See chinwag status."
+        return f"This is the model of an earlier {earlier} of {task.name}; this device has no joint model of the current one. See chinwag status."
     if "unfinished_after" in saved.results[task_id, "statistics"].facts:
         return f"The training of {task.name} was interrupted, so this is the model of its last completed step. See chinwag status."
     return None

@@ -266,7 +266,7 @@ class TrainerJobs:
             note = describe_fallback(result.variant, index.problem)
             result = msgspec.structs.replace(result, notes=[note, *result.notes])
         if task != newest and isinstance(result, RowPredicted | FilePredicted):
-            note = "This is the model of an earlier revision, because the current one has no joint model yet."
+            note = "This is the model of an earlier revision, because this device has no joint model of the current one."
             result = msgspec.structs.replace(result, notes=[note, *result.notes])
         return cast("R_co | JobFailed", result)
 

@@ -25,6 +25,11 @@ from ...web.task_headline import Headline, is_training, summarize_report
 from ..root_command import Command
 from ..tasks.tree_options import recommend_trees
 
+NO_MODEL: Final = (
+    "There is no predictive model to compare among the accepted tasks. For a task that was left or "
+    "has an unaccepted revision, give its name."
+)
+
 LEGEND: Final = (
     "* marks the served model, and brackets hold 95 % intervals. The baseline always predicts the mean or the most frequent class. "
     "Alone is the local model, with its own trees if auto is served."
@@ -62,7 +67,7 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
             skipped[name] = error.sentence
     if not reports:
         raise ControlError(
-            " ".join(["There is no predictive model to compare.", *skipped.values()]),
+            " ".join([NO_MODEL, *skipped.values()]),
             "chinwag status",
             Exit.FAILED,
         )

@@ -50,8 +50,8 @@ def describe_served_model(task: TaskStatus, report: ModelReport | None) -> str:
     has_earlier_model = task.classes or read_served(task).origin == "earlier-revision"
     if targets and targets[0].is_shared is False:
         model = "serves the local model"
-    elif served == "shared" and task.peers == 1 and has_earlier_model:
-        model = "serves the shared model of an earlier revision; the scores are the local model's"
+    elif task.peers == 1 and (task.served_id or (served == "shared" and has_earlier_model)):
+        model += " of an earlier revision; the scores are the local model's"
     elif served == "shared" and task.peers == 1:
         model = "serves the local model until there is a shared one"
     elif task.serving.use in ("best", "auto") and served != "auto" and not is_training(task):

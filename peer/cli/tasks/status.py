@@ -44,6 +44,8 @@ def build_task_block(
         devices = format_list(task.wait.devices)
         details = [f"the model keeps answering; its update with the new class waits for {devices}"]
     if task.withdrawal and not task.is_forgotten:
+        if task.blocked and task.blocked.why in task.withdrawal.why:
+            details.clear()  # The withdrawal gives the same reason.
         details.append(f"{task.withdrawal.finding} {task.withdrawal.why}".strip())
     headline = build_headline(task, served)
     wait = task.wait
@@ -217,6 +219,10 @@ def _describe_rows(task: TaskStatus, served: ModelReport | None) -> str:
         facts.append(
             f"learned from {plural(task.peers, 'device')}, {plural(task.rows_total or 0, 'row')}"
         )
+    elif task.served and task.served_id:
+        record = task.served
+        peers = format_count(record.n_devices or 0, "peer", is_estimated=record.is_estimated)
+        facts.append(f"made of {peers}, {plural(record.n_rows or 0, 'row')} (an earlier revision)")
     elif count:
         epoch = f"epoch {task.epoch}"
         if read_served(task).is_unfinished and not is_training(task):

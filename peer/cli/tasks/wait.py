@@ -131,6 +131,8 @@ def find_obstacle(task: TaskStatus, n_devices: int) -> str | None:
         return None
     elif served.phase == "working" and served.progress is not None:
         reasons.insert(0, f"training {100 * served.progress:.0f} %")
+    elif served.origin == "earlier-revision":
+        reasons.insert(0, "only an earlier revision has a joint model here")
     else:
         reasons.insert(0, "the model has not converged")
     return "; ".join(reasons)

@@ -47,7 +47,7 @@ from ...daemon.process_lifecycle import Daemon
 
 OPEN_REVISION_WARNING: Final = (
     "Gossip lets members work out from an earlier total the statistics of a device that stays out. It therefore begins only when the owner "
-    "of every device in those totals has accepted or approved it. The others can give up a device after 30 days of absence. "
+    "of every device in those totals has accepted it, or has given a waiver, now or earlier. The others can give up a device after 30 days of absence. "
     "Until then, the last secure model stays as it is. Once gossip has begun, the task cannot return to secure aggregation."
 )
 
@@ -194,6 +194,9 @@ class LifecycleEndpoints:
             for status in self._daemon.status()["tasks"]
         )
         if not summary["expected"] and not is_waiting_for_absent:
+            if summary["is_closed"]:
+                message = f"{summary['name']} is closed, so it waits for no device."
+                raise ControlError(message, "chinwag task list", Exit.REFUSED)
             message = f"{summary['name']} expects no particular devices; it starts when {summary['thresholds']['min_peers']} take part."
             raise ControlError(
                 message, f"chinwag task revise {task.hex()[:8]} --min-peers N", Exit.REFUSED

@@ -156,6 +156,24 @@ def test_score_is_called_local_while_an_earlier_revision_answers(summarize):
     assert "local" not in summarize(**fields).own_score
 
 
+def test_status_counts_the_earlier_revision_that_answers(chinwag, daemon, sample):
+    served = {"origin": "earlier-revision", "n_devices": 3, "n_rows": 323, "phase": "waiting"}
+    task = sample.task(peers=1, rows_total=234, served_id="ab" * 32, served=served)
+    daemon.respond("GET /status", sample.status(tasks=[task]))
+    assert "made of 3 peers, 323 rows (an earlier revision)" in chinwag("status").out
+
+
+@pytest.mark.parametrize(("why", "n_lines"), [("The update is blocked: too few.", 1), ("", 2)])
+def test_blocked_removal_is_explained_once(sample, why, n_lines):
+    withdrawal = {"finding": "The rows are still in the model.", "why": why}
+    task = sample.task(why="rows stay: too few", blocked={"why": "too few"}, withdrawal=withdrawal)
+    out = CommandOutput(GlobalOptions())
+    block = build_task_block(out, view_response(task), None, is_author=False)
+    details = list(filter(None, block.details))
+    assert sum("too few" in line for line in details) == 1
+    assert sum("too few" in line or "still in" in line for line in details) == n_lines
+
+
 @pytest.mark.parametrize(
     ("metric", "worst", "may_be_negative"),
     [("r2", 0.0, True), ("r2", 0.12, False), ("accuracy", 0.0, False)],
