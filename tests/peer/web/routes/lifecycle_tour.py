@@ -84,3 +84,5 @@ async def tour_lifecycle_routes(folder):
             await post(second, f"/tasks/{extended}/accept")
         await post(author, "/tasks/risk/close")
         await until(second, lambda status: status["tasks"][0]["state"] == "ended")
+        with pytest.raises(ControlError, match="is closed"):
+            await post(author, "/tasks/risk/start")
