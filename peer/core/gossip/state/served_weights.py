@@ -11,8 +11,11 @@ A device that hears of a departure stays CURRENT for the five seconds until the 
 is then PREVIOUS_RUN for about ten more. In both, it still predicts from the withdrawn rows, which
 `is_retraining` reports. It serves them for longer if all its remaining partners are switched off.
 A run that had fewer than 80 exchanges is replaced once the new one has as many. Any run but the
-first completes 160 exchanges before the next begins, and a device that is left alone serves its own
-model without waiting for exchanges. No run begins in a task that has ended, or in a `robust` one.
+first completes 160 exchanges before the next begins, unless it has stalled. A device that is left
+alone serves its own model without waiting for exchanges.
+
+A departure begins no run in a task that has ended, which keeps its model for good. Nor does it in a
+`robust` task, where the withdrawn rows only fade. `is_retraining` stays false in both.
 
 A revision with a new class or category also begins a run, which lacks every device that sleeps.
 The earlier model is therefore served until its contributors have joined, for at most three days
