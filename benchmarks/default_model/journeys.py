@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import argparse
 import sys
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from statistics import mean
@@ -64,7 +63,6 @@ MAX_SITES: Final = 3
 MAX_ROWS: Final = 200
 MIN_ROWS: Final = 17
 JOIN_S: Final = 90.0
-TRAIN_S: Final = 30.0
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -112,7 +110,9 @@ def run_journey(journey: str) -> Outcome:
         author = sites[0]
         screen = author.terminal.type(f"task new {TASK} --target {TARGET}")
         if wait_until(lambda: author.fetch_task().get("peers") == len(sites), JOIN_S):
-            time.sleep(TRAIN_S)
+            waited = author.terminal.read(f"task wait {TASK} --devices {len(sites)}")
+            if waited.exit_code:
+                raise RuntimeError(f"{journey} did not converge: {waited.text}")
         task = author.fetch_task()
         predicted = author.predict(test)
         statuses = [site.terminal.read("status").text for site in sites]
