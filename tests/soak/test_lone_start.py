@@ -20,6 +20,8 @@ def test_device_without_a_weight_exchange_serves_its_own_model(kind):
     for sleeper in (first, last):
         sleeper.power_off(is_silent=False, is_durable=True)
     assert weights.state.n_exchanges == 0
+    if kind != "robust":  # A robust device has trained alone before the scaling arrives.
+        assert weights.result is None
 
     network.run(120.0)
     served = network.read_status(device).served

@@ -55,7 +55,7 @@ def correct(network, checker):
 
 
 def approve(network, checker):
-    """The owners allow a batched update that a deletion has blocked, one after the other."""
+    """The owners allow an update that a deletion has blocked, one after the other."""
     delete_rows(network, checker)
     for device in network.devices:
         if network.read_status(device).approval:
@@ -265,8 +265,9 @@ EARLY_EVENTS = (
 
 def explain_impossible(task, event):
     """Return the reason why an event cannot happen to a task, or None if it can."""
-    if event == "approve" and (task.updates != "batched" or task.epsilon is not None):
-        return "only a batched update waits for an approval"
+    asks_owners = task.updates in ("batched", "per-site") and task.epsilon is None
+    if event == "approve" and not asks_owners:
+        return "only batched and per-site updates without noise wait for an approval"
     if event == "pause-after-refused-gossip":
         if not task.has_private_sums:
             return "only a secure task can go on by gossip"
