@@ -49,7 +49,8 @@ def compare(names: tuple[str, ...], source: str | None, metric: str | None) -> N
     one table per dataset.
 
     Tasks in one table have the same test rows. A model is called better or worse than alone
-    only if a paired test supports it. Nothing is sent, and the daemon need not run.
+    only if a paired test supports it, or if one RMSE is over three times the other. Nothing is
+    sent, and the daemon need not run.
     """
     from ...learning.errors import DataError
     from ...learning.trees.privacy_limits import find_tree_alternative

@@ -48,9 +48,10 @@ def describe_served_model(task: TaskStatus, report: ModelReport | None) -> str:
     model = f"serves the {served} model"
     targets = task.submodels.targets if task.submodels else []
     has_earlier_model = task.classes or read_served(task).origin == "earlier-revision"
+    is_earlier = task.served_id or (served == "shared" and has_earlier_model)
     if targets and targets[0].is_shared is False:
         model = "serves the local model"
-    elif task.peers == 1 and (task.served_id or (served == "shared" and has_earlier_model)):
+    elif task.peers == 1 and is_earlier:
         model += " of an earlier revision; the scores are the local model's"
     elif served == "shared" and task.peers == 1:
         model = "serves the local model until there is a shared one"
