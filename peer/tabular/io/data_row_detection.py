@@ -176,7 +176,7 @@ class TableBody:
         columns that mix the two. It is then neither metadata nor a description of the columns.
         """
         labels = compare_kinds(cells, self.kinds)[1]
-        if len(cells) != self.width or not labels:
+        if len(cells) != self.width or not labels or _is_enumeration(labels):
             return False
         others = [row for row in self._later_rows if row != cells]
         for cell, kind, column in zip(cells, self.kinds, zip(*others, strict=True), strict=False):
@@ -234,6 +234,14 @@ def _is_ordered_series(cells: Sequence[str]) -> bool:
 def _find_column_kind(cells: Sequence[str]) -> CellKind:
     counts = Counter(filter(None, map(classify_cell, cells)))
     return max(counts, key=lambda kind: (counts[kind], kind), default=CellKind.MISSING)
+
+
+def _is_enumeration(cells: Sequence[str]) -> bool:
+    """Return True if texts are numbered in turn, as the names Q1, Q2 and Q3 are."""
+    if len(cells) < 2 or len({mask_digits(cell) for cell in cells}) > 1:
+        return False
+    numbers = [int(found[0]) for cell in cells if (found := re.search(r"\d{1,9}", cell))]
+    return bool(numbers) and numbers == list(range(numbers[0], numbers[0] + len(cells)))
 
 
 def _looks_like_code(cell: str) -> bool:

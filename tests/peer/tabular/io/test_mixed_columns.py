@@ -78,6 +78,8 @@ def test_error_codes_do_not_turn_units_or_types_into_a_record(make_file, first, 
         ("Temperature at 2 m,Load on axle 1", "E01,E01"),
         ("Temperature at 2 m,Load on axle 1", "ch1,ch2"),
         ("Sensor 1,Sensor 2", "ch1,ch2"),
+        ("Q1,Q2", "E01,E01"),
+        ("Q1,Q2", "ch1,CH2"),
         ("Sensor 1,Sensor 2", "Exported with Logger 3,Page 1 of 1"),
     ],
 )
