@@ -39,6 +39,7 @@ from .model_state import Part, Snapshot
 from .node_config import NodeConfig
 from .persisted_records import KeepGrant, Saved
 from .privacy_budgets import PrivacyBudgets
+from .tasks.owner_decision import OwnerDecision
 from .tasks.participation import Participation
 
 NO_TERMS = Grant()
@@ -124,7 +125,7 @@ class EgressGate:
         """Return the terms under which the owner consented to share data for a task, or None if the
         task is not accepted.
         """
-        if participation.decision == "accepted":
+        if participation.decision == OwnerDecision.ACCEPTED:
             return self._terms.get(participation.task_id, NO_TERMS)
         return None
 
@@ -500,7 +501,7 @@ class EgressGate:
         """Note in the dataset's privacy budget that a task discloses its statistics without
         noise.
         """
-        opened = participation.opened
+        opened = participation.rows.opened
         if participation.task.epsilon is not None or opened is None:
             return
         if opened.origin is not None and opened.origin_label is not None:

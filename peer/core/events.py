@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 from enum import StrEnum
-from typing import Any, NewType
+from typing import TYPE_CHECKING, Any
 
 from protocol.forwarding.messages import StreamMessage
 from protocol.light_dataclasses import dataclass
@@ -17,21 +17,14 @@ from protocol.membership.identity import MemberCertificate, PeerId
 from protocol.tensors import Arrays
 
 from ..consent.grants import DeviceConditions, Grant
+from .basic_types import LinkId as LinkId
+from .basic_types import Seconds as Seconds
+from .basic_types import TaskId as TaskId
 from .jobs import Job, JobFailed, JobResult
 from .notifications import Notify as Notify
 
-Seconds = NewType("Seconds", float)
-"""Unix timestamp supplied by the caller. Certificates, records and tasks expire by wall-clock
-time.
-"""
-
-LinkId = NewType("LinkId", int)
-"""Identifier of an ordered byte stream to another peer. The caller assigns it and never reuses
-it.
-"""
-
-TaskId = NewType("TaskId", bytes)
-"""SHA-256 of a task's signed body."""
+if TYPE_CHECKING:
+    from .persisted_records import StoredRecord
 
 Address = tuple[str, int]
 """Host (name or IP literal) and TCP port."""
@@ -427,7 +420,7 @@ class Persist:
     any later action runs.
     """
 
-    records: tuple[Any, ...]
+    records: tuple[StoredRecord, ...]
 
 
 @dataclass(frozen=True, slots=True)

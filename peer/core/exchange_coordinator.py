@@ -184,7 +184,7 @@ class ExchangeCoordinator:
         if (part := participation.due_part(now)) is not None:
             actions += self.gossip.begin(participation, part, now, may_dial=may_dial)
         participation.unlearning.check_for_answer(self._view.neighbours)
-        if participation.wants_to_fetch(now):
+        if participation.fetches.is_wanted(now):
             actions += self._fetch_results(participation, now)
         return actions
 
@@ -197,7 +197,7 @@ class ExchangeCoordinator:
         link = self._random.choice(links)
         assert link.peer is not None
         participation.unlearning.note_poll(link.peer, now)
-        names = participation.plan_fetches(now)
+        names = participation.fetches.plan(now)
         return [action for name in names for action in self.fetch(participation, name, link, now)]
 
     def _restart_ready_parts(self, participation: Participation, now: Seconds) -> list[Action]:
@@ -274,7 +274,7 @@ class ExchangeCoordinator:
         part = participation.parts.get(name)
         if part is None:
             return []
-        if part is not participation.statistics and participation.is_in_training_run:
+        if part is not participation.statistics and participation.refit.is_in_training_run:
             return []
         is_of_this_id = theirs.starter == self._me and part is participation.statistics
         theirs = part.resolve_epoch(theirs)

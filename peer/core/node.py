@@ -8,6 +8,7 @@ and the daemon run the same code. `node_parts.py` creates the parts.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from random import Random
 from typing import Any, Final
 
@@ -16,6 +17,7 @@ from protocol.forwarding.addresses import is_forwarded
 from protocol.membership.identity import Identity, PeerId
 from protocol.tensors import Arrays
 
+from ..learning.variants.unsent_statistics import Total
 from . import events as ev
 from .connections import MAX_ANSWERED, MAX_LINKS, TARGET_LINKS
 from .events import (
@@ -33,11 +35,14 @@ from .message_dispatch import MessageDispatcher
 from .node_config import NodeConfig, utc_minute
 from .node_parts import create_context, create_parts
 from .overlay.member_fields import NeighbourFields
-from .persisted_records import KeepGuest, Saved
+from .persisted_records import KeepGuest, Saved, StoredRecord
 from .signed_document_sync import MAX_TASKS
+from .tasks.class_coverage import ClassCoverage, ClassSummary, describe_classes, list_classes
+from .tasks.latest_total import find_latest_total
 from .tasks.lifecycle import TaskLifecycle
 from .tasks.participation import Participation
-from .tasks.serving_revision import find_serving_revision, list_live_revisions
+from .tasks.serving_revision import RevisionState, find_serving_revision, list_live_revisions
+from .tasks.status_fields import ServedFields
 
 __all__ = [
     "HOUSEKEEPING_S",
@@ -152,7 +157,7 @@ class Node:
         self._deferred_reads = 0
         return [] if self._is_silent else self._advance(now)
 
-    def take_pending_writes(self) -> tuple[Any, ...]:
+    def take_pending_writes(self) -> tuple[StoredRecord, ...]:
         """Remove and return the audit entries and the neighbours' records and certificates that
         must still be persisted at shutdown.
         """
@@ -290,7 +295,7 @@ class Node:
 
     def _serves_earlier_weights(self, participation: Participation) -> bool:
         """Return True if an earlier revision still answers for a gossip-trained task."""
-        if participation.gossip_weights is None or not participation.may_share:
+        if participation.gossip_weights is None or not participation.sharing.is_allowed:
             return False
         revisions = list_live_revisions(self._context, participation.task_id)
         return find_serving_revision(revisions).task_id != participation.task_id
@@ -323,6 +328,37 @@ class Node:
             task | lifecycle.describe_maintainer(TaskId(bytes.fromhex(task["id"])))
             for task in self._parts.status.describe_tasks()
         ]
+
+    @property
+    def participations(self) -> Mapping[TaskId, Participation]:
+        """The state of each task with a built-in model. Callers must only read from it."""
+        return self._tasks
+
+    def list_revisions(self, task: TaskId) -> list[RevisionState]:
+        """Return a built-in task and its earlier revisions with their results, newest first."""
+        return list_live_revisions(self._context, task)
+
+    def find_latest_total(self, task: TaskId) -> Total | None:
+        """Return the latest total of a summed classifier with this device's part, or None."""
+        return find_latest_total(self._table, task)
+
+    def list_classes(
+        self, task: TaskId, served: ServedFields | None, *, has_partners: bool
+    ) -> list[ClassSummary]:
+        """Return the classes that this device's rows or the `served` model hold."""
+        return list_classes(self._table, task, served, has_partners=has_partners)
+
+    def describe_classes(self, task: TaskId, served: ServedFields | None) -> ClassCoverage | None:
+        """Return the entry `classes` of a task's status, or None without a joint classifier."""
+        return describe_classes(self._table, task, served, self.ledger.find_approval(task))
+
+    def list_partners(self, task: TaskId) -> list[PeerId]:
+        """Return the other devices that take part in a task, including those that are away."""
+        return [partner.peer for partner in self._view.partners(task, with_lost=True)]
+
+    def get_name(self, peer: PeerId) -> str:
+        """Return the name under which a member is shown."""
+        return self._view.name(peer)
 
     def get_model_arrays(self, task: TaskId) -> Arrays | None:
         """Return the arrays of a task's current model for local prediction, or None if there is no

@@ -10,6 +10,7 @@ from protocol.membership.identity import Identity, PeerId
 from .audit_witnesses import AuditWitnesses
 from .connections import ConnectionManager
 from .custom_models.training_coordinator import CustomModels
+from .deferred_writes import DeferredWrites
 from .egress import EgressGate
 from .exchange_coordinator import ExchangeCoordinator
 from .extension_router import ExtensionRouter
@@ -26,7 +27,7 @@ from .overlay.partial_view import View
 from .overlay.record_offers import RecordOffers
 from .overlay.reputation import Reputation
 from .owner_commands import OwnerCommands
-from .persisted_records import DeferredWrites, Saved
+from .persisted_records import Saved
 from .protocol_extension import NodeContext
 from .release_rule.coordinator import LedgerCoordinator
 from .secagg.groups.group_assignment import GroupAssigner

@@ -4,8 +4,6 @@ terms and managing members.
 
 from __future__ import annotations
 
-from typing import Any
-
 from protocol.cards.tasks import TASK
 from protocol.membership.identity import PeerId
 from protocol.membership.revocations import MayNotRevoke
@@ -25,9 +23,10 @@ from .notifications import (
     TaskAccepted,
     TaskLeft,
 )
-from .persisted_records import EraseTask, KeepName, KeepPause, KeepTask
+from .persisted_records import EraseTask, KeepName, KeepPause, KeepTask, StoredRecord
 from .protocol_extension import NodeContext
 from .signed_document_sync import CardSync
+from .tasks.owner_decision import OwnerDecision
 
 
 class OwnerCommands:
@@ -75,8 +74,8 @@ class OwnerCommands:
                 ]
             # A proposal arrived while the rows were checked.
             return self.accept(newest.task_id, now, at_once=at_once, grant=grant)
-        record = (
-            KeepTask(task, participation.card, "accepted"),
+        record: tuple[StoredRecord, ...] = (
+            KeepTask(task, participation.card, OwnerDecision.ACCEPTED),
             self._gate.allow(participation, grant, now),
             *participation.statistics.set_waiver(at_once=at_once),
         )
@@ -97,7 +96,7 @@ class OwnerCommands:
         if participation is not None:
             actions = self._exchanges.gossip.abandon(participation, participation.task.parts, now)
         known.leave(now, erase=erase)
-        records: list[Any] = [KeepTask(task, known.card, "left")]
+        records: list[StoredRecord] = [KeepTask(task, known.card, OwnerDecision.LEFT)]
         if erase:
             records.append(EraseTask(task))
             former_ids = self._table.lineage.list_former(task)
@@ -135,7 +134,7 @@ class OwnerCommands:
     def set_grant(self, task: TaskId, grant: Grant, now: Seconds) -> list[Action]:
         """Replace the owner's consent terms for an accepted task and enforce them immediately."""
         participation = self._table.get_runnable(task)
-        if participation is None or participation.decision != "accepted":
+        if participation is None or participation.decision != OwnerDecision.ACCEPTED:
             return [
                 CommandRejected(
                     "this device takes no part in that task, so it shares nothing for it"
@@ -152,7 +151,7 @@ class OwnerCommands:
         actions: list[Action] = []
         for participation in self._table.supported.values():
             reason = None
-            if participation.decision == "accepted":
+            if participation.decision == OwnerDecision.ACCEPTED:
                 reason = self._gate.find_task_denial(participation, now)
             if reason is participation.denial:
                 continue

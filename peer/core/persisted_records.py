@@ -7,7 +7,7 @@ more record types.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import field
 from typing import Any, Final, TypeAlias
 
@@ -18,10 +18,11 @@ from protocol.light_dataclasses import dataclass
 from protocol.membership.identity import PeerId
 from protocol.tensors import Arrays
 
+from ..consent.audit_log import AuditEntry, WitnessReport
 from ..consent.grants import Grant
 from ..consent.signed_grant import SignedGrant
-from .custom_models.checkpoints import Checkpoint
-from .events import Action, Persist, Seconds, TaskId
+from .basic_types import Seconds, TaskId
+from .custom_models.checkpoints import Checkpoint, StoreCheckpoint, StoreStep
 
 FORMER_LEAVES: Final = "former-leaves"
 """Namespace of the members' certificates from before a recovery, keyed by the network id followed
@@ -295,6 +296,40 @@ class AddScore:
     now: float
 
 
+StoredRecord: TypeAlias = (
+    HoldState
+    | KeepResult
+    | Prepare
+    | Settle
+    | Apply
+    | KeepTask
+    | EraseTask
+    | KeepRevocation
+    | KeepRecord
+    | ForgetRecord
+    | KeepCertificate
+    | KeepInvite
+    | SpendInvite
+    | KeepLeaf
+    | KeepSequence
+    | KeepPause
+    | KeepGrant
+    | KeepGuest
+    | ForgetGuest
+    | KeepName
+    | KeepHead
+    | KeepShown
+    | WitnessReport
+    | AddScore
+    | AuditEntry
+    | StoreValue
+    | StoreCheckpoint
+    | StoreStep
+    | KeepAuthority
+)
+"""Any write that a `Persist` action can hold."""
+
+
 @dataclass(frozen=True, slots=True)
 class Saved:
     """A peer's persisted state as loaded at startup, including its tasks, models, known peers and
@@ -323,35 +358,3 @@ class Saved:
     shown: Mapping[TaskId, tuple[KeepShown, ...]] = field(default_factory=dict)
     values: Mapping[str, Mapping[str, bytes]] = field(default_factory=dict)
     checkpoints: Mapping[bytes, Checkpoint] = field(default_factory=dict)
-
-
-class DeferredWrites:
-    """Batches the database writes of other peers' advertisements, certificates and audit log
-    checkpoints.
-
-    Losing them in a crash is harmless, whereas flushing each one would let a peer that sends many
-    stall this node.
-    """
-
-    def __init__(self) -> None:
-        self._pending: dict[tuple[type, PeerId], Any] = {}
-
-    def defer(self, *actions: Action) -> list[Action]:
-        """Buffer the database writes among `actions` until the next flush, and return the other
-        actions.
-        """
-        records = [
-            record for action in actions if isinstance(action, Persist) for record in action.records
-        ]
-        self._pending |= {(type(record), record.peer): record for record in records}
-        return [action for action in actions if not isinstance(action, Persist)]
-
-    def flush(self, forgotten: Sequence[PeerId]) -> tuple[Any, ...]:
-        """Empty the write buffer and return its database writes, plus writes that delete the
-        advertisements of the `forgotten` peers.
-        """
-        for peer in forgotten:
-            self._pending.pop((KeepRecord, peer), None)
-        records = (*self._pending.values(), *map(ForgetRecord, forgotten))
-        self._pending.clear()
-        return records

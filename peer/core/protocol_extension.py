@@ -20,6 +20,7 @@ from .events import Action, LinkId, Seconds, Send
 from .jobs import Job, JobResult
 
 if TYPE_CHECKING:
+    from .deferred_writes import DeferredWrites
     from .egress import EgressGate
     from .events import ExtensionCommand, Trained
     from .node_config import NodeConfig
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from .overlay.membership import Membership
     from .overlay.partial_view import View
     from .overlay.reputation import Reputation
-    from .persisted_records import DeferredWrites, Saved
+    from .persisted_records import Saved
     from .secagg.groups.group_assignment import GroupAssigner
     from .secagg.sum_runner import SumRunner
     from .tasks.table import TaskTable

@@ -35,6 +35,7 @@ from .overlay.membership import SELF_REVOKED
 from .overlay.reputation import RECORDS_PER_S
 from .persisted_records import KeepName, KeepRecord, KeepTask, Saved
 from .protocol_extension import NodeContext
+from .tasks.owner_decision import OwnerDecision
 from .tasks.table import check_definition, open_usable_task
 
 LATEST_S: Final = 2**40
@@ -234,7 +235,7 @@ class CardSync:
             if len(self._orphans) < MAX_ORPHANS:
                 self._orphans[task_id] = card
             return []
-        record = KeepTask(task_id, card, "offered")
+        record = KeepTask(task_id, card, OwnerDecision.OFFERED)
         self._table.add(record, task, Saved())
         if source is None and signer == self._me:  # Column and class names derive from local data.
             self._gate.log_disclosure(build_broadcast_entry(task_id, task.name, CARD, card, now))

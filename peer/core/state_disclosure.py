@@ -90,9 +90,9 @@ class StateDisclosure:
         participation = self._tasks.get(TaskId(subject.task))
         if participation is None:
             return Refusal("unknown-task", 60_000)
-        if participation.has_ended(self._now):
+        if participation.sharing.has_ended(self._now):
             return Refusal("ended", 3_600_000)
-        if participation.is_away:
+        if participation.sharing.is_away:
             return Refusal("not-taking-part", AWAY_RETRY_MS)
         if not participation.is_contributing(
             self._view.count_present(participation.task_id), self._now

@@ -39,6 +39,7 @@ from .tasks.consent_text import FROZEN_REMOVAL, describe_removal, fit_to_members
 from .tasks.data_waits import find_file_wait, find_label_wait, is_file_unusable
 from .tasks.departure_advice import DepartureAdvisor
 from .tasks.lifecycle import TaskLifecycle
+from .tasks.owner_decision import OwnerDecision
 from .tasks.participation import Participation
 from .tasks.participation_status import (
     describe_status,
@@ -93,7 +94,7 @@ class StatusReporter:
             task_status |= self._describe_state(
                 p, now, diagnosis, needs_approval=task_status["approval"] is not None
             )
-            if p.decision == "left" or p.is_suspended:
+            if p.decision == OwnerDecision.LEFT or p.sharing.is_suspended:
                 task_status |= self._describe_withdrawal(p, task_status, now)
             former = self._table.lineage.list_former(p.task_id)
             task_status |= describe_stored_coverage(p, former, self._me, self._view, now)
@@ -149,11 +150,11 @@ class StatusReporter:
         waits = secagg.list_waits(
             participation, now, is_running=state == "running", needs_approval=needs_approval
         )
-        if task.has_private_sums and state == "listening" and participation.has_rows:
+        if task.has_private_sums and state == "listening" and participation.rows.are_enough:
             waits.append(find_legacy_shortage(secagg.ledger.context, participation))
         waits.append(find_removal_wait(participation, self._view, now))
         waits.append(find_restore_wait(participation, self._view, now))
-        if not participation.has_ended(now):
+        if not participation.sharing.has_ended(now):
             waits.append(secagg.ledger.open_revisions.find_wait(participation))
         if state == "ended" and own_wait is not None:
             own_wait = own_wait._replace(
@@ -166,7 +167,9 @@ class StatusReporter:
             wait = own_wait._replace(is_kept=secagg.ledger.state.is_included(participation.task_id))
         wait = diagnosis.explain(wait, set(self._view.list_participants(participation.task_id)))
 
-        is_contributing = participation.decision == "accepted" and participation.has_rows
+        is_contributing = (
+            participation.decision == OwnerDecision.ACCEPTED and participation.rows.are_enough
+        )
         is_stopped = (
             wait is not None and wait.cause in BLOCKED_CAUSES and wait.cause not in ROUTINE_CAUSES
         )
@@ -177,7 +180,7 @@ class StatusReporter:
             state = "blocked"
         subject = Subject(task.name, participation.task_id, self._view.name(self._me))
         other_waits: list[Wait] = []
-        if not participation.has_ended(now):
+        if not participation.sharing.has_ended(now):
             wait, other_waits = self._add_advice(participation, wait, now)
         elif (file_wait := find_file_wait(participation)) is not None:
             other_waits = [file_wait]
@@ -207,7 +210,7 @@ class StatusReporter:
         reporter = WithdrawalReporter(ledger.state, participation, status, now)
         withdrawal = reporter.describe(removal, is_frozen=is_frozen)
         changes: TaskStatus = {"withdrawal": withdrawal}
-        if participation.decision != "left":
+        if participation.decision != OwnerDecision.LEFT:
             return changes
         if withdrawal["state"] == WithdrawalState.REMOVED:
             subject = Subject(participation.task.name, participation.task_id)
@@ -245,7 +248,9 @@ class StatusReporter:
     def _holds_deleted_rows(self, participation: Participation) -> bool:
         """Return True if a task's model holds rows that this device has deleted or edited."""
         ledger = self._exchanges.secagg.ledger.state
-        return participation.holds_deleted_rows or ledger.holds_deleted_rows(participation.task_id)
+        return participation.refit.holds_deleted_rows or ledger.holds_deleted_rows(
+            participation.task_id
+        )
 
     def _describe_lost_forwarders(self, diagnosis: LinkDiagnosis) -> list[WaitExplanation]:
         subject = Subject("", b"", self._name)
@@ -292,7 +297,7 @@ class StatusReporter:
 def describe_record(participation: Participation, record: ServedRecord) -> TaskStatus:
     """Return the status field `served`, and the older fields that follow from it."""
     status: TaskStatus = {"served": record.to_fields()}
-    is_changing = record.progress is not None or participation.awaits_refit
+    is_changing = record.progress is not None or participation.refit.is_pending
     is_carried = (
         record.origin is Origin.EARLIER_REVISION and record.revision == participation.task_id
     )
@@ -392,7 +397,7 @@ def describe_stored_coverage(
         participation.gossip_weights is not None
         and participation.gossip_weights.served.is_retraining
     ):
-        limit = "" if participation.has_ended(now) else " until it has been trained afresh"
+        limit = "" if participation.sharing.has_ended(now) else " until it has been trained afresh"
         clauses = [f"the model may hold deleted or withdrawn rows{limit}"]
     status: TaskStatus = {
         "coverage": {
@@ -413,7 +418,11 @@ def describe_stored_coverage(
 def _list_sleepers(participation: Participation, view: View, now: float) -> list[str]:
     """Return the devices whose rows a gossip-trained model would lose if this one withdrew."""
     weights = participation.gossip_weights
-    if weights is None or not participation.would_contribute or participation.has_ended(now):
+    if (
+        weights is None
+        or not participation.would_contribute
+        or participation.sharing.has_ended(now)
+    ):
         return []
     served = weights.served.contributors
     # With no third device, nobody trains before the sleeper is back.
@@ -443,7 +452,7 @@ def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId,
     # exchanged weights.
     contributors = weights.served.contributors
     is_left_alone = weights.served.is_local and weights.state.run.number > 0
-    is_known = participation.is_in_training_run or weights.served.is_frozen or is_left_alone
+    is_known = participation.refit.is_in_training_run or weights.served.is_frozen or is_left_alone
     if not is_known or len(contributors) > MAX_LISTED_CONTRIBUTORS:
         return {}
     return {peer: stored.get(peer) for peer in (me, *contributors)}
@@ -455,7 +464,7 @@ def describe_unreadable_files(
     """Return the status fields that name the devices whose data file is short, missing or
     unreadable, or ends in rows that are left out (SPEC 12.1.3). `status` is the status so far.
     """
-    if participation.decision != "accepted" or participation.is_closed:
+    if participation.decision != OwnerDecision.ACCEPTED or participation.is_closed:
         return {"unreadable": []}
     others = view.list_names(participation.unreadable - {me})
     names = list(others)

@@ -96,10 +96,10 @@ class UpdatePacer:
             return []
         waiting = [self._tasks[task] for task in self._unread if self._is_learning(task, now)]
         # The tasks on one dataset read it together, so that they share a snapshot and a version.
-        due_origins = {each.origin for each in waiting if self._is_due(each, now)}
+        due_origins = {each.rows.origin for each in waiting if self._is_due(each, now)}
         actions: list[Action] = []
         for participation in waiting:
-            if participation.origin in due_origins:
+            if participation.rows.origin in due_origins:
                 del self._unread[participation.task_id]
                 self._announce_reading(participation.task_id, is_reading=True)
                 actions += participation.request_data_load()
@@ -116,9 +116,9 @@ class UpdatePacer:
 
     def _is_learning(self, task: TaskId, now: Seconds) -> bool:
         participation = self._tasks.get(task)
-        if participation is None or participation.has_ended(now):
+        if participation is None or participation.sharing.has_ended(now):
             return False
-        return participation.may_share
+        return participation.sharing.is_allowed
 
     def _is_due(self, participation: Participation, now: Seconds) -> bool:
         unread = self._unread[participation.task_id]
@@ -148,12 +148,12 @@ class UpdatePacer:
         update.
         """
         state = self._ledger.state.scopes.get(participation.task_id)
-        if state is None or state.terms.policy.reveals_edits or not participation.has_rows:
+        if state is None or state.terms.policy.reveals_edits or not participation.rows.are_enough:
             return 1
         n_lacking = state.terms.min_rows - state.choice.waiting_rows
         # Some rows of a file are held out or filtered, and a forecast combines several into one
         # step.
-        rows_per_training_row = unread.n_earlier / participation.n_train_rows
+        rows_per_training_row = unread.n_earlier / participation.rows.n_train
         return max(math.ceil(n_lacking * rows_per_training_row), 1)
 
     def _is_awaited(self, state: ScopeState) -> bool:
@@ -196,7 +196,7 @@ def _can_use_more_rows(participation: Participation, state: ScopeState) -> bool:
     """Return False if the model would stay as it is, because it is final or this device's last rows
     still wait for other devices.
     """
-    if not participation.statistics.is_shared or not participation.has_rows:
+    if not participation.statistics.is_shared or not participation.rows.are_enough:
         return True
     if state.terms.is_exempt:
         return False
@@ -210,8 +210,8 @@ def _compare_with_average_device(participation: Participation) -> float:
     Every device pays for an update, so a short log must not set the pace for long ones.
     """
     result = participation.statistics.result
-    if result is None or not participation.has_rows:
+    if result is None or not participation.rows.are_enough:
         return 1.0
     n_pooled = pooled_rows(result.arrays) or 0.0
     n_average = n_pooled / max(float(result.facts["peers"]), 1.0)
-    return max(n_average / participation.n_train_rows, 1.0)
+    return max(n_average / participation.rows.n_train, 1.0)

@@ -22,6 +22,7 @@ from ..core.node import Node
 from ..core.privacy_budgets import PrivacyBudgets
 from ..core.studies.coordinator import Studies
 from ..core.tasks.activity import ActivityKind
+from ..core.tasks.owner_decision import OwnerDecision
 from ..core.vertical.coordinator import VerticalCoordinator
 from ..home.config import Home, TaskTable
 from ..home.dataset_mappings import (
@@ -179,7 +180,7 @@ class DatasetCatalog:
     def _list_vertical_uses(self) -> list[VerticalUse]:
         uses = []
         for vertical in self._get_node().extensions.get(VerticalCoordinator).tasks.values():
-            if vertical.decision != "accepted":
+            if vertical.decision != OwnerDecision.ACCEPTED:
                 continue
             use = VerticalUse(vertical.id.hex(), vertical.card.name, vertical.table.source)
             if vertical.table.original and self.registry.find(vertical.table.original) is not None:

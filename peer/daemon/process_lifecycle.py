@@ -36,6 +36,7 @@ from ..core.overlay.membership_commands import MembershipCommands
 from ..core.persisted_records import KeepGuest
 from ..core.software_distribution import Releases
 from ..core.tasks.lifecycle import TaskLifecycle
+from ..core.tasks.owner_decision import OwnerDecision
 from ..core.vertical.coordinator import VerticalCoordinator
 from ..discovery.inviter_locator import InviterLocator
 from ..home.config import Config, ConfigError, Home, TaskTable, load_config, save_identity
@@ -241,8 +242,8 @@ class Daemon:
         tasks = [add_serving_warning(task) for task in self.sources.add_serving(tasks)]
         classes = {
             task_id.hex(): participation.task.target.classes
-            for task_id, participation in self.node.ledger.context.table.supported.items()
-            if participation.decision != "offered"
+            for task_id, participation in self.node.participations.items()
+            if participation.decision != OwnerDecision.OFFERED
         }
         tasks = [add_threshold_warning(task, classes.get(task["id"], ())) for task in tasks]
         advise = partial(advise_network, self.home, self.tasks)

@@ -33,9 +33,8 @@ from ..core.node import Node
 from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
 from ..core.software_distribution import ReleaseJob
 from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
-from ..core.tasks.class_coverage import describe_classes
-from ..core.tasks.latest_total import find_latest_total
-from ..core.tasks.serving_revision import find_serving_revision, list_live_revisions
+from ..core.tasks.owner_decision import OwnerDecision
+from ..core.tasks.serving_revision import find_serving_revision
 from ..home.config import Home, TaskTable
 from ..home.datasets import DatasetRegistry
 from ..home.served_files import RowsVersion, describe_fallback
@@ -117,8 +116,10 @@ class TrainerJobs:
         """Keep the stored models up to date until cancelled."""
         while True:
             await asyncio.sleep(POLL_S)
-            tasks = self._node.ledger.context.table.supported
-            accepted = [task for task, each in tasks.items() if each.decision == "accepted"]
+            tasks = self._node.participations
+            accepted = [
+                task for task, each in tasks.items() if each.decision == OwnerDecision.ACCEPTED
+            ]
             self.served.delete_outdated(accepted)
             for task in accepted:
                 if not self._open_lock.locked():  # The rows are about to be replaced.
@@ -126,12 +127,12 @@ class TrainerJobs:
 
     def _store_threshold_class(self, task_id: TaskId) -> None:
         """Store the class of a threshold that has none yet, so that new rows cannot change it."""
-        participation = self._node.ledger.context.table.supported.get(task_id)
-        if participation is None or participation.opened is None:
+        participation = self._node.participations.get(task_id)
+        if participation is None or participation.rows.opened is None:
             return
         name, classes = participation.task.name, participation.task.target.classes
         table = self._sources.table(task_id, name)
-        counts = [participation.opened.train_classes.get(label, 0) for label in classes]
+        counts = [participation.rows.opened.train_classes.get(label, 0) for label in classes]
         if table.threshold != 0.5 and table.positive is None and len(counts) == 2 and any(counts):
             positive = classes[choose_positive_class(counts[1], sum(counts))]
             self._sources.save_positive(task_id, name, positive)
@@ -172,9 +173,9 @@ class TrainerJobs:
         The other tasks on that source read it too, because the release rule expects them to hold
         the same rows.
         """
-        supported = self._node.ledger.context.table.supported
+        supported = self._node.participations
         # A read that is under way may have begun before the change, and would absorb a request.
-        while any(each.is_reading for each in supported.values()):  # noqa: ASYNC110 (The core has no events to await.)
+        while any(each.rows.is_reading for each in supported.values()):  # noqa: ASYNC110 (The core has no events to await.)
             await asyncio.sleep(READ_POLL_S)
         source = self.find_source(task)
         tables = self._list_tables(self._node.tasks())
@@ -194,13 +195,11 @@ class TrainerJobs:
         for status in self.forecasts.add_summaries(statuses, now):
             task = TaskId(bytes.fromhex(status["id"]))
             size = self._watch.describe_size(task)
-            ledger = self._node.ledger
-            approval = ledger.find_approval(task)
             served = status.get("served")
             entries = {
                 "unread": self._node.pacer.describe(task, now),
                 "source_size": size,
-                "classes": describe_classes(ledger.context.table, task, served, approval),
+                "classes": self._node.describe_classes(task, served),
             }
             is_learning = (
                 status["state"] in ("running", "blocked", "failed") and "forecast" not in status
@@ -217,7 +216,7 @@ class TrainerJobs:
         return completed
 
     def _describe_kept_rows(self, task: TaskId, now: float) -> list[WaitExplanation]:
-        participation = self._node.ledger.context.table.supported.get(task)
+        participation = self._node.participations.get(task)
         if participation is None:
             return []
         name = participation.task.name
@@ -271,12 +270,12 @@ class TrainerJobs:
         return cast("R_co | JobFailed", result)
 
     def _find_served_task(self, task: TaskId) -> TaskId:
-        revisions = list_live_revisions(self._node.ledger.context, task)
+        revisions = self._node.list_revisions(task)
         if not revisions:
             return task
         served = find_serving_revision(revisions)
         # `find_latest_total` presents the earlier total with the classes that were added since.
-        is_accepted = self._node.ledger.context.table.supported[task].decision == "accepted"
+        is_accepted = self._node.participations[task].decision == OwnerDecision.ACCEPTED
         is_extended = is_accepted and only_adds_classes(served.task, revisions[0].task)
         return task if is_extended else served.task_id
 
@@ -289,8 +288,10 @@ class TrainerJobs:
         table = self._sources.table(task_id, task.name)
         settings = self._build_settings(task_id, table)
         is_media = find_embedding(task) is not None
-        participation = self._node.ledger.context.table.supported[task_id]
-        is_learning = participation.may_share and not participation.has_ended(self._clock.now())
+        participation = self._node.participations[task_id]
+        is_learning = participation.sharing.is_allowed and not participation.sharing.has_ended(
+            self._clock.now()
+        )
         card = self._node.card(task_id)
         inputs = ServingInputs(card, table, settings, arrays, is_media, is_learning)
         weights = participation.gossip_weights
@@ -310,13 +311,16 @@ class TrainerJobs:
 
     def _get_served_arrays(self, task: TaskId) -> Arrays | None:
         """Return the arrays from which the trainer builds a task's models, or None if it cannot."""
-        table = self._node.ledger.context.table
-        total = find_latest_total(table, task)
+        total = self._node.find_latest_total(task)
         if total is not None:
             return total.to_arrays()
         arrays = self._node.get_model_arrays(task)
-        participation = table.supported.get(task)
-        if arrays is not None or participation is None or participation.decision != "accepted":
+        participation = self._node.participations.get(task)
+        if (
+            arrays is not None
+            or participation is None
+            or participation.decision != OwnerDecision.ACCEPTED
+        ):
             return arrays
         # An owner who teaches in the page expects answers before the examples suffice for a sum.
         return None if find_embedding(participation.task) is None else {}
@@ -425,9 +429,9 @@ class TrainerJobs:
 
     def _runs_on(self, task: TaskId, table: TaskTable) -> bool:
         """Return True if the owner has accepted a task with the file that `table` names."""
-        participation = self._node.ledger.context.table.supported[task]
+        participation = self._node.participations[task]
         saved = self._sources.table(task, participation.task.name)
-        return participation.decision == "accepted" and saved.source == table.source
+        return participation.decision == OwnerDecision.ACCEPTED and saved.source == table.source
 
     def _publish_read_progress(self, task: TaskId, fraction: float) -> None:
         if task == NO_TASK:

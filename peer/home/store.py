@@ -168,7 +168,7 @@ class Store:
             self._sweep()
             return replace(saved, checkpoints=load_checkpoints(self._home.path, saved.tasks))
 
-    def commit(self, records: Iterable[Any]) -> None:
+    def commit(self, records: Iterable[s.StoredRecord]) -> None:
         """Write a batch of state changes to the database in one transaction. Raises StoreError."""
         records = tuple(records)
         with self._mutex, translate_store_errors(self._home.path):

@@ -33,7 +33,6 @@ class TrainedTask(NamedTuple):
 
 def list_trained_tasks(node: Node) -> list[TrainedTask]:
     """Return the tasks that a device knows, whether or not it takes part in them."""
-    context = node.ledger.context
     tasks = []
     for task_id, task in node.built_in_tasks.items():
         if node.lineage.is_superseded(task_id):
@@ -42,14 +41,12 @@ def list_trained_tasks(node: Node) -> list[TrainedTask]:
         if offers and task.epsilon is None:
             contributors = _list_contributors(offers)
         else:
-            contributors = {
-                partner.peer for partner in context.view.partners(task_id, with_lost=True)
-            }
+            contributors = set(node.list_partners(task_id))
         graph = node.ledger.state.graph
         participants = {peer for peer, offer in offers.items() if offer.status in ACTIVE}
         participants -= node.ledger.state.absences.revoked
         waived = [peer for peer in participants if graph.resolve(peer + task_id) in graph.begun]
-        is_closed = task_id in context.table.closed
+        is_closed = node.participations[task_id].is_closed
         tasks.append(TrainedTask(task_id, task, contributors, is_closed, waived, participants))
     return tasks
 

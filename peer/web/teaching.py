@@ -18,7 +18,7 @@ from msgspec import UNSET, UnsetType
 from starlette.requests import Request
 
 from ..core.events import RowsChanged, TaskId
-from ..core.tasks.class_coverage import ClassSummary, list_classes
+from ..core.tasks.class_coverage import ClassSummary
 from ..feeds.encoder_process import get_encoder_process
 from ..feeds.storage import Feed, MediaSettings, find_feed, list_feeds
 from ..feeds.taught_examples import TaughtExamples, find_taught_examples
@@ -112,9 +112,8 @@ class Teacher:
     def list_classes(self, dataset: TaughtDataset) -> list[ClassSummary]:
         """Return the classes that this device's examples or the shared model hold."""
         has_partners = any(dataset.task["name"] in peer["tasks"] for peer in self.daemon.peers())
-        table = self.daemon.node.ledger.context.table
         served = find_task_status(self.daemon, dataset.task_id).get("served")
-        return list_classes(table, dataset.task_id, served, has_partners=has_partners)
+        return self.daemon.node.list_classes(dataset.task_id, served, has_partners=has_partners)
 
     async def settle_label(self, request: Request, dataset: TaughtDataset, choice: Label) -> Taught:
         """Return the task's spelling of a label. A new class is proposed, or else asked about."""
@@ -143,10 +142,13 @@ class Teacher:
         table = self.daemon.tables.resolve(task_id, task["name"])
         opened = await self.daemon.try_rows(task_id, table)
         await submit_command(self.daemon, RowsChanged(task_id))
-        participation = self.daemon.node.ledger.context.table.supported[task_id]
+        participation = self.daemon.node.participations[task_id]
         deadline = time.monotonic() + MAX_REFIT_WAIT_S
         while time.monotonic() < deadline:
-            if participation.opened is not None and participation.opened.classes == opened.classes:
+            if (
+                participation.rows.opened is not None
+                and participation.rows.opened.classes == opened.classes
+            ):
                 return
             await asyncio.sleep(REFIT_POLL_S)
 

@@ -37,41 +37,10 @@ from peer.core.persisted_records import (
     Saved,
     Settle,
     SpendInvite,
+    StoredRecord,
     StoreValue,
 )
 from protocol.membership.identity import PeerId
-
-Record = (
-    HoldState
-    | KeepResult
-    | Prepare
-    | Settle
-    | Apply
-    | KeepTask
-    | EraseTask
-    | KeepRevocation
-    | KeepRecord
-    | ForgetRecord
-    | KeepCertificate
-    | KeepInvite
-    | SpendInvite
-    | KeepLeaf
-    | KeepSequence
-    | KeepPause
-    | KeepGrant
-    | KeepGuest
-    | ForgetGuest
-    | KeepName
-    | KeepHead
-    | KeepShown
-    | WitnessReport
-    | AddScore
-    | AuditEntry
-    | StoreValue
-    | StoreCheckpoint
-    | StoreStep
-    | KeepAuthority
-)
 
 MAX_SCORES = 100
 """The number of past scores retained per task. A restarted peer needs only the latest."""
@@ -116,7 +85,7 @@ class Disk:
         for record in records:
             self._apply_record(record)
 
-    def _apply_record(self, record: Record) -> None:
+    def _apply_record(self, record: StoredRecord) -> None:
         match record:
             case HoldState():
                 self.states[record.task, record.part] = record

@@ -230,7 +230,7 @@ class SimulatedHost:
             self.power_off(is_silent=False)
             return
         if isinstance(event, ev.Trained) and isinstance(event.job, UpdateWeights):
-            weights = self.node.ledger.context.table.supported[event.task].gossip_weights
+            weights = self.node.participations[event.task].gossip_weights
             assert weights is not None
             self.unsaved_weights[event.task] = add_prefix("weights/", weights.state.replica.weights)
         self._execute_actions(coalesce_sends(actions), 0, self.boots)
@@ -364,7 +364,7 @@ class SimulatedHost:
 
     def keep_training(self, task: TaskId) -> None:
         """Make a gossip-trained model that has converged take a few more exchanges."""
-        participation = self.node.ledger.context.table.supported.get(task) if self.node else None
+        participation = self.node.participations.get(task) if self.node else None
         if participation is not None and participation.gossip_weights is not None:
             participation.gossip_weights.state.request_check(self.now())
 

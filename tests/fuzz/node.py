@@ -97,7 +97,7 @@ class NodeHarness:
                 self.node.handle(self.complete_job(jobs.pop(0)), Seconds(self.now))
             )
         for task in self.node._tasks.values():
-            assert "because of a fault" not in (task.problem or ""), task.problem
+            assert "because of a fault" not in (task.rows.problem or ""), task.rows.problem
         deadline = self.node.next_deadline()
         assert deadline is None or deadline == deadline
 

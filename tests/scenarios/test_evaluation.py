@@ -116,7 +116,7 @@ def test_score_drop_raises_one_alarm_until_recovery() -> None:
     assert node is not None
     scoring, rows_tested = (
         node._tasks[done.task_id].scoring,
-        node._tasks[done.task_id].opened.test_rows,
+        node._tasks[done.task_id].rows.opened.test_rows,
     )
     usual = compute_reference_score([s.now for s in scoring.past])
     assert usual is not None

@@ -43,7 +43,7 @@ class PacedLoggers:
         device.trainer.rows = Rows(
             np.concatenate([device.rows.X, new.X]), np.concatenate([device.rows.y, new.y])
         )
-        n_read = device.node.ledger.context.table.supported[self.task].n_train_rows
+        n_read = device.node.participations[self.task].rows.n_train
         device.feed(RowsAppended(self.task, len(device.rows) - n_read, n_read))
 
     def log(

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 def test_device_without_a_weight_exchange_serves_its_own_model(kind):
     network = Network(KINDS[kind], 0)
     first, device, last = network.devices
-    weights = device.node.ledger.context.table.supported[network.id].gossip_weights
+    weights = device.node.participations[network.id].gossip_weights
     network.queue.run(network.queue.now + 3.0, lambda: weights.scale is not None)
     for sleeper in (first, last):
         sleeper.power_off(is_silent=False, is_durable=True)
@@ -45,7 +45,7 @@ def test_device_without_a_weight_exchange_keeps_the_earlier_joint_model(kind, ch
     revision = revise(network, network.id, network.devices, **change)
     for member in (device, last):
         member.feed(ev.AcceptTask(revision))
-    weights = device.node.ledger.context.table.supported[revision].gossip_weights
+    weights = device.node.participations[revision].gossip_weights
     network.queue.run(network.queue.now + 10.0, lambda: weights.scale is not None)
     for sleeper in (first, last):
         sleeper.power_off(is_silent=False, is_durable=True)

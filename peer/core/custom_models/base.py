@@ -45,6 +45,7 @@ from ..jobs import ReadCheckpoint, ReleaseMemory
 from ..notifications import RoundCompleted, RoundsFinished, RoundStarted
 from ..overlay.connection_table import Link
 from ..persisted_records import StoreValue
+from ..tasks.owner_decision import OwnerDecision
 from .checkpoints import Checkpoint, SaveSchedule, StoreCheckpoint, is_best_of, make_best_checkpoint
 from .model_transfers import Transfers
 from .peer_messaging import Channel
@@ -415,7 +416,7 @@ class RoundProtocol(ABC):
         """
         run, gate = self.run, self.channel.context.gate
         grant = gate.grant(run)
-        denial = gate.find_task_denial(run, now) if run.decision == "accepted" else None
+        denial = gate.find_task_denial(run, now) if run.decision == OwnerDecision.ACCEPTED else None
         permissions = grant, denial, run.task_id in self.channel.context.table.closed
         if now < self.due and permissions == (self._grant, run.denial, run.is_closed):
             return []

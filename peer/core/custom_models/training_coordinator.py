@@ -27,6 +27,7 @@ from ..notifications import CommandRejected, TaskAccepted
 from ..overlay.connection_table import Link
 from ..persisted_records import KeepTask, Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
+from ..tasks.owner_decision import OwnerDecision
 
 if TYPE_CHECKING:
     from ...learning.custom_models.weight_updates import Weights
@@ -165,12 +166,13 @@ class CustomModels(Extension):
                 f"{problem} with “Stop” under Sharing",
             )
             return [CommandRejected(reason)]
-        run.decision, run.cluster = "accepted", cluster
+        run.decision = OwnerDecision.ACCEPTED
+        run.cluster = cluster
         stored_cluster = StoreValue(
             CUSTOM, f"cluster/{run.task_id.hex()}", cluster.encode() or None
         )
         records = (
-            KeepTask(run.task_id, run.card, "accepted"),
+            KeepTask(run.task_id, run.card, OwnerDecision.ACCEPTED),
             self.context.gate.allow(run, None, now),
             stored_cluster,
         )

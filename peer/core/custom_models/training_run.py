@@ -27,6 +27,7 @@ from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ...status.wording import Subject, describe_wait
 from ...text.formatting import format_bytes, join_names
 from ..events import TaskId
+from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation_status import TaskState, explain_denial
 from ..tasks.status_fields import TaskStatus, TrainingFields
 from ..tasks.summary import build_empty_status, describe_common_fields
@@ -92,7 +93,7 @@ class CustomRun:
 
     task_id: TaskId
     card: bytes
-    decision: str
+    decision: OwnerDecision
     task: UnsupportedTask
     """The fields of the definition that every release can read."""
     definition: CustomTask
@@ -141,7 +142,9 @@ class CustomRun:
         """True if the device's owner has accepted this task, sharing is currently allowed, and the
         task is not closed.
         """
-        return self.decision == "accepted" and self.denial is None and not self.is_closed
+        return (
+            self.decision == OwnerDecision.ACCEPTED and self.denial is None and not self.is_closed
+        )
 
     @property
     def is_away(self) -> bool:
@@ -184,7 +187,7 @@ class CustomRun:
         return rho
 
     def leave(self, now: float, *, erase: bool) -> None:
-        self.decision = "left"
+        self.decision = OwnerDecision.LEFT
         if erase:
             self.checkpoint = None
 
@@ -237,7 +240,7 @@ class CustomRun:
                 self.definition, self.releases, earlier_rho=self.compute_earlier_rho()
             )
         devices = []
-        if self.protocol is not None and self.decision == "accepted":
+        if self.protocol is not None and self.decision == OwnerDecision.ACCEPTED:
             devices = sorted(self.protocol.list_devices(), key=lambda device: device.name)
         training: TrainingFields = {
             "round": earlier + completed,
@@ -291,9 +294,9 @@ class CustomRun:
     def _find_state(self) -> TaskState:
         if self.is_closed:
             return TaskState("ended", Wait(WaitCause.CLOSED))
-        if self.decision == "offered":
+        if self.decision == OwnerDecision.OFFERED:
             return TaskState("offered", Wait(WaitCause.CONSENT, action=Remedy(RemedyKind.ACCEPT)))
-        if self.decision == "left":
+        if self.decision == OwnerDecision.LEFT:
             return TaskState("left", Wait(WaitCause.LEFT))
         if self.checkpoint is not None and self.checkpoint.progress.stopped:
             reason = _describe_stop(self.definition, self.checkpoint.progress)

@@ -14,6 +14,7 @@ from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from ...learning.training.revised_weights import ScaledWeights, convert_model
 from ..protocol_extension import NodeContext
+from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import Participation
 from .state.served_weights import HANDOVER_EXCHANGES, ServedPhase
 from .state.training_pace import RETRAIN_CHANGE
@@ -37,16 +38,16 @@ def carry_model(old: Participation, new: Participation, now: float) -> list[Any]
     if later.state.scaling is not None:
         return []
     arrays = earlier.get_model_arrays()
-    if arrays is None or old.decision == "left" or not _is_worth_keeping(earlier):
+    if arrays is None or old.decision == OwnerDecision.LEFT or not _is_worth_keeping(earlier):
         return []
     model = convert_model(
         old.task, new.task, ScaledWeights(arrays["statistics"], arrays["weights"])
     )
     if model is None:
         return []
-    assert old.removal_wait is not None
-    assert new.removal_wait is not None
-    records = new.removal_wait.take_over(old.removal_wait)
+    assert old.refit.removal_wait is not None
+    assert new.refit.removal_wait is not None
+    records = new.refit.removal_wait.take_over(old.refit.removal_wait)
     deadline = earlier.served.deadline or now + DEFAULT_WAIT_FOR_ABSENT_S
     later.served.carry_over(model, earlier.served, deadline)
     return [*records, later.result, later.make_state_record()]

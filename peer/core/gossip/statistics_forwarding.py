@@ -37,6 +37,7 @@ from ..notifications import ResultPublished, TaskForgotten
 from ..overlay.connection_table import Link
 from ..persisted_records import Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
+from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import Participation
 from .state.stored_statistics import StoredCard, StoredStatistics
 
@@ -137,15 +138,15 @@ class StatisticsForwarding(Extension):
         revocation_count = len(self.context.membership.revocations)
         actions: list[Action] = []
         for table in self._tables.values():
-            if table.was_away and not table.participation.is_away:
+            if table.was_away and not table.participation.sharing.is_away:
                 # A neighbour whose request was denied asks again only after the next index.
                 table.informed.clear()
                 self._schedule(now)
-            table.was_away = table.participation.is_away
+            table.was_away = table.participation.sharing.is_away
             actions += self._update_own_card(table, now)
             if (
                 revocation_count != self._revocation_count
-                or table.participation.decision != "accepted"
+                or table.participation.decision != OwnerDecision.ACCEPTED
             ):
                 actions += self._delete_unwanted_cards(table)
             if table.is_changed and table.part.is_taking_part:
@@ -192,7 +193,7 @@ class StatisticsForwarding(Extension):
             table.signed_input = None
             return self._sign(table, RESTRICTED, None, now) if state != RESTRICTED else []
         # A new card begins an epoch of the joint score, even if its values are the same.
-        is_renewal = table.part.uses_cards and participation.needs_score_epoch
+        is_renewal = table.part.uses_cards and participation.score_jobs.needs_epoch
         if (own is table.signed_input and not is_renewal) or not self._may_share(table, now):
             return []
         values = self.context.gate.encode_stored_statistics(
@@ -254,7 +255,7 @@ class StatisticsForwarding(Extension):
         """Delete the cards of revoked devices, and all other devices' cards once this one has left
         the task.
         """
-        has_left = table.participation.decision != "accepted"
+        has_left = table.participation.decision != OwnerDecision.ACCEPTED
         others = [peer for peer in table.cards if peer != self.context.me]
         unwanted = [peer for peer in others if has_left or self.context.membership.is_barred(peer)]
         if not unwanted:

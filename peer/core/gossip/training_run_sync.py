@@ -193,7 +193,10 @@ class TrainingRunSync(Extension):
     def _show_scaling(self, tracker: RunTracker, now: Seconds) -> list[Action]:
         """Send a resting peer's run and scaling to the participants that have not seen them."""
         task = tracker.participation.task_id
-        if not tracker.weights.state.pace.is_resting or not tracker.participation.may_share:
+        if (
+            not tracker.weights.state.pace.is_resting
+            or not tracker.participation.sharing.is_allowed
+        ):
             return []
         actions: list[Action] = []
         for link in self.links.values():
@@ -231,7 +234,7 @@ class TrainingRunSync(Extension):
 
     def _replace_lost_state(self, tracker: RunTracker, now: Seconds) -> None:
         """Ask for the next run. An erasure has withdrawn rows, but a restore can wait."""
-        wait = tracker.participation.restore_wait
+        wait = tracker.participation.refit.restore_wait
         if wait is not None and self.context.membership.restored_at is not None:
             wait.begin(now)
         else:
@@ -513,7 +516,7 @@ class TrainingRunSync(Extension):
 
 
 def _is_training(tracker: RunTracker, now: Seconds) -> bool:
-    return tracker.weights.state.rows > 0 and not tracker.participation.has_ended(now)
+    return tracker.weights.state.rows > 0 and not tracker.participation.sharing.has_ended(now)
 
 
 def _is_self_announced(entry: Contributor) -> bool:

@@ -307,3 +307,12 @@ class Part(ABC):
         if it has nothing to report.
         """
         return None
+
+
+def flatten_parts(model: Mapping[str, Arrays]) -> Arrays:
+    """Flatten a model's nested arrays into one dictionary with keys such as "statistics/<array
+    name>".
+    """
+    return {
+        f"{part}/{name}": array for part, arrays in model.items() for name, array in arrays.items()
+    }

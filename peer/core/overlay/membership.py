@@ -68,6 +68,7 @@ from ..persisted_records import (
     KeepRevocation,
     KeepSequence,
     Saved,
+    StoredRecord,
     StoreValue,
 )
 from .clone_detection import CloneDetector, CloneVerdict
@@ -462,7 +463,7 @@ class Membership:
             StoreValue(FORMER_LEAVES, (network + peer).hex(), certificate.der)
             for network, certificate in proven.items()
         ]
-        records = (KeepCertificate(peer, joined.leaf), *leaves)
+        records: tuple[StoredRecord, ...] = (KeepCertificate(peer, joined.leaf), *leaves)
         answer = replace(joined, former=list_chains(self.identity.former_memberships))
         return answer, [
             Persist(records),

@@ -59,7 +59,7 @@ def find_legacy_wait(
         return None
 
     n_lacking, silent = shortfall
-    n_rows = participation.n_train_rows
+    n_rows = participation.rows.n_train
     if silent:
         names = context.view.list_names(silent)
         return _await_offline(context, silent) or Wait(

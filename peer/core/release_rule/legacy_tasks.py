@@ -27,6 +27,7 @@ from ..jobs import RowsOpened
 from ..persisted_records import Saved, StoreValue
 from ..secagg.contribution_history import NEITHER
 from ..secagg.statistics import SecureStatistics
+from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import Participation
 from .jobs import LoadLegacyRows
 
@@ -78,7 +79,7 @@ class LegacyTasks:
         task = participation.task
         history = part.contributions
         leading = self._find_leading_task(participation, part)
-        view = participation.view
+        view = participation.rows.view
         if view:
             terms = Terms(
                 participation.task_id,
@@ -164,7 +165,7 @@ class LegacyTasks:
         revealed = leading.contributions.mark_aggregated() if leading is not None else ()
         record = StoreValue(NAMESPACE, task.hex(), msgspec.msgpack.encode(self._histories[task]))
         actions: list[Action] = [Persist((*revealed, record))]
-        if view := participation.view:
+        if view := participation.rows.view:
             version = Version(
                 task, 0, participation.task.quorum, cohort.members, b"", cohort.digest(task)
             )
@@ -196,7 +197,7 @@ class LegacyTasks:
         """Return the given task and all other secure tasks in the 0.2.0 format that read any of the
         same columns of the same file.
         """
-        origin = participation.origin
+        origin = participation.rows.origin
         overlapping = [(participation.task_id, part)]
         for other in self._tasks.values():
             if (
@@ -207,7 +208,7 @@ class LegacyTasks:
                 continue
             if (
                 origin is not None
-                and other.origin == origin
+                and other.rows.origin == origin
                 and part.reads & other.statistics.reads
             ):
                 overlapping.append((other.task_id, other.statistics))
@@ -224,7 +225,7 @@ class LegacyTasks:
         accepted = [
             item
             for item in self._list_overlapping(participation, part)
-            if self._tasks[item[0]].decision == "accepted"
+            if self._tasks[item[0]].decision == OwnerDecision.ACCEPTED
         ]
         first = min(
             accepted,

@@ -19,6 +19,7 @@ from protocol.release_rule.waivers import WaiverGraph
 
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..events import TaskId
+from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import Participation
 from .ledger_state import LedgerState
 from .owner_approvals import PendingApproval
@@ -58,7 +59,7 @@ class OpenRevisionGuard:
         """
         has_changed = False
         for task_id, participation in self._tasks.items():
-            if participation.decision != "accepted" or not self.is_held(task_id):
+            if participation.decision != OwnerDecision.ACCEPTED or not self.is_held(task_id):
                 continue
             # Release 0.10 held nothing back, so a held task may have shared already.
             if participation.has_shared or not self._find_awaited(participation):
@@ -105,7 +106,7 @@ class OpenRevisionGuard:
 
     def find_wait(self, participation: Participation) -> Wait | None:
         """Return the wait of a task that would otherwise share now, or None."""
-        is_ready = participation.may_share and not participation.problem
+        is_ready = participation.sharing.is_allowed and not participation.rows.problem
         if not is_ready or not self.is_held(participation.task_id):
             return None
         awaited = self._find_awaited(participation)
@@ -145,7 +146,11 @@ class OpenRevisionGuard:
             )
             return alternative if online else None
         pending = self.find_approval(participation.task_id)
-        if participation.decision == "accepted" or pending is None or not pending.waivers:
+        if (
+            participation.decision == OwnerDecision.ACCEPTED
+            or pending is None
+            or not pending.waivers
+        ):
             return None
         own = self._context.view.list_names([self._context.me])
         return Wait(WaitCause.STAYING_OUT, own, action=Remedy(RemedyKind.APPROVE))

@@ -19,6 +19,7 @@ from ..secagg.absence.absence_tracker import AbsenceTracker
 from ..secagg.absence.absence_waits import refine_absence_wait
 from ..secagg.absence.model_coverage import CoverageReporter
 from ..secagg.statistics import SecureStatistics
+from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import Participation
 from ..tasks.status_fields import TaskStatus
 
@@ -113,10 +114,11 @@ class LedgerTasks:
             sums_subsets=task.has_submodels,
             is_called=is_called,
             wake_by=task.wake_deadline if expected else 0.0,
-            may_sit_out=participation.opened is not None and participation.opened.lacks_target,
+            may_sit_out=participation.rows.opened is not None
+            and participation.rows.opened.lacks_target,
         )
         consent = self._ledger.context.gate.get_consent(participation)
-        state = self._ledger.update(terms, status, participation.view, consent)
+        state = self._ledger.update(terms, status, participation.rows.view, consent)
         if (
             state.latest > max(self._announced.get(scope, 0), state.record.number)
             and state.running is None
@@ -143,7 +145,7 @@ class LedgerTasks:
         devices, which trains separately.
         """
         return (
-            participation.decision == "left"
+            participation.decision == OwnerDecision.LEFT
             and self._ledger.context.table.lineage.is_superseded(participation.task_id)
         )
 
@@ -153,7 +155,7 @@ class LedgerTasks:
         The device then offers to have left. Otherwise it is only paused, so that a first aggregate
         still waits for it. A model with noise is trained once, so nothing can leave it.
         """
-        if not participation.is_suspended or participation.task.epsilon is not None:
+        if not participation.sharing.is_suspended or participation.task.epsilon is not None:
             return False
         return self._ledger.state.is_included(participation.task_id)
 
@@ -263,8 +265,8 @@ class LedgerTasks:
         that reads it.
         """
         task = participation.task_id
-        if participation.decision != "left" or task not in self._accepted:
-            if participation.decision == "accepted":
+        if participation.decision != OwnerDecision.LEFT or task not in self._accepted:
+            if participation.decision == OwnerDecision.ACCEPTED:
                 self._accepted.add(task)
             return []
         self._accepted.remove(task)
@@ -275,7 +277,7 @@ class LedgerTasks:
             if dataset is not None and other.task_id in dataset.record.scopes
         ]
         is_needed = self.has_changed_cluster(participation) or any(
-            other.decision == "accepted" for other in readers
+            other.decision == OwnerDecision.ACCEPTED for other in readers
         )
         return [] if is_needed else self._ledger.delete_copies(task)
 
@@ -283,15 +285,15 @@ class LedgerTasks:
         """Return a privacy warning if a task without secure aggregation reads the same data file as
         this task, or else None.
         """
-        origin = participation.origin
-        if participation.decision != "accepted" or origin is None:
+        origin = participation.rows.origin
+        if participation.decision != OwnerDecision.ACCEPTED or origin is None:
             return None
         accepted = (
             other
             for other in self._tasks.values()
-            if other.decision == "accepted" and not other.task.has_private_sums
+            if other.decision == OwnerDecision.ACCEPTED and not other.task.has_private_sums
         )
-        names = sorted(other.task.name for other in accepted if other.origin == origin)
+        names = sorted(other.task.name for other in accepted if other.rows.origin == origin)
         dataset = self._ledger.state.datasets.by_scope.get(participation.task_id)
         if (
             dataset is not None
@@ -312,14 +314,14 @@ class LedgerTasks:
 
 def get_scope_status(participation: Participation, now: Seconds) -> Status:
     """Return this device's readiness to aggregate for a task."""
-    if participation.has_ended(now):
+    if participation.sharing.has_ended(now):
         return Status.FROZEN
-    if participation.decision != "accepted":
+    if participation.decision != OwnerDecision.ACCEPTED:
         return Status.LEFT
-    if participation.denial is not None or participation.problem:
+    if participation.denial is not None or participation.rows.problem:
         return Status.PAUSED
-    if participation.opened is not None and not participation.has_rows:
+    if participation.rows.opened is not None and not participation.rows.are_enough:
         return Status.LEFT
-    if participation.opened is not None and participation.statistics.is_taking_part:
+    if participation.rows.opened is not None and participation.statistics.is_taking_part:
         return Status.READY
     return Status.LOADING

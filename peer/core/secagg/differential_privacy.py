@@ -15,6 +15,7 @@ from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..events import TaskId
 from ..persisted_records import StoreValue
 from ..privacy_budgets import BudgetExceeded, PrivacyBudgets
+from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import Participation
 from .trainer_jobs import Failed
 from .training_run import TaskRun
@@ -57,8 +58,12 @@ class NoisyTasks:
         members learn of those charges in a further session.
         """
         task = participation.task
-        dataset = participation.origin
-        if task.epsilon is None or dataset is None or participation.decision != "accepted":
+        dataset = participation.rows.origin
+        if (
+            task.epsilon is None
+            or dataset is None
+            or participation.decision != OwnerDecision.ACCEPTED
+        ):
             return None
 
         reason = self.failures.get(participation.task_id)
@@ -91,7 +96,7 @@ class NoisyTasks:
         Return a failure and no charge if the budget does not cover the step.
         """
         task = participation.task
-        opened = participation.opened
+        opened = participation.rows.opened
         assert opened is not None
         assert opened.origin is not None
         remaining = max(self._get_remaining(participation), 0.0)

@@ -43,6 +43,7 @@ from ..protocol_extension import NodeContext
 from ..release_rule.legacy_task_status import find_legacy_wait
 from ..release_rule.legacy_tasks import LegacyTasks
 from ..release_rule.task_adapter import NO_LEDGER_STATUS, LedgerTasks, get_scope_status
+from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import EPOCH_SLACK_S, Participation
 from ..tasks.result_fetches import CATCH_UP_FETCHES
 from ..tasks.status_fields import TaskStatus
@@ -302,7 +303,9 @@ class SecAggCoordinator:
         ):
             return []
         participation = self._tasks[event.task]
-        if participation.decision != "accepted" or not _lacks_finished_model(participation):
+        if participation.decision != OwnerDecision.ACCEPTED or not _lacks_finished_model(
+            participation
+        ):
             return []
         _, records = run.store(output, now, is_unfinished=True)
         return [Persist(tuple(records)), TaskChanged(event.task.hex())]
@@ -384,7 +387,7 @@ class SecAggCoordinator:
             waits.append(Wait(WaitCause.OWN_APPROVAL, action=Remedy(RemedyKind.APPROVE)))
         elif schedule is not None and is_running:
             block = refine_group_wait(block, self.ledger, schedule, now)
-        if not participation.has_ended(now):
+        if not participation.sharing.has_ended(now):
             has_session = self.get_run(participation.task_id) is not None
             is_idle = not has_session and _lacks_finished_model(participation)
             waits.append(self._noisy_tasks.find_block(participation, is_idle=is_idle))
@@ -424,7 +427,7 @@ class SecAggCoordinator:
         withdrawal.
         """
         if (
-            participation.decision == "offered"
+            participation.decision == OwnerDecision.OFFERED
             and participation.task_id not in self.ledger.state.scopes
         ):
             return []
@@ -438,7 +441,7 @@ class SecAggCoordinator:
         if records := tracker.update_wait(now):
             actions.append(Persist(tuple(records)))
         if status == Status.READY or (
-            participation.may_share and task in self._noisy_tasks.furthest_runs
+            participation.sharing.is_allowed and task in self._noisy_tasks.furthest_runs
         ):
             actions += self._request_unfinished(participation, part, now)
         state = self._ledger_tasks.build_state(
@@ -570,7 +573,7 @@ class SecAggCoordinator:
         """
         if (
             not participation.would_contribute
-            or participation.has_ended(now)
+            or participation.sharing.has_ended(now)
             or part.contributions.own is None
             or not part.is_taking_part
         ):

@@ -13,6 +13,7 @@ from ...learning.suspect_cells import (
 )
 from ...status.task_messages import MessageFields, add_messages, make_doubt, make_message
 from ...text.user_messages import UserMessage, get_cause, join_messages
+from .owner_decision import OwnerDecision
 from .participation import Participation
 from .score_tracker import ALARM_STANDARD_ERRORS, compute_noise_margin
 from .status_fields import SuspectCellFields, TaskStatus
@@ -30,8 +31,8 @@ def describe_suspect_cells(
 
     `scales_differ` is true if the values of a column lie far apart on different devices.
     """
-    opened = participation.opened
-    if opened is None or participation.decision != "accepted":
+    opened = participation.rows.opened
+    if opened is None or participation.decision != OwnerDecision.ACCEPTED:
         return {}
     is_cause = participation.scoring.blames_newest_cell(opened)
     # Many wrong rows may not spoil the scores, because the held-out rows then include some of them.
@@ -63,8 +64,8 @@ def describe_suspect_cells(
 
 def list_file_messages(participation: Participation) -> list[MessageFields]:
     """Return the reader's notes on unused lines, contradicting rows and an outdated reading."""
-    opened = participation.opened
-    if opened is None or participation.decision != "accepted":
+    opened = participation.rows.opened
+    if opened is None or participation.decision != OwnerDecision.ACCEPTED:
         return []
     messages = []
     for note in opened.notes:
@@ -84,15 +85,15 @@ def list_ignored_columns(participation: Participation, grant: Grant | None) -> l
     """Return the note on ignored columns if standing consent has accepted the task. Any other owner
     has read it when accepting.
     """
-    note = participation.opened.ignored_columns if participation.opened else None
-    if note is None or grant is None or not grant.standing or not participation.may_share:
+    note = participation.rows.opened.ignored_columns if participation.rows.opened else None
+    if note is None or grant is None or not grant.standing or not participation.sharing.is_allowed:
         return []
     return [make_doubt("notice", note, "columns", get_cause(note) or note)]
 
 
 def has_worsened(participation: Participation) -> bool:
     """Return True if the shared model scores much worse on this device than it once did."""
-    opened = participation.opened
+    opened = participation.rows.opened
     curve = participation.scoring.history.now
     if not curve or opened is None or not opened.test_rows:
         return False

@@ -92,7 +92,7 @@ def list_classes(
     `served` model has caught up with its rows and still holds that class.
     """
     participation = table.supported[task_id]
-    opened = participation.opened
+    opened = participation.rows.opened
     total = _find_joint_total(table, task_id)
     uncertain: set[str] = set()
     if total is not None and total.counted is None:
@@ -145,7 +145,7 @@ def _find_joint_total(table: TaskTable, task_id: TaskId) -> Total | None:
     which classes have rows.
     """
     participation = table.supported.get(task_id)
-    if participation is None or participation.opened is None:
+    if participation is None or participation.rows.opened is None:
         return None
     task = participation.task
     if not task.is_classification or task.epsilon is not None:

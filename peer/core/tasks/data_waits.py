@@ -14,9 +14,9 @@ def is_file_unusable(participation: Participation) -> bool:
 
     In a task with noise, no row may affect what they see, so rows that are left out do not count.
     """
-    if participation.file_problem is not None:
+    if participation.rows.file_problem is not None:
         return True
-    opened = participation.opened
+    opened = participation.rows.opened
     return participation.task.epsilon is None and opened is not None and opened.lacks_newest_rows
 
 
@@ -24,9 +24,13 @@ def find_file_wait(participation: Participation) -> Wait | None:
     """Return the error of a file for which earlier rows stand in. Without such rows, the same
     error is the wait of a failed task.
     """
-    if participation.file_problem is None or participation.problem or not participation.may_share:
+    if (
+        participation.rows.file_problem is None
+        or participation.rows.problem
+        or not participation.sharing.is_allowed
+    ):
         return None
-    wait = Wait.from_error(participation.file_problem, participation.problem_next)
+    wait = Wait.from_error(participation.rows.file_problem, participation.rows.advice)
     return wait._replace(is_kept=True)
 
 
@@ -34,8 +38,8 @@ def find_label_wait(participation: Participation, maintainer: Sequence[str]) -> 
     """Return the wait of the rows that are skipped for their labels. `maintainer` is the place at
     which the task can be revised.
     """
-    opened = participation.opened
-    if opened is None or not opened.unknown_labels or not participation.may_share:
+    opened = participation.rows.opened
+    if opened is None or not opened.unknown_labels or not participation.sharing.is_allowed:
         return None
     task = participation.task
     labels = opened.unknown_labels

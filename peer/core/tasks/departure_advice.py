@@ -15,6 +15,7 @@ from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..connections import TARGET_LINKS
 from ..overlay.peer_versions import MemberVersions
 from ..release_rule.ledger_state import LedgerState
+from .owner_decision import OwnerDecision
 from .participation import Participation
 
 LONG_SILENCE_S: Final = 7 * 86_400
@@ -50,7 +51,7 @@ class DepartureAdvisor:
         waits = []
         for peer, wait in suspects[:MAX_NAMED_DEVICES]:
             waits += self._add_action(peer, wait)
-        if maintainer is None and self._participation.decision == "accepted":
+        if maintainer is None and self._participation.decision == OwnerDecision.ACCEPTED:
             waits.append(Wait(WaitCause.NO_MAINTAINER, action=Remedy(RemedyKind.TAKE_OVER)))
         return waits
 

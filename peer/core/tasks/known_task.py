@@ -9,6 +9,7 @@ from typing import Any, Protocol
 from protocol.cards.tasks import Task, UnsupportedTask
 
 from ..events import TaskId
+from .owner_decision import OwnerDecision
 
 
 class KnownTask(Protocol):
@@ -34,8 +35,7 @@ class KnownTask(Protocol):
         """
 
     @property
-    def decision(self) -> str:
-        """The owner's answer: "offered" (none yet), "accepted" or "left"."""
+    def decision(self) -> OwnerDecision: ...
 
     def leave(self, now: float, *, erase: bool) -> None:
         """Stop contributing, and discard the task's model if `erase` is true."""

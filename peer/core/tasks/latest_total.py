@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ...learning.variants.unsent_statistics import Total, only_adds_classes
 from ..events import TaskId
+from .owner_decision import OwnerDecision
 from .table import TaskTable
 
 
@@ -19,7 +20,7 @@ def find_latest_total(table: TaskTable, task_id: TaskId) -> Total | None:
     part = current.statistics
     # An open task that has had an epoch lacks a joint result because the others have left.
     awaits_first_sum = not part.is_shared and (current.task.has_private_sums or not part.number)
-    if current.decision == "accepted" and awaits_first_sum:
+    if current.decision == OwnerDecision.ACCEPTED and awaits_first_sum:
         for former_id in table.lineage.list_former(task_id):
             former = table.supported.get(former_id)
             if former is None or not only_adds_classes(former.task, current.task):

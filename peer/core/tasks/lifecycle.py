@@ -38,12 +38,13 @@ from ..notifications import CommandRejected, TaskChanged, TaskRevised
 from ..overlay.connection_table import Link
 from ..overlay.peer_versions import MemberVersions
 from ..owner_commands import OwnerCommands
-from ..persisted_records import KeepGrant, KeepTask, Saved
+from ..persisted_records import KeepGrant, KeepTask, Saved, StoredRecord
 from ..protocol_extension import Extension, NodeContext
 from ..signed_document_sync import CardSync
 from .data_waits import is_file_unusable
 from .known_task import KnownTask
 from .notices import CLUSTER_BYTES, NoticeBoard, amend_task, assign_cluster, merge_proposals
+from .owner_decision import OwnerDecision
 from .participation import Participation
 from .superseded_revisions import erase_revision, list_replaced_revisions
 
@@ -246,7 +247,7 @@ class TaskLifecycle(Extension):
         if verb == "start" and (ended := self._exchanges.secagg.end_wait(task_id)):
             # Any member can end the wait for absent devices, because the author may be among them.
             return ended
-        if verb == "start" and (records := self._tasks[task_id].end_waits(now)):
+        if verb == "start" and (records := self._tasks[task_id].refit.end_waits(now)):
             return [Persist(tuple(records))]
         author_name = self.context.view.name(PeerId(task.author))
         if verb == "take-over":
@@ -400,25 +401,27 @@ class TaskLifecycle(Extension):
         task = participation.task
         if not task.expected and not self._table.find_secure_predecessor(participation.task_id):
             return []
-        is_unable = participation.decision == "left" or participation.problem is not None
-        if participation.decision == "offered":
+        is_unable = (
+            participation.decision == OwnerDecision.LEFT or participation.rows.problem is not None
+        )
+        if participation.decision == OwnerDecision.OFFERED:
             is_unable = self.is_declined(participation.original_id.hex(), task.author.hex())
-        if not is_unable and participation.opened is None:
+        if not is_unable and participation.rows.opened is None:
             return []
-        return self._excuse(participation, is_unable or not participation.has_rows, now)
+        return self._excuse(participation, is_unable or not participation.rows.are_enough, now)
 
     def _announce_file_state(self, participation: Participation, now: Seconds) -> list[Action]:
         """Tell the other members when this device's data file becomes unusable or recovers, because
         nobody may be watching this device.
         """
-        is_accepted = participation.decision == "accepted"
+        is_accepted = participation.decision == OwnerDecision.ACCEPTED
         is_unreadable = is_accepted and is_file_unusable(participation)
         is_announced = self.context.me in participation.unreadable
-        if is_unreadable == is_announced or participation.has_ended(now):
+        if is_unreadable == is_announced or participation.sharing.has_ended(now):
             return []
         if self.context.gate.paused_since is not None or participation.denial is not None:
             return []
-        if is_accepted and not is_unreadable and participation.opened is None:
+        if is_accepted and not is_unreadable and participation.rows.opened is None:
             return []  # The file has not been read since the restart.
         return self._announce(participation, now, is_unreadable=is_unreadable or None)
 
@@ -427,7 +430,7 @@ class TaskLifecycle(Extension):
         since it created the task.
         """
         task = participation.task
-        if task.author != self.context.me or participation.has_ended(now):
+        if task.author != self.context.me or participation.sharing.has_ended(now):
             return False
         if self.context.gate.paused_since is not None or self._table.is_full:
             return False
@@ -491,9 +494,9 @@ class TaskLifecycle(Extension):
             actions, current = self._move(current, original, now), original
         elif task not in (current.task, original.task) and not self._table.is_full:
             card = self._sign_task(task)
-            record = KeepTask(
-                TaskId(card_id(card)), card, "left" if current.decision == "left" else "offered"
-            )
+            has_left = current.decision == OwnerDecision.LEFT
+            decision = OwnerDecision.LEFT if has_left else OwnerDecision.OFFERED
+            record = KeepTask(TaskId(card_id(card)), card, decision)
             if record.task not in self._tasks:
                 self._table.add(record, task, Saved())
             new = self._tasks[record.task]
@@ -503,9 +506,8 @@ class TaskLifecycle(Extension):
             else:
                 actions += self._supersede(current, new, now, keeps_consent=True)
             current = new
-        current.other_clusters = self._list_other_clusters(
-            original.task_id, merged, current.task.cluster
-        )
+        others = self._list_other_clusters(original.task_id, merged, current.task.cluster)
+        current.note_clusters(others)
         return actions
 
     def _list_other_clusters(
@@ -525,9 +527,9 @@ class TaskLifecycle(Extension):
         """Move this device from one cluster's copy of a task to another's, keeping the owner's
         sharing restrictions.
         """
-        is_accepted = old.decision == "accepted"
+        is_accepted = old.decision == OwnerDecision.ACCEPTED
         actions = self._commands.leave(old.task_id, False, now) if is_accepted else []
-        records = (
+        records: tuple[StoredRecord, ...] = (
             *self._lineage.supersede(old.task_id, new.task_id),
             *self._copy_restrictions(old, new, now),
         )
@@ -540,7 +542,7 @@ class TaskLifecycle(Extension):
         accepted.
         """
         grant = self.context.gate.get_restrictions(old.task_id)
-        if grant is not None and grant.is_whole and new.decision != "accepted":
+        if grant is not None and grant.is_whole and new.decision != OwnerDecision.ACCEPTED:
             return [self.context.gate.allow(new, grant, now)]
         return []
 
@@ -561,7 +563,9 @@ class TaskLifecycle(Extension):
             or (successor.task.author, successor.task.name) != (closer, task.name)
         ):
             return actions
-        is_undecided = successor.decision == "offered" and successor.task.cluster is None
+        is_undecided = (
+            successor.decision == OwnerDecision.OFFERED and successor.task.cluster is None
+        )
         if (
             task.cluster is not None
             and is_undecided
@@ -585,16 +589,21 @@ class TaskLifecycle(Extension):
         The revision is accepted automatically only if `keeps_consent` is true.
         """
         grant = self.context.gate.grant(old)
-        records: list[Any] = [
+        records: list[StoredRecord] = [
             *self._lineage.supersede(old.task_id, new.task_id),
-            KeepTask(old.task_id, old.card, "offered"),
+            KeepTask(old.task_id, old.card, OwnerDecision.OFFERED),
             *carry_model(old, new, now),
         ]
         actions = self._exchanges.gossip.abandon(old, old.task.parts, now)
         old.retire()
         self._update_flags()
         records += self._copy_restrictions(old, new, now)
-        if keeps_consent and grant is not None and grant.is_whole and new.decision == "offered":
+        if (
+            keeps_consent
+            and grant is not None
+            and grant.is_whole
+            and new.decision == OwnerDecision.OFFERED
+        ):
             actions += self._commands.accept(new.task_id, now, at_once=False)
         return [
             Persist(tuple(records)),
@@ -613,22 +622,23 @@ class TaskLifecycle(Extension):
         for task_id, participation in self._tasks.items():
             task = participation.task
             notices = self._board.get(participation.original_id)
-            participation.is_closed = task_id in self._table.closed or self._lineage.is_superseded(
-                task_id
-            )
-            participation.is_started = self._board.is_started(
-                participation.original_id, task.author
-            )
+            is_closed = task_id in self._table.closed or self._lineage.is_superseded(task_id)
             revoked = filter(self.context.membership.is_barred, map(PeerId, task.expected or ()))
             absent = (
                 peer
                 for peer, notice in notices.items()
                 if notice.is_excused or notice.cluster not in (None, task.cluster)
             )
-            participation.excused = frozenset((*revoked, *absent))
-            unreadable = (peer for peer, notice in notices.items() if notice.is_unreadable)
-            participation.unreadable = frozenset(
-                peer for peer in unreadable if not self.context.membership.is_barred(peer)
+            unreadable = (
+                peer
+                for peer, notice in notices.items()
+                if notice.is_unreadable and not self.context.membership.is_barred(peer)
+            )
+            participation.apply_notices(
+                is_closed=is_closed,
+                is_started=self._board.is_started(participation.original_id, task.author),
+                excused=frozenset((*revoked, *absent)),
+                unreadable=frozenset(unreadable),
             )
 
 

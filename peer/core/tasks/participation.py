@@ -9,7 +9,6 @@ sends and logs nothing itself; it returns actions to the node.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
 from random import Random
 from typing import Any, Final
 
@@ -21,29 +20,31 @@ from protocol.tensors import Arrays
 
 from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
-from ...learning.training.shared_scaling import has_new_target_unit
-from ..events import Action, Notify, Persist, TaskId, Train, Trained
-from ..gossip.state.evaluation import EvaluationPart
+from ..events import Action, Notify, Persist, TaskId, Trained
 from ..gossip.state.gossip_average import EPOCH_S
-from ..gossip.state.iterative_statistics import IterativeStatistics
 from ..gossip.state.weights import WeightsPart
 from ..jobs import JobFailed, LoadRows, RowsOpened, ScoreModel
 from ..model_state import Part, TaskContext
+from ..model_state.base import flatten_parts
 from ..notifications import (
     EpochBegan,
     ResultPublished,
     TaskFailed,
     TaskOpened,
 )
-from ..persisted_records import Saved, StoreValue
+from ..persisted_records import Saved, StoredRecord, StoreValue
 from .consent_text import has_exact_unlearning
 from .epoch_schedule import EpochSchedule
+from .local_rows import LocalRows
 from .own_class_history import OwnClassHistory
-from .removal_wait import RESTORE_STORAGE_NAME, RemovalWait
-from .removed_rows import RemovedRowDetector, drop_row_fingerprints
+from .owner_decision import OwnerDecision
+from .refit_policy import choose_refit_policy
+from .removed_rows import drop_row_fingerprints
 from .result_fetches import ResultFetches
 from .score_history import HISTORY_PART
+from .score_jobs import ScoreJobs
 from .score_tracker import ScoreTracker
+from .sharing_state import SharingState
 from .state_factory import create_parts
 from .summary import describe
 from .task_faults import stops_on_fault
@@ -70,8 +71,8 @@ class Participation:
     """This peer's state in one federated learning task, including its schedule for training,
     averaging and evaluation.
 
-    `decision` is the device owner's response to the task: "offered" (none yet), "accepted" or
-    "left".
+    `sharing` holds the owner's decision, `rows` the outcome of reading the data, and `refit` the
+    policy of fresh fits. Other modules assign only to the counters of exchanges and bytes.
     """
 
     def __init__(
@@ -80,7 +81,7 @@ class Participation:
         task_id: TaskId,
         card: bytes,
         task: Task,
-        decision: str,
+        decision: OwnerDecision,
         period_s: float | None,
         random: Random,
         saved: Saved,
@@ -88,7 +89,8 @@ class Participation:
         self.task_id = task_id
         self.card = card
         self.task = task
-        self.decision = decision
+        self.sharing = SharingState(decision, task.ends)
+        self.rows = LocalRows(task_id, task)
         states = {part: state for (t, part), state in saved.states.items() if t == task_id}
         results = {part: r for (t, part), r in saved.results.items() if t == task_id}
         self.parts: dict[str, Part] = {}
@@ -105,50 +107,31 @@ class Participation:
         """The weights part, if the model is trained by gossip SGD."""
         self._model = next(part for part in reversed(self.parts.values()) if part.makes_model)
         self.unlearning = UnlearningTracker(is_exact=has_exact_unlearning(task))
-        self._removed_rows = RemovedRowDetector(context)
         self.own_classes = OwnClassHistory(context)
-        self.removal_wait: RemovalWait | None = None
-        """The wait after a deletion of rows, if the model has to be fitted afresh to lose them."""
-        self.restore_wait: RemovalWait | None = None
-        """The wait after a restore from a backup, which has lost a run's control variate."""
-        if isinstance(self.statistics, IterativeStatistics):
-            self.removal_wait = RemovalWait(context, self.statistics, self.statistics)
-        elif self.gossip_weights is not None and self.gossip_weights.has_runs:
-            served = self.gossip_weights.served
-            self.removal_wait = RemovalWait(context, served, self.statistics)
-            self.restore_wait = RemovalWait(context, served, self.statistics, RESTORE_STORAGE_NAME)
-        self.refit_waits = [wait for wait in (self.removal_wait, self.restore_wait) if wait]
         self.epochs = EpochSchedule(self.statistics, random)
+        self.refit = choose_refit_policy(context, self.statistics, self.gossip_weights, self.epochs)
         self._by_precedence = sorted(self.parts.values(), key=lambda part: part.precedence)
-        self.fetches = ResultFetches(context, self.statistics, self.unlearning)
-        if decision == "left":
+        self.fetches = ResultFetches(
+            context, self.statistics, self.unlearning, self.sharing, self.rows, self.refit
+        )
+        if decision is OwnerDecision.LEFT:
             # Repeat the withdrawal so that local data is not counted twice after rejoining.
             self._withdraw()
             self.unlearning.start_tracking()
         self.scoring = ScoreTracker(
             task_id, task, saved.scores.get(task_id, ()), results.get(HISTORY_PART)
         )
+        self.score_jobs = ScoreJobs(context, self.statistics, self._model, self.scoring)
         self.exchanges = self.scoring.past[-1].exchanges if self.scoring.past else 0
         self.bytes_sent = self.bytes_received = 0
-        self.opened: RowsOpened | None = None
-        """The description of this device's rows, once the trainer has read them."""
-        self.problem: str | None = None
-        self.problem_next: str | None = None
         self._fault_notice: Notify | None = None
-        self.file_problem: str | None = None
-        """The reason why the last read could not use the data file. Unless `problem` is set too,
-        earlier rows stand in for it.
-        """
         self.unreadable: frozenset[PeerId] = frozenset()
-        """The participants that have announced such a problem."""
-        self._is_opening = False
+        """The participants that have announced that their data file is unusable."""
         self.is_alone = True
         self._unshared_since = math.inf
         """The time at which this device was first ready for a secure task that has no joint
         model.
         """
-        self.denial: DenialReason | None = None
-        """Reason why all disclosures for this task are currently denied, if they are."""
         self.is_started = False
         """True if the author has told the task to start without the devices that it still
         expects.
@@ -169,13 +152,12 @@ class Participation:
         self.n_departures = 0
         """The number of departures that this device has heard of since it started."""
         self._has_ended = False
-        self.is_closed = False
-        """True if the author has closed the task or a revision has superseded it."""
 
     # Owner commands
 
     def accept(self) -> list[Action]:
-        self.decision, self.problem = "accepted", None
+        self.sharing.decision = OwnerDecision.ACCEPTED
+        self.rows.clear_problem()
         self.is_erased = False
         self.unlearning.stop_tracking()
         return self.request_data_load()
@@ -184,13 +166,10 @@ class Participation:
         """Return the action that loads the local dataset in the worker process, or [] if it is
         loading or the task may not share data.
         """
-        if not self.may_share or self._is_opening:
-            return []
-        self._is_opening = True
-        return [Train(self.task_id, LoadRows())]
+        return self.rows.begin_read() if self.sharing.is_allowed else []
 
     def leave(self, now: float, *, erase: bool) -> None:
-        self.decision = "left"
+        self.sharing.decision = OwnerDecision.LEFT
         self._withdraw()
         self.unlearning.start_tracking()
         self.fetches.due = now
@@ -199,12 +178,10 @@ class Participation:
 
     def erase(self) -> None:
         """Forget the task's model, scores and all other state."""
-        self._removed_rows.erase()
         self.own_classes.erase()
         for part in self.parts.values():
             part.erase()
-        for wait in self.refit_waits:
-            wait.erase()
+        self.refit.erase()
         self.scoring.forget()
         self.is_erased = True
 
@@ -215,24 +192,11 @@ class Participation:
         self._had_shared = True
         return [StoreValue(SHARED_REVISIONS, self.task_id.hex(), b"\x01")]
 
-    def end_waits(self, now: float) -> list[Any]:
-        """Go on without absent devices, or train a stalled model afresh. Return the records to
-        persist, which are none if nothing was waiting.
-        """
-        records = [record for wait in self.refit_waits for record in wait.end(now)]
-        weights = self.gossip_weights
-        if records or weights is None:
-            return records
-        if self.is_in_training_run and weights.state.is_stalled:
-            weights.served.request_refit()
-            return [weights.state.make_run_record()]
-        return weights.stop_waiting() if weights.served.awaited else []
-
     def retire(self) -> None:
         """Stop contributing to a task whose definition has been replaced by a newer revision. Its
         last model remains usable.
         """
-        self.decision = "offered"
+        self.sharing.decision = OwnerDecision.OFFERED
         self.is_erased = False  # A model may have been carried over to it.
         self._withdraw()
 
@@ -242,23 +206,24 @@ class Participation:
         A device that is only away keeps its place in an open task. In a secure task, its offer
         tells the others whether to keep its rows.
         """
-        self.denial = reason
+        self.sharing.denial = reason
         if not reason.means_away or self.task.has_private_sums:
             self._withdraw()
 
     def resume(self) -> list[Action]:
-        self.denial = None
+        self.sharing.denial = None
         return self.request_data_load()
 
     def stop(self, error: Exception) -> None:
         """Stop contributing because of a fault in this task, until its data is loaded again."""
         self._withdraw()
-        self.opened = None
-        self.fetches.due = 0.0
+        self.rows.discard()
+        self.fetches.await_neighbour()
         exception = type(error).__name__
-        self.problem = f"This task has stopped because of a fault: {error} ({exception})."
-        self.problem_next = "check its data, then chinwag stop and chinwag start"
-        self._fault_notice = TaskFailed(self.task.name, self.problem, self.problem_next, exception)
+        problem = f"This task has stopped because of a fault: {error} ({exception})."
+        advice = "check its data, then chinwag stop and chinwag start"
+        self.rows.fail(problem, advice)
+        self._fault_notice = TaskFailed(self.task.name, problem, advice, exception)
 
     def _withdraw(self) -> None:
         self.epochs.cancel()
@@ -269,7 +234,38 @@ class Participation:
         for part in self.parts.values():
             part.withdraw()
 
+    # Notices of other members
+
+    def apply_notices(
+        self,
+        *,
+        is_closed: bool,
+        is_started: bool,
+        excused: frozenset[PeerId],
+        unreadable: frozenset[PeerId],
+    ) -> None:
+        """Adopt what the members' signed notices say about this task."""
+        self.sharing.is_closed = is_closed
+        self.is_started = is_started
+        self.excused = excused
+        self.unreadable = unreadable
+
+    def note_clusters(self, others: tuple[TaskId, ...]) -> None:
+        self.other_clusters = others
+
     # Participation state
+
+    @property
+    def decision(self) -> OwnerDecision:
+        return self.sharing.decision
+
+    @property
+    def denial(self) -> DenialReason | None:
+        return self.sharing.denial
+
+    @property
+    def is_closed(self) -> bool:
+        return self.sharing.is_closed
 
     @property
     def original_id(self) -> TaskId:
@@ -277,9 +273,6 @@ class Participation:
         into clusters.
         """
         return TaskId(self.task.amends or self.task_id)
-
-    def has_ended(self, now: float) -> bool:
-        return self.is_closed or (self.task.ends is not None and now >= self.task.ends)
 
     def is_announced(self, now: float) -> bool:
         """Return True if this device's record names the task.
@@ -289,11 +282,6 @@ class Participation:
         """
         is_over = self.task.ends is not None and now >= self.task.ends + EPOCH_SLACK_S
         return self.would_contribute and not self.is_closed and not is_over
-
-    @property
-    def may_share(self) -> bool:
-        """True if the owner has accepted the task, and its terms do not forbid all sharing now."""
-        return self.decision == "accepted" and self.denial is None
 
     @property
     def has_shared(self) -> bool:
@@ -308,68 +296,6 @@ class Participation:
         return bool(self.statistics.stored) and has_exact_unlearning(self.task)
 
     @property
-    def is_away(self) -> bool:
-        """True while a term that ends by itself, such as the sharing hours, forbids sharing."""
-        return self.denial is not None and self.denial.means_away
-
-    @property
-    def is_suspended(self) -> bool:
-        """True while a pause or an expired grant forbids sharing, which withdraws the rows."""
-        return self.denial is not None and not self.denial.means_away
-
-    @property
-    def is_in_training_run(self) -> bool:
-        """True if this peer trains weights independently of the epochs of the statistics."""
-        weights = self.gossip_weights
-        if weights is None:
-            return False
-        return weights.state.run.revision > 0 and not weights.state.run.follows_epochs
-
-    @property
-    def is_reading(self) -> bool:
-        return self._is_opening
-
-    @property
-    def holds_deleted_rows(self) -> bool:
-        """True if an open task's model holds rows that this device has deleted or edited."""
-        return self.removal_wait is not None and self.removal_wait.holds_deleted_rows
-
-    @property
-    def awaits_refit(self) -> bool:
-        """True from a departure or a request until the model of an open task has been replaced."""
-        if self.gossip_weights is not None:
-            return self.gossip_weights.served.awaits_run
-        return self.statistics.holds_departed
-
-    @property
-    def needs_score_epoch(self) -> bool:
-        """True if the joint score holds sums of a discarded run, which only a new epoch removes."""
-        evaluation = self.parts.get("evaluation")
-        return isinstance(evaluation, EvaluationPart) and evaluation.needs_epoch
-
-    @property
-    def n_train_rows(self) -> int:
-        return 0 if self.opened is None else self.opened.train_rows
-
-    @property
-    def origin(self) -> str | None:
-        """The id of the privacy budget of this device's rows, once they are read."""
-        return None if self.opened is None else self.opened.origin
-
-    @property
-    def view(self) -> str | None:
-        """The id of this device's rows in their snapshot, if one is stored."""
-        return None if self.opened is None else self.opened.view
-
-    @property
-    def has_rows(self) -> bool:
-        if self.task.epsilon is not None:
-            # A device without rows adds noise like any other. Staying out would show that no row
-            # meets the task's filter.
-            return self.opened is not None
-        return self.n_train_rows >= self.task.thresholds.min_rows
-
-    @property
     def would_contribute(self) -> bool:
         """True if the task is accepted, sharing is allowed and this device has enough training rows
         to contribute.
@@ -379,23 +305,23 @@ class Participation:
         statistics stand in while the file cannot be used. A secure task falls back on its snapshot
         instead.
         """
-        if self.decision == "accepted" and self.is_away:
+        if self.decision is OwnerDecision.ACCEPTED and self.sharing.is_away:
             return self.statistics.is_taking_part and not self.task.has_private_sums
-        if not self.may_share:
+        if not self.sharing.is_allowed:
             return False
-        awaits_file = self.file_problem is not None and not self.task.has_private_sums
+        awaits_file = self.rows.file_problem is not None and not self.task.has_private_sums
         is_resuming = (
-            self.opened is None
-            and (self.problem is None or awaits_file)
+            self.rows.opened is None
+            and (self.rows.problem is None or awaits_file)
             and self.statistics.is_taking_part
         )
-        return is_resuming or self.has_rows
+        return is_resuming or self.rows.are_enough
 
     def is_contributing(self, partners: int, now: float) -> bool:
         return (
             self.would_contribute
-            and not self.is_away
-            and not self.has_ended(now)
+            and not self.sharing.is_away
+            and not self.sharing.has_ended(now)
             and partners + 1 >= self.task.thresholds.min_peers
         )
 
@@ -420,7 +346,9 @@ class Participation:
         self.active_at = now
 
     @stops_on_fault
-    def apply_exchange(self, part: str, delta: Arrays, took_s: float, now: float) -> list[Any]:
+    def apply_exchange(
+        self, part: str, delta: Arrays, took_s: float, now: float
+    ) -> list[StoredRecord]:
         """Apply a pairwise averaging update to the state named `part`, such as "weights".
 
         Return the records to persist before any further message is sent.
@@ -448,7 +376,7 @@ class Participation:
         self.epochs.on_entered()
         return self._announce_epoch(epoch, records)
 
-    def _announce_epoch(self, epoch: Epoch, records: list[Any]) -> list[Action]:
+    def _announce_epoch(self, epoch: Epoch, records: list[StoredRecord]) -> list[Action]:
         return [
             Persist(tuple(records)),
             EpochBegan(self.task.name, epoch=epoch.number, by=epoch.starter.hex()),
@@ -456,7 +384,7 @@ class Participation:
 
     def on_departure(self, now: float) -> None:
         """Begin to remove the rows of a participant that has left, paused or been revoked."""
-        if self.has_ended(now):
+        if self.sharing.has_ended(now):
             return
         self.n_departures += 1
         self.statistics.note_departure()
@@ -470,17 +398,16 @@ class Participation:
         Without a restart, its data could be missing from the average or counted twice.
         """
         self.epochs.request_own(now)
-        if self.restore_wait is not None and self.is_in_training_run:
-            self.restore_wait.begin(now)
+        self.refit.on_restored(now)
 
     def is_epoch_due(self, partners: int, now: float, *, is_cut_off: bool) -> bool:
         """Return True if averaging should restart now. It never does while this device is away, or
         once the task has ended.
         """
-        if self.has_ended(now):
+        if self.sharing.has_ended(now):
             self.epochs.cancel()
             return False
-        return not self.is_away and self.epochs.is_due(partners, now, is_cut_off=is_cut_off)
+        return not self.sharing.is_away and self.epochs.is_due(partners, now, is_cut_off=is_cut_off)
 
     def on_partner_seen(self, now: float, *, is_new: bool) -> None:
         """Schedule an early averaging exchange if a task participant is new or has reconnected
@@ -502,18 +429,20 @@ class Participation:
         The result is discarded if the task was left or paused meanwhile, since its state may have
         been erased.
         """
-        is_wanted = self.may_share
+        is_wanted = self.sharing.is_allowed
         if not isinstance(event.job, ScoreModel):
             self.note_activity(now)
         match event.job:
             case LoadRows():
-                self._is_opening = False
+                self.rows.end_read()
                 return self._on_data_loaded(event, now) if is_wanted else []
+            case ScoreModel() if is_wanted:
+                return self.score_jobs.on_scored(event, self.exchanges, self.rows.opened, now)
             case ScoreModel():
-                return self._on_scored(event, now, is_wanted=is_wanted)
+                self.scoring.end()
+                return []
         if is_wanted and isinstance(event.result, JobFailed):
-            self.problem = event.result.error
-            self.problem_next = event.result.next
+            self.rows.fail(event.result.error, event.result.next)
         arrays = event.arrays if is_wanted and event.error is None else None
         records = [
             record
@@ -524,87 +453,33 @@ class Participation:
         return [Persist(tuple(records))] if records else []
 
     def _on_data_loaded(self, event: Trained, now: float) -> list[Action]:
-        # A file that cannot be used is read again from time to time, which must not repeat the same
-        # notification.
         result = event.result
         if isinstance(result, JobFailed):
-            is_known = self.problem == result.error
-            self.file_problem = result.error
-            self.problem = result.error
-            self.problem_next = result.next
-            return [] if is_known else [TaskFailed(self.task.name, result.error, result.next)]
+            return self.rows.note_failed_read(result)
         assert isinstance(result, RowsOpened)
-        earlier_problem = self.file_problem
-        self.file_problem = result.file_problem
-        self.problem_next = result.file_advice
-        is_unchanged = (
-            self.problem is None and self.statistics.is_taking_part and self.view == result.view
-        )
-        if self.file_problem is None:
-            return self._adopt_rows(result, event.arrays, now)
-        actions = [] if is_unchanged else self._adopt_rows(result, event.arrays, now)
-        if earlier_problem is None:
-            actions.append(TaskFailed(self.task.name, self.file_problem, result.file_advice))
-        return actions
+        notices = self.rows.note_file_state(result)
+        is_in_use = self.rows.problem is None and self.statistics.is_taking_part
+        if result.file_problem is not None and is_in_use and self.rows.view == result.view:
+            return notices  # The rows that stand in for the file are those in use.
+        return self._adopt_rows(result, event.arrays, now) + notices
 
     def _adopt_rows(self, opened: RowsOpened, arrays: Arrays, now: float) -> list[Action]:
-        self.problem = None
-        self.opened = opened
+        self.rows.adopt(opened)
         self.scoring.is_due = True
         notice = TaskOpened(self.task.name, opened)
-        if not self.has_rows:
+        if not self.rows.are_enough:
             self._withdraw()
             return [notice]
         rows = opened.train_rows
-        records: list[Any] = self.own_classes.remember(opened.train_classes)
+        records: list[StoredRecord] = [*self.own_classes.remember(opened.train_classes)]
         if self.gossip_weights is not None:
             # Gossip weights each device's model by its rows, which count with their sample weights.
             rows = max(round(float(arrays["rows"])), 1)
-            # Corrected labels may leave all statistics as they were.
-            if not self.has_ended(now) and (edits := self._removed_rows.measure_edits(arrays)):
-                records += self.gossip_weights.resume_training(edits, now)
-        records += self._note_removed_rows(arrays, now)
+        records += self.refit.on_rows_loaded(arrays, now, has_ended=self.sharing.has_ended(now))
         own = drop_row_fingerprints(arrays)
         for part in self.parts.values():
             records += part.on_data_loaded(own, rows, now)
         return [Persist(tuple(records)), notice] if records else [notice]
-
-    def _note_removed_rows(self, arrays: Arrays, now: float) -> list[Any]:
-        """Arrange a fresh fit if the table has lost rows, or if its target has another unit. Return
-        the records to persist.
-        """
-        detector = self._removed_rows
-        own = self.statistics.own
-        is_rescaled = False
-        if self.gossip_weights is not None and own is not None:
-            is_rescaled = has_new_target_unit(own, arrays, detector.measure_edits(arrays))
-        has_lost_rows = detector.has_lost_rows(arrays)
-        is_corrected = detector.keeps_first_rows(arrays) or not has_lost_rows
-        has_lost_rows |= is_rescaled
-        records: list[Any] = [*detector.remember(arrays)]
-        if self.removal_wait is None:
-            if has_lost_rows and is_corrected:
-                self.epochs.request(now)  # Without runs, only a new epoch renews the scaling.
-            return records
-        weights = self.gossip_weights
-        if has_lost_rows and weights is not None and weights.served.is_local:
-            # No other device has these weights, so no run needs to be agreed on.
-            weights.begin_run(weights.state.run.number)
-            records.append(weights.state.make_run_record())
-            has_lost_rows = False
-        return records + self.removal_wait.on_rows_loaded(
-            arrays, now, has_lost_rows=has_lost_rows, may_roll=not is_corrected
-        )
-
-    def _on_scored(self, event: Trained, now: float, *, is_wanted: bool) -> list[Action]:
-        if not is_wanted:
-            self.scoring.end()
-            return []
-        actions = self.scoring.on_scored(event, self.exchanges, self.opened, now)
-        if (scores := self.scoring.take_evaluation()) is not None:
-            for part in self.parts.values():
-                part.on_scored(*scores)
-        return actions
 
     # Scheduling
 
@@ -617,7 +492,7 @@ class Participation:
         `awaits_partners` is True if weights in a shared scaling must not be trained alone.
         """
         self.is_alone = is_alone
-        self._has_ended = self.has_ended(now)
+        self._has_ended = self.sharing.has_ended(now)
         actions = self._start_due_work(partners, now, awaits_partners)
         if self._fault_notice is not None:
             actions.append(self._fault_notice)
@@ -626,13 +501,12 @@ class Participation:
 
     @stops_on_fault
     def _start_due_work(self, partners: int, now: float, awaits_partners: bool) -> list[Action]:
-        if not self.may_share or self.opened is None or self.problem:
+        if not self.sharing.is_allowed or not self.rows.are_usable:
             return []
-        records: list[Any] = []
+        records: list[StoredRecord] = []
         # A task that has ended trains no more, so a fresh fit would remove nothing.
         if not self._has_ended:
-            for wait in self.refit_waits:
-                records += wait.advance(now)
+            records += self.refit.advance(now)
         if not self._has_ended and self.epochs.restart_at is None and self._needs_epoch(now):
             # Another peer's epoch cancels the request even if it does not start from step 0.
             self.epochs.request(now)
@@ -643,18 +517,19 @@ class Participation:
             actions.append(Persist(tuple(records)))
         has_shared_scaling = self._model.scale is not None
         has_partners = partners > 0 or (awaits_partners and has_shared_scaling)
-        if not self.has_ended(now):
+        if not self.sharing.has_ended(now):
             actions += [
                 job
                 for part in self.parts.values()
                 if (job := part.next_job(has_partners=has_partners)) is not None
             ]
-        return actions + self._score(now)
+        is_in_run = self.refit.is_in_training_run
+        return actions + self.score_jobs.begin_due(now, is_in_training_run=is_in_run)
 
     def _needs_epoch(self, now: float) -> bool:
-        if any(wait.needs_epoch(now) for wait in self.refit_waits):
+        if self.refit.needs_epoch(now):
             return True
-        if self.needs_score_epoch and not self.statistics.stored:
+        if self.score_jobs.needs_epoch and not self.statistics.stored:
             return True
         return self.statistics.needs_epoch
 
@@ -684,46 +559,6 @@ class Participation:
         )
         return [Persist((result,)), notice]
 
-    @property
-    def _is_score_wanted(self) -> bool:
-        return self.statistics.result is not None and self.scoring.is_wanted
-
-    def _score(self, now: float) -> list[Action]:
-        """Request a scoring job if the current model has changed since it was last scored."""
-        weights = self.gossip_weights
-        if weights is not None and weights.served.is_resting and self.statistics.has_new_model:
-            self.statistics.has_new_model = False  # The hourly epoch must not start the trainer.
-            self._reuse_scores()
-        for part in self.parts.values():
-            if part.has_new_model:
-                part.has_new_model, self.scoring.is_due = False, True
-        if not self._is_score_wanted or now < self.scoring.not_before:
-            return []
-        model = self._model.get_current_model()
-        if model is None:
-            self.scoring.defer(now)
-            return []
-        epoch = model.epoch if "evaluation" in self.parts else None
-        self.scoring.begin(now, epoch)
-        arrays = _flatten_parts(model.arrays)
-        is_evaluated = epoch is not None and self.statistics.is_taking_part
-        result = self._model.result
-        is_settled = result is not None and bool(result.facts["is_settled"])
-        is_explained = is_settled and (self.is_in_training_run or self.scoring.may_explain(now))
-        job = ScoreModel(is_evaluated, is_explained=is_explained)
-        published: list[Action] = [Persist(model.records)] if model.records else []
-        return [*published, Train(self.task_id, job, arrays)]
-
-    def _reuse_scores(self) -> None:
-        """Carry the shared scores of a resting model into the epoch of the new statistics."""
-        evaluation = self.parts.get("evaluation")
-        model = self.statistics.get_current_model()
-        if not isinstance(evaluation, EvaluationPart) or model is None or model.epoch is None:
-            return
-        evaluation.reuse_scores(model.epoch)
-        # A job that is under way reports for the old epoch.
-        self.scoring.is_due |= self.scoring.is_under_way or evaluation.own is None
-
     def due_part(self, now: float) -> Part | None:
         """Return the highest-priority component of the task's state (such as statistics or weights)
         that is due for averaging, or None.
@@ -734,38 +569,23 @@ class Participation:
         return None
 
     def next_deadline(self, partners: int) -> float | None:
-        if self.decision == "left" and self.unlearning.is_polling:
+        if self.decision is OwnerDecision.LEFT and self.unlearning.is_polling:
             return self.fetches.due or None
-        if not self.may_share:
+        if not self.sharing.is_allowed:
             return None
         waits = [part.rounds.due for part in self.parts.values() if part.wants_exchange]
         begins_epochs = self.statistics.begins_epochs and not self._has_ended
         if self.statistics.is_taking_part and begins_epochs and partners:
             waits.append(self.statistics.began + EPOCH_S)
-        if self._is_score_wanted and self.opened is not None and not self.problem:
+        if self.score_jobs.is_wanted and self.rows.are_usable:
             waits.append(self.scoring.not_before)
         rest_at = None
-        if self.gossip_weights is not None and self.opened is not None and not self.problem:
+        if self.gossip_weights is not None and self.rows.are_usable:
             rest_at = self.gossip_weights.rule.rest_at
         waits += [w for w in (self.epochs.restart_at, self.fetches.due, rest_at) if w]
         return min(waits, default=None)
 
     # Fetching results
-
-    def wants_to_fetch(self, now: float) -> bool:
-        """Return True if this peer should ask a neighbour for the task's current result now."""
-        if self.decision == "left":
-            return self.unlearning.is_polling and now >= self.fetches.due
-        if not self.may_share or self.opened is None:
-            return False
-        has_own_result = self.has_rows and (self.statistics.is_shared or self.is_in_training_run)
-        return self.fetches.is_wanted(now, has_own_result=has_own_result)
-
-    def plan_fetches(self, now: float) -> list[str]:
-        """Schedule the next download, and return the names of the parts to download now."""
-        if self.decision == "left":
-            return self.fetches.plan_poll(now)
-        return self.fetches.plan(now, has_rows=self.has_rows)
 
     @stops_on_fault
     def on_fetched(self, fetched: Fetched, now: float) -> list[Action]:
@@ -775,12 +595,12 @@ class Participation:
         if objection is not None or not self.is_plausible_epoch(epoch, now):
             return []
         if fetched.group is not None:
-            if self.decision != "accepted":
+            if self.decision is not OwnerDecision.ACCEPTED:
                 return []
             return self.fetches.adopt_group_total(fetched.group, epoch, fetched.arrays)
-        if self.decision == "left":
+        if self.decision is OwnerDecision.LEFT:
             return self.fetches.observe_unlearning(epoch)
-        return self.fetches.adopt(fetched, now, is_listening=not self.has_rows)
+        return self.fetches.adopt(fetched, now, is_listening=not self.rows.are_enough)
 
     # Status
 
@@ -789,19 +609,10 @@ class Participation:
         yet.
         """
         model = self._model.get_model_arrays()
-        return _flatten_parts(model) if model is not None else None
+        return flatten_parts(model) if model is not None else None
 
     def describe(self) -> dict[str, Any]:
         """Return the task definition, and whether the owner has accepted or left the task, as JSON
         values.
         """
-        return describe(self.task_id, self.task) | {"decision": self.decision}
-
-
-def _flatten_parts(model: Mapping[str, Arrays]) -> Arrays:
-    """Flatten a model's nested arrays into one dictionary with keys such as "statistics/<array
-    name>".
-    """
-    return {
-        f"{part}/{name}": array for part, arrays in model.items() for name, array in arrays.items()
-    }
+        return describe(self.task_id, self.task) | {"decision": self.decision.value}

@@ -10,6 +10,7 @@ from ...learning.models import kind_of
 from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
 from ..model_state.model_count import ModelCount, count_model
 from ..overlay.partial_view import View
+from .owner_decision import OwnerDecision
 from .participation import Participation
 from .status_fields import TaskStatus
 
@@ -26,26 +27,26 @@ def find_state(participation: Participation, partners: int, now: float) -> TaskS
     its secure aggregation.
     """
     thresholds = participation.task.thresholds
-    if participation.decision == "left":
+    if participation.decision == OwnerDecision.LEFT:
         if participation.unlearning.is_heard is False and not participation.is_alone:
             return TaskState("left", Wait(WaitCause.UNHEARD))
         return TaskState("left", Wait(WaitCause.LEFT))
     if participation.is_closed:
         return TaskState("ended", Wait(WaitCause.CLOSED))
-    if participation.decision == "offered":
+    if participation.decision == OwnerDecision.OFFERED:
         return TaskState("offered", Wait(WaitCause.CONSENT, action=Remedy(RemedyKind.REVIEW)))
     if participation.denial is not None:
         return TaskState("paused", explain_denial(participation.denial)._replace(is_kept=True))
-    if participation.problem:
+    if participation.rows.problem:
         return TaskState(
-            "failed", Wait.from_error(participation.problem, participation.problem_next)
+            "failed", Wait.from_error(participation.rows.problem, participation.rows.advice)
         )
-    if participation.opened is None:
+    if participation.rows.opened is None:
         return TaskState("preparing", Wait(WaitCause.READING))
-    if participation.has_ended(now):
+    if participation.sharing.has_ended(now):
         return TaskState("ended", Wait(WaitCause.EXPIRED))
-    if not participation.has_rows:
-        progress = Progress(participation.n_train_rows, thresholds.min_rows)
+    if not participation.rows.are_enough:
+        progress = Progress(participation.rows.n_train, thresholds.min_rows)
         return TaskState("listening", Wait(WaitCause.FEW_ROWS, progress=progress))
     if participation.task.uses_ledger:
         # Offline devices stay in the model, and the release rule knows whether any are needed.
@@ -59,8 +60,8 @@ def find_state(participation: Participation, partners: int, now: float) -> TaskS
 
 def find_removal_wait(participation: Participation, view: View, now: float) -> Wait | None:
     """Return the reason why rows that this device has deleted are still in the model, if any."""
-    removal = participation.removal_wait
-    if removal is None or not removal.is_waiting(now) or participation.has_ended(now):
+    removal = participation.refit.removal_wait
+    if removal is None or not removal.is_waiting(now) or participation.sharing.has_ended(now):
         return None
     action = Remedy(RemedyKind.START_WITHOUT)
     if now < removal.progress.not_before:
@@ -71,8 +72,8 @@ def find_removal_wait(participation: Participation, view: View, now: float) -> W
 
 def find_restore_wait(participation: Participation, view: View, now: float) -> Wait | None:
     """Return the reason why a device that was restored has not begun its fresh run, if any."""
-    restore = participation.restore_wait
-    if restore is None or not restore.is_waiting(now) or participation.has_ended(now):
+    restore = participation.refit.restore_wait
+    if restore is None or not restore.is_waiting(now) or participation.sharing.has_ended(now):
         return None
     away = list_away(participation, view)
     action = Remedy(RemedyKind.START_WITHOUT)
@@ -90,16 +91,16 @@ def find_stall(participation: Participation, view: View, maintainer: Sequence[st
     that mends it is on its way. `maintainer` is the place at which the task can be revised.
     """
     weights = participation.gossip_weights
-    if weights is None or not participation.may_share or not weights.state.is_stalled:
+    if weights is None or not participation.sharing.is_allowed or not weights.state.is_stalled:
         return None
     if weights.state.run.is_damaged or weights.served.has_departures:
         return None
     away = list_away(participation, view)
-    if participation.holds_deleted_rows and not away:
+    if participation.refit.holds_deleted_rows and not away:
         return None
     if not weights.state.replica.is_oversized and not view.count_present(participation.task_id):
         return None  # The refusals are past, and the partners are merely asleep.
-    if participation.is_in_training_run:
+    if participation.refit.is_in_training_run:
         return Wait(WaitCause.STALLED, away, action=Remedy(RemedyKind.TRAIN_AFRESH))
     return Wait(WaitCause.STALLED, action=Remedy(RemedyKind.TRAIN_AGAIN, maintainer))
 
@@ -107,7 +108,7 @@ def find_stall(participation: Participation, view: View, maintainer: Sequence[st
 def find_earlier_model_wait(participation: Participation, view: View) -> Wait | None:
     """Return the reason why the model of an earlier revision is still served, if any."""
     weights = participation.gossip_weights
-    if weights is None or not weights.served.awaited or not participation.may_share:
+    if weights is None or not weights.served.awaited or not participation.sharing.is_allowed:
         return None
     names = view.list_names(weights.served.awaited)
     action = Remedy(RemedyKind.START_WITHOUT)
@@ -137,7 +138,7 @@ def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:
     with an unknown outcome.
     """
     task = participation.task
-    opened = participation.opened
+    opened = participation.rows.opened
     scoring = participation.scoring
     status: TaskStatus = {
         "id": participation.task_id.hex(),

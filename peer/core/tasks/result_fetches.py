@@ -23,6 +23,10 @@ from ..notifications import (
     TaskForgotten,
 )
 from ..secagg.statistics import SecureStatistics
+from .local_rows import LocalRows
+from .owner_decision import OwnerDecision
+from .refit_policy import RefitPolicy
+from .sharing_state import SharingState
 from .unlearning_status import UnlearningTracker
 
 LISTEN_EVERY_S: Final = 30.0
@@ -50,28 +54,40 @@ class ResultFetches:
     """Schedules one task's downloads, and adopts what they bring."""
 
     def __init__(
-        self, context: TaskContext, statistics: StatisticsPart, unlearning: UnlearningTracker
+        self,
+        context: TaskContext,
+        statistics: StatisticsPart,
+        unlearning: UnlearningTracker,
+        sharing: SharingState,
+        rows: LocalRows,
+        refit: RefitPolicy,
     ) -> None:
         self._me = context.me
         self._task = context.task
         self._parts = context.parts
         self._statistics = statistics
         self._unlearning = unlearning
+        self._sharing = sharing
+        self._rows = rows
+        self._refit = refit
         self.due = 0.0
         """The time of the next download, or 0 if no timer is needed for it."""
         self._asked = 0
         """Number of consecutive result fetches."""
 
-    def is_wanted(self, now: float, *, has_own_result: bool) -> bool:
-        """Return True if a participant should ask a neighbour now. `has_own_result` is true if it
-        has reached a result by contributing.
-        """
+    def is_wanted(self, now: float) -> bool:
+        """Return True if this peer should ask a neighbour for the task's current result now."""
         if now < self.due:
             return False
+        if self._sharing.decision is OwnerDecision.LEFT:
+            return self._unlearning.is_polling
+        if not self._sharing.is_allowed or self._rows.opened is None:
+            return False
+        has_joint_result = self._statistics.is_shared or self._refit.is_in_training_run
         is_content = True
         if self._task.has_private_sums:
             is_content = self._asked >= CATCH_UP_FETCHES and self._statistics.is_counted
-        if has_own_result and is_content:
+        if self._rows.are_enough and has_joint_result and is_content:
             self.due = 0.0
             return False
         return True
@@ -80,13 +96,12 @@ class ResultFetches:
         """Ask as soon as a neighbour connects. A deadline in the past would fire forever."""
         self.due = 0.0
 
-    def plan_poll(self, now: float) -> list[str]:
-        """Schedule the next check by a peer that has left, and return the part to download."""
-        self.due = self._unlearning.schedule_poll(now)
-        return [self._statistics.name]
-
-    def plan(self, now: float, *, has_rows: bool) -> list[str]:
-        """Schedule a participant's next download, and return the parts to download now."""
+    def plan(self, now: float) -> list[str]:
+        """Schedule the next download, and return the names of the parts to download now."""
+        if self._sharing.decision is OwnerDecision.LEFT:
+            self.due = self._unlearning.schedule_poll(now)
+            return [self._statistics.name]
+        has_rows = self._rows.are_enough
         is_shared = self._statistics.is_shared
         longest_s = MAX_CATCH_UP_INTERVAL_S if has_rows and is_shared else MAX_FETCH_INTERVAL_S
         if is_shared and not has_rows:

@@ -1,7 +1,7 @@
 """Scheduling and tracking of model scores on local held-out data, with an alarm for significant
 drops.
 
-The trainer computes the scores, for a model supplied by `participation.py`.
+The trainer computes the scores, for a model supplied by `score_jobs.py`.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ from ..release_rule import ledger_waits
 from ..secagg.groups.group_readiness import TRANSIENT_CAUSES
 from ..secagg.sessions import SecAggCoordinator
 from ..secagg.statistics import SecureStatistics
+from .owner_decision import OwnerDecision
 from .participation import Participation
 from .participation_status import count_served_model, list_away, measure_progress
 from .served_record import Origin, OwnRows, Phase, ServedRecord
@@ -77,12 +78,12 @@ class ServedRecorder:
         if origin is Origin.LOCAL and (n_devices or 0) > 1:
             # Before the first exchange of weights, the count is that of the statistics.
             n_devices = 1
-            n_rows = served.n_train_rows
+            n_rows = served.rows.n_train
         own_rows = self._find_own_rows(origin)
         weights = served.gossip_weights
         is_unfinished = not (served.statistics if weights is None else weights.served).is_finished
         causes = self._list_causes()
-        is_incomplete = is_unfinished or own_rows is OwnRows.OUTDATED or served.awaits_refit
+        is_incomplete = is_unfinished or own_rows is OwnRows.OUTDATED or served.refit.is_pending
         return ServedRecord(
             revision=served.task_id,
             run=None if weights is None else max(weights.served.run_number, 0),
@@ -128,7 +129,7 @@ class ServedRecorder:
         if origin is Origin.NONE:
             return OwnRows.ABSENT
         if origin is Origin.LOCAL:
-            return OwnRows.CURRENT if served.may_share else OwnRows.UNKNOWN
+            return OwnRows.CURRENT if served.sharing.is_allowed else OwnRows.UNKNOWN
         if served is not self._newest:
             return OwnRows.UNKNOWN
         if served.task.uses_ledger:
@@ -140,20 +141,20 @@ class ServedRecorder:
             return OwnRows.CURRENT if is_current else OwnRows.OUTDATED
         if not served.has_shared:
             return OwnRows.ABSENT
-        if not (served.may_share and served.has_rows):
+        if not (served.sharing.is_allowed and served.rows.are_enough):
             return OwnRows.UNKNOWN
         weights = served.gossip_weights
         is_behind = served.statistics.lacks_own_rows
         is_behind |= weights is not None and weights.state.pace.n_due > CHECK_EXCHANGES
-        return OwnRows.OUTDATED if is_behind or served.holds_deleted_rows else OwnRows.CURRENT
+        return OwnRows.OUTDATED if is_behind or served.refit.holds_deleted_rows else OwnRows.CURRENT
 
     def _may_hold_removed_rows(self, origin: Origin) -> bool:
         served = self._served
         if origin in (Origin.NONE, Origin.LOCAL):
             return False
-        if not served.may_share or served.holds_deleted_rows:
+        if not served.sharing.is_allowed or served.refit.holds_deleted_rows:
             return True  # A model that no longer learns does not follow withdrawals either.
-        if served.has_ended(self._now):
+        if served.sharing.has_ended(self._now):
             return not served.follows_signed_withdrawals
         if served.task.uses_ledger:
             # A model with noise is trained once.
@@ -161,7 +162,7 @@ class ServedRecorder:
         weights = served.gossip_weights
         if weights is not None and (weights.served.is_retraining or not weights.rule.may_rest):
             return True  # Without runs, removed rows only fade.
-        return served.awaits_refit
+        return served.refit.is_pending
 
     def _holds_withdrawn_input(self) -> bool:
         scope = self._served.task_id
@@ -192,11 +193,11 @@ class ServedRecorder:
 
     def _find_phase(self, causes: Sequence[WaitCause], *, is_incomplete: bool) -> Phase:
         newest = self._newest
-        if newest.decision == "left" or newest.has_ended(self._now):
+        if newest.decision == OwnerDecision.LEFT or newest.sharing.has_ended(self._now):
             return Phase.ENDED
         if WaitCause.STALLED in causes:
             return Phase.STALLED
-        if newest.is_reading or any(cause in SELF_ENDING_CAUSES for cause in causes):
+        if newest.rows.is_reading or any(cause in SELF_ENDING_CAUSES for cause in causes):
             return Phase.WORKING
         is_secure = newest.task.has_private_sums
         if self._is_aggregating(causes) if is_secure else self._is_gossiping(causes):
@@ -206,9 +207,9 @@ class ServedRecorder:
     def _is_gossiping(self, causes: Sequence[WaitCause]) -> bool:
         newest = self._newest
         view = self._context.view
-        if not newest.may_share or newest.problem or not newest.has_rows:
+        if not newest.sharing.is_allowed or newest.rows.problem or not newest.rows.are_enough:
             return False
-        holds_departed = newest.awaits_refit or newest.statistics.holds_departed
+        holds_departed = newest.refit.is_pending or newest.statistics.holds_departed
         is_leaving_alone = newest.is_alone and holds_departed
         if not is_leaving_alone and not any(each.links for each in view.partners(newest.task_id)):
             return False
@@ -218,14 +219,14 @@ class ServedRecorder:
         if any(cause in REFIT_CAUSES for cause in causes) and not list_away(newest, view):
             return True
         has_work = any(part.has_work for part in newest.parts.values())
-        return has_work or newest.awaits_refit or newest.epochs.restart_at is not None
+        return has_work or newest.refit.is_pending or newest.epochs.restart_at is not None
 
     def _is_aggregating(self, causes: Sequence[WaitCause]) -> bool:
         newest = self._newest
         part = newest.statistics
         assert isinstance(part, SecureStatistics)
         state = self._ledger.scopes.get(newest.task_id)
-        if state is None or not newest.may_share:
+        if state is None or not newest.sharing.is_allowed:
             return part.is_aggregating and not causes
         if state.status == Status.READY and not state.is_compared and state.error is None:
             return True

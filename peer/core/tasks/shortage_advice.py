@@ -81,7 +81,7 @@ class ShortageAdvisor:
     def find_missing(self, wait: Wait | None, versions: MemberVersions, now: float) -> Wait | None:
         """Tell the maintainer which members have not joined, unless `wait` names them already."""
         participation = self._participation
-        if self._maintainer != self._ledger.context.me or not participation.may_share:
+        if self._maintainer != self._ledger.context.me or not participation.sharing.is_allowed:
             return None
         if wait is not None and wait.cause in (*_SHORTAGES, WaitCause.OPEN_REVISION):
             return None

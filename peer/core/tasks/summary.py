@@ -21,6 +21,7 @@ from ...status.waits import Wait, WaitCause
 from ...status.wording import Subject, describe_wait
 from ..events import TaskId
 from .consent_text import WAIVER_SCOPE, describe_removal, describe_withdrawal, disclosure_summary
+from .owner_decision import OwnerDecision
 from .status_fields import TaskStatus
 
 UNLIMITED_ROWS: Final = 2**40
@@ -36,13 +37,12 @@ COLUMN_FIELDS: Final = tuple(field.name for field in fields(Column))
 class UnsupportedTaskOffer:
     """A task created by a newer software release, which this device can list but not run.
 
-    It reports the same fields as a supported task, with unknown values left empty. `decision` is
-    "offered", "accepted" or "left".
+    It reports the same fields as a supported task, with unknown values left empty.
     """
 
     task_id: TaskId
     card: bytes
-    decision: str
+    decision: OwnerDecision
     task: UnsupportedTask
 
     @property
@@ -50,7 +50,7 @@ class UnsupportedTaskOffer:
         return self.task_id
 
     def leave(self, now: float, *, erase: bool) -> None:
-        self.decision = "left"
+        self.decision = OwnerDecision.LEFT
 
     def describe(self) -> dict[str, Any]:
         """Return the task definition as JSON values, with placeholders for the fields that this
@@ -65,12 +65,14 @@ class UnsupportedTaskOffer:
 
         If accepted, it is reported as failed so that callers do not wait forever.
         """
-        state = "failed" if self.decision == "accepted" else self.decision
+        state = "failed" if self.decision == OwnerDecision.ACCEPTED else self.decision.value
         status = build_empty_status(self.task_id, self.task, state, Wait(WaitCause.UNSUPPORTED))
         return status | {"why": describe_obstacle(self.task)}
 
 
-def describe_common_fields(task_id: TaskId, task: UnsupportedTask, decision: str) -> dict[str, Any]:
+def describe_common_fields(
+    task_id: TaskId, task: UnsupportedTask, decision: OwnerDecision
+) -> dict[str, Any]:
     """Describe the fields that tasks of every format have as JSON values. Those of built-in models
     are present but empty.
     """
@@ -108,7 +110,7 @@ def describe_common_fields(task_id: TaskId, task: UnsupportedTask, decision: str
         "stopping": "",
         "obstacle": None,
         "unknown": [],
-        "decision": decision,
+        "decision": decision.value,
     }
 
 

@@ -22,6 +22,7 @@ from ..custom_models.training_run import CustomRun
 from ..events import TaskId
 from ..persisted_records import KeepTask, Saved
 from .known_task import KnownTask
+from .owner_decision import OwnerDecision
 from .participation import Participation
 from .revisions import TaskLineage
 from .summary import UnsupportedTaskOffer, check_size
@@ -122,24 +123,32 @@ class TaskTable:
 
     def add(self, record: KeepTask, task: Task | UnsupportedTask, saved: Saved) -> None:
         """Register a task and restore any state that `saved` holds for it."""
+        decision = OwnerDecision(record.decision)
         if isinstance(task, UnsupportedTask):
             if (definition := open_custom_task(record.card)) is not None:
                 self.custom[record.task] = CustomRun(
                     record.task,
                     record.card,
-                    record.decision,
+                    decision,
                     task,
                     definition,
                     self.custom.values(),
                 )
             else:
                 self.unsupported[record.task] = UnsupportedTaskOffer(
-                    record.task, record.card, record.decision, task
+                    record.task, record.card, decision, task
                 )
             return
         stream = Random(self._random.getrandbits(64))
         self.supported[record.task] = Participation(
-            self._me, record.task, record.card, task, record.decision, self._period_s, stream, saved
+            self._me,
+            record.task,
+            record.card,
+            task,
+            decision,
+            self._period_s,
+            stream,
+            saved,
         )
         for on_task in self._subscribers:
             on_task(self.supported[record.task])

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from ..release_rule.ledger_state import LedgerState
 from ..secagg.statistics import SecureStatistics
+from .owner_decision import OwnerDecision
 from .participation import Participation
 from .status_fields import TaskStatus, WithdrawalFields
 
@@ -74,7 +75,7 @@ class WithdrawalReporter:
         self._context = ledger.context
         self._participation = participation
         self._status = status
-        self._has_ended = participation.has_ended(now)
+        self._has_ended = participation.sharing.has_ended(now)
         self._revisions = ledger.context.table.list_revisions(participation.task_id)
 
     def describe(self, removal: str, *, is_frozen: bool) -> WithdrawalFields:
@@ -89,7 +90,9 @@ class WithdrawalReporter:
         state, reasons = self._find_state(holder, removal, is_frozen=is_frozen)
         finding = STILL_INCLUDED if holder.is_certain else MAYBE_INCLUDED
         is_imminent = state == WithdrawalState.HEARD and self._is_prompt()
-        is_unheard = state == WithdrawalState.UNHEARD and self._participation.decision == "left"
+        is_unheard = (
+            state == WithdrawalState.UNHEARD and self._participation.decision == OwnerDecision.LEFT
+        )
         return {
             "state": state.value,
             "is_removed": False,
@@ -168,12 +171,12 @@ class WithdrawalReporter:
             return WithdrawalState.UNHEARD, [UNHEARD, *reasons]
         if task.has_private_sums:
             reasons = [self._find_obstacle() or removal]
-        elif participation.decision == "left":
+        elif participation.decision == OwnerDecision.LEFT:
             reasons.insert(0, HEARD)
         return WithdrawalState.HEARD, reasons
 
     def _is_heard(self) -> bool:
-        if self._participation.decision == "left":
+        if self._participation.decision == OwnerDecision.LEFT:
             return self._participation.unlearning.is_heard is not False
         partners = self._context.view.partners(self._participation.task_id)
         return any(partner.links for partner in partners)

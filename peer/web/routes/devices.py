@@ -343,7 +343,7 @@ class DeviceEndpoints:
         """
         peer = self._resolve_subject(request.path_params["id"])
         node = self._daemon.node
-        get_name = node.ledger.context.view.name
+        get_name = node.get_name
         name = get_name(peer)
         try:
             leaving = node.membership.sign_revocations(

@@ -705,7 +705,7 @@ TASK_CARDS = (
         "self._table.add(record, task, Saved())",
         'self._table.add(KeepTask(task_id, card, "accepted"), task, Saved())\n'
         "        from .jobs import RowsOpened\n"
-        "        self._table.supported[task_id].opened = RowsOpened(rows=4, train_rows=4, test_rows=0)",
+        "        self._table.supported[task_id].rows.opened = RowsOpened(rows=4, train_rows=4, test_rows=0)",
         ("7.2.1",),
     ),
     Mutant(

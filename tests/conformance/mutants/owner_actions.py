@@ -51,7 +51,11 @@ ROWS = (
         ("6.3.7",),
     ),
     Mutant(
-        "ignores-min-rows", PARTICIPATION, ">= self.task.thresholds.min_rows", ">= 1", ("7.2.2",)
+        "ignores-min-rows",
+        "peer/core/tasks/local_rows.py",
+        ">= self._task.thresholds.min_rows",
+        ">= 1",
+        ("7.2.2",),
     ),
     Mutant(
         "ignores-min-peers",
@@ -62,8 +66,8 @@ ROWS = (
     ),
     Mutant(
         "tasks-never-end",
-        PARTICIPATION,
-        "(self.task.ends is not None and now >= self.task.ends)",
+        "peer/core/tasks/sharing_state.py",
+        "(self.ends is not None and now >= self.ends)",
         "False",
         ("7.2.3",),
     ),

@@ -16,6 +16,7 @@ from peer.core.events import Persist, Tick
 from peer.core.model_state import Snapshot
 from peer.core.node_config import NodeConfig
 from peer.core.persisted_records import Saved
+from peer.core.tasks.owner_decision import OwnerDecision
 from peer.learning.local_statistics import layout
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
@@ -126,7 +127,7 @@ def test_expired_grant_stops_the_data(send):
 @pytest.mark.parametrize("decision", ["offered", "left"])
 def test_task_must_be_accepted(send, decision):
     device = Device()
-    device.task.decision = decision
+    device.task.sharing.decision = OwnerDecision(decision)
     assert not send(device)
     assert device.send_proposal()
     assert device.send_account()
@@ -202,7 +203,7 @@ def test_device_that_has_left_subtracts_its_rows_only_without_restrictions(
     grant, paused_since, is_sent
 ):
     device = Device(grant)
-    device.task.decision = "left"
+    device.task.sharing.decision = OwnerDecision.LEFT
     device.gate.paused_since = paused_since
     assert device.send_masked(is_subtraction=True) == is_sent
 
@@ -246,7 +247,7 @@ def test_only_intact_unsigned_terms_of_accepted_tasks_are_signed():
         return len(device.gate.sign_unsigned_grants([device.task], NOW))
 
     left = Device(stored=Grant())
-    left.task.decision = "left"
+    left.task.sharing.decision = OwnerDecision.LEFT
     assert count_signed(left) == 0
     assert count_signed(Device(stored=Grant(is_whole=False))) == 0
     assert count_signed(Device(stored=Device().record)) == 0
@@ -258,9 +259,9 @@ def test_description_names_the_record_and_the_denial():
     described = device.gate.describe_grant(device.task)
     assert (described["every_s"], described["shut"]) == (5, None)
     assert described["record"] == device.consent.grant_name != ""
-    device.task.denial = DenialReason.PAUSED
+    device.task.sharing.denial = DenialReason.PAUSED
     assert device.gate.describe_grant(device.task)["shut"] == DenialReason.PAUSED.value
-    device.task.decision = "left"
+    device.task.sharing.decision = OwnerDecision.LEFT
     assert device.gate.describe_grant(device.task) is None
 
 
@@ -284,7 +285,7 @@ def test_exact_disclosure_is_noted_in_the_budget_once(send):
 )
 def test_noisy_or_unknown_dataset_is_not_noted(epsilon, opened):
     device = Device(task=SimpleNamespace(name="pumps", epsilon=epsilon))
-    device.task.opened = opened
+    device.task.rows.opened = opened
     assert device.send_masked()
     assert device.gate.attach_audit_entries([]) == []
 

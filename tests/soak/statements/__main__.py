@@ -26,7 +26,7 @@ EARLY_EXCHANGES = 12
 def start(kind, seed):
     """Return a network in the middle of its first training."""
     network = Network(KINDS[kind], seed)
-    participation = network.devices[0].node.ledger.context.table.supported[network.id]
+    participation = network.devices[0].node.participations[network.id]
     network.queue.run(network.queue.now + 3.0, lambda: participation.exchanges >= EARLY_EXCHANGES)
     return network
 

@@ -105,7 +105,7 @@ class Network(Consortium):
         """Return how far the stored model is off at each group, in units of the tolerance. It
         knows the groups below 1.
         """
-        revisions = device.node.ledger.context.table.supported
+        revisions = device.node.participations
         newest = device.resolve(self.id)
         ids = (newest, *device.node.lineage.list_former(newest))
         stored = _list_saved_revisions(device.disk, {each: revisions[each].task for each in ids})

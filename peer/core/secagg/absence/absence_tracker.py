@@ -27,6 +27,7 @@ from protocol.secagg.session import Effect, SecureAggregation
 
 from ...overlay.neighbour import is_unresponsive
 from ...persisted_records import HoldState
+from ...tasks.owner_decision import OwnerDecision
 from ...tasks.participation import Participation
 from ..statistics import SecureStatistics
 from .snapshot_subtraction import SnapshotSubtraction
@@ -151,7 +152,7 @@ class AbsenceTracker:
             self.partners = frozenset()
         elif now >= self._ranked_at + RANKING_INTERVAL_S or self._ranked_group != self._part.group:
             self._rank(max_members, now)
-        if self._participation.decision == "left" and self._task.carries_totals:
+        if self._participation.decision == OwnerDecision.LEFT and self._task.carries_totals:
             number, members = self._ledger.state.get_latest(self._scope)
             if self._ledger.context.me in members:
                 self._part.carried_through = number
@@ -170,8 +171,8 @@ class AbsenceTracker:
             surplus=self._surplus,
             is_surplus=self._ledger.context.me in self._surplus,
             away=self.find_away_devices(),
-            is_away=self._participation.is_away,
-            is_suspended=self._participation.is_suspended,
+            is_away=self._participation.sharing.is_away,
+            is_suspended=self._participation.sharing.is_suspended,
         )
 
     def find_away_devices(self) -> frozenset[PeerId]:
@@ -202,7 +203,7 @@ class AbsenceTracker:
         they form their groups.
         """
         if (
-            self._participation.decision != "left"
+            self._participation.decision != OwnerDecision.LEFT
             or not self._task.carries_totals
             or self._part.has_groups
         ):

@@ -19,6 +19,7 @@ from protocol.secagg.groups import GROUPS, is_in_group
 from ...events import Action, LinkId, Seconds, TaskId
 from ...overlay.connection_table import Link, Links
 from ...overlay.dissemination import FANOUT
+from ...tasks.owner_decision import OwnerDecision
 from ...tasks.participation import Participation
 from ..statistics import SecureStatistics
 
@@ -92,7 +93,7 @@ class GroupSync:
             offers[key] = epoch
         if self._has(*key, epoch):
             return []
-        if participation.decision == "left":
+        if participation.decision == OwnerDecision.LEFT:
             forgotten = participation.fetches.on_total_announced(total.group, epoch)
         else:
             forgotten = []
@@ -169,7 +170,7 @@ class GroupSync:
         if (
             newest is None
             or not isinstance(part, SecureStatistics)
-            or participation.decision != "accepted"
+            or participation.decision != OwnerDecision.ACCEPTED
         ):
             return []
         if not part.group_totals.wants(group, newest):

@@ -86,7 +86,7 @@ def check_interruptions(monkeypatch, steps):
     for device in world.devices:
         world.edit(device, add=200)
     task = world.create_task(world.devices, model="linear-sgd", epsilon=EPSILON)
-    participation = a.node.ledger.context.table.supported[task]
+    participation = a.node.participations[task]
     for n_sums in np.cumsum(steps):
         world.queue.run(world.queue.now + 60, lambda n=n_sums: participation.exchanges >= n)
         c.power_off(is_silent=False)

@@ -36,7 +36,7 @@ def describe_submodels(monkeypatch, groups, cluster=None, **fields):
     participation = SimpleNamespace(
         task=replace_task(task, **fields),
         decision="left",
-        opened=SimpleNamespace(classes={"a": 5}, train_classes={"a": 4}),
+        rows=SimpleNamespace(opened=SimpleNamespace(classes={"a": 5}, train_classes={"a": 4})),
         own_classes=SimpleNamespace(labels={"a"}),
         gossip_weights=None,
         statistics=SimpleNamespace(

@@ -37,7 +37,7 @@ def delete_a_row(network, row=7):
 
 
 def count_fits(network):
-    return network.devices[0].node._tasks[network.id].removal_wait.progress.fit_number
+    return network.devices[0].node._tasks[network.id].refit.removal_wait.progress.fit_number
 
 
 def get_wait(network):

@@ -47,7 +47,7 @@ def test_input_to_an_unfinished_private_training_counts_as_included(way, monkeyp
     world = Consortium(3)
     task = world.create_task(world.devices, model="linear-sgd", epsilon=8.0)
     leaver = world.devices[2]
-    participation = leaver.node.ledger.context.table.supported[task]
+    participation = leaver.node.participations[task]
     world.queue.run(world.queue.now + 10.0, lambda: participation.exchanges >= 15)
     withdraw(leaver, task, way)
     world.run(5.0)
@@ -84,7 +84,7 @@ def test_open_revision_is_deleted_once_its_successor_serves_its_own_model():
     for device in network.devices:
         assert list_stored_parts(device, network.id) == []
     network.skip_days(0.0)
-    earlier = first.node.ledger.context.table.supported[network.id]
+    earlier = first.node.participations[network.id]
     assert earlier.has_shared
     assert earlier.statistics.number > 0
     assert any(entry.task == network.id for entry in first.disk.sent)
