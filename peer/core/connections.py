@@ -306,7 +306,12 @@ class ConnectionManager:
         """Sign and broadcast the record that advertises this peer's name, addresses and tasks, if
         it has changed.
         """
-        tasks = [p.task_id for p in self._table.supported.values() if p.is_announced(now)]
+        tasks: list[bytes] = [
+            p.task_id for p in self._table.supported.values() if p.is_announced(now)
+        ]
+        # A device that has not answered a new description has not left (SPEC 19.3.1).
+        waits = (p.contributor_wait.state for p in self._table.supported.values())
+        tasks += [wait.revision for wait in waits if wait.revision is not None]
         if self._table.custom:
             tasks += [task for task, run in self._table.custom.items() if run.takes_part]
         actions = self._membership.sign_record(tasks, now)

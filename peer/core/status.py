@@ -44,6 +44,7 @@ from .tasks.participation import Participation
 from .tasks.participation_status import (
     describe_status,
     find_earlier_model_wait,
+    find_earlier_rows_wait,
     find_removal_wait,
     find_restore_wait,
     find_stall,
@@ -238,6 +239,7 @@ class StatusReporter:
             find_file_wait(participation),
             find_stall(participation, self._view, shortage.name_maintainer()),
             find_earlier_model_wait(participation, self._view),
+            find_earlier_rows_wait(participation, now),
             find_label_wait(participation, shortage.name_maintainer()),
             shortage.find_alternative(wait, self._lifecycle.versions, now),
             open_revisions.find_alternative(participation, wait),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
@@ -58,7 +58,8 @@ class EarlierTask:
 @dataclass(frozen=True, slots=True)
 class NetworkView:
     """The author's device, the other members, and the owner's defaults from config.toml or the
-    environment. `is_mine` is true if one person owns all devices.
+    environment. `is_mine` is true if one person owns all devices. `abandoned` has the ids of
+    this device's own tasks that it has closed or left, by name.
     """
 
     id: str
@@ -68,6 +69,7 @@ class NetworkView:
     default_privacy: str | None = None
     default_updates: str | None = None
     is_mine: bool = False
+    abandoned: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def from_status(
@@ -95,6 +97,9 @@ class NetworkView:
             # A daemon of version 0.2.0 reports only their number.
             numbers = range(2, status["summing_peers"] + 2)
             members = tuple(Member("", f"device {number}", is_current=False) for number in numbers)
+        abandoned = {
+            card["name"]: card["id"] for card in cards if is_abandoned_by(card, status["peer"])
+        }
         return cls(
             status["peer"],
             status["name"],
@@ -103,4 +108,11 @@ class NetworkView:
             default_privacy,
             default_updates,
             is_mine,
+            abandoned,
         )
+
+
+def is_abandoned_by(card: Mapping[str, Any], peer: str) -> bool:
+    """Return True if a new task of `peer` with the same name would replace the given one."""
+    is_over = card.get("decision") == "left" or bool(card.get("is_closed"))
+    return is_over and card.get("maintainer") == peer and not card.get("obstacle")

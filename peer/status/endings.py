@@ -67,6 +67,7 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.REMOVAL
             | WaitCause.RESTORED_RUN
             | WaitCause.EARLIER_MODEL
+            | WaitCause.EARLIER_ROWS
             | WaitCause.PARTY_OFFLINE
             | WaitCause.BROKER
             | WaitCause.SITE_OFFLINE

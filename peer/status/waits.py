@@ -91,6 +91,7 @@ class WaitCause(StrEnum):
     KEPT_ROWS = "kept-rows"
     KEPT_MODEL = "kept-model"
     EARLIER_MODEL = "earlier-model"
+    EARLIER_ROWS = "earlier-rows"
     STALLED = "stalled"
 
     # The task is running.

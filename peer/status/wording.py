@@ -153,6 +153,10 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
         "the shared model is still the one from before the task was revised, without newer classes or rows: the new one "
         "lacks the rows of {devices}[, so it waits for up to {remaining} more]"
     ),
+    WaitCause.EARLIER_ROWS: (
+        "rows that were deleted or edited here are still in the model from before the task was revised: it is the only "
+        "joint model until another device joins[, so this device keeps it for up to {remaining} more]"
+    ),
     WaitCause.ROLLING_LOG: (
         "rows that were deleted or edited here are still in the model: a log that drops its oldest rows has it fitted afresh "
         "once a day[, next in {remaining}]"

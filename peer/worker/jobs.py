@@ -55,6 +55,7 @@ from ..learning.multi_model_tasks.submodel_selection import compute_mean_score, 
 from ..learning.score_fields import ErrorMetrics
 from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from ..learning.secagg.row_fingerprints import (
+    TRAINING_ROWS,
     digest_fingerprints,
     drop_fingerprints,
     fingerprint_rows,
@@ -86,7 +87,6 @@ from .multi_model_status import evaluate_submodels, score_submodels
 from .prediction import RowPredictor
 from .remembered_headers import restore_header
 from .requests import (
-    EarlierRead,
     ExamineFile,
     JobOutput,
     ModelRenewed,
@@ -119,14 +119,18 @@ class TaskDataset:
         return self.test is not self.train
 
     def initial_arrays(
-        self, statistics: Arrays | None = None, table: Rows | None = None
+        self,
+        statistics: Arrays | None = None,
+        table: Rows | None = None,
+        *,
+        with_fingerprints: bool = False,
     ) -> dict[str, NDArray[Any]]:
         """Return the sufficient statistics of a newly loaded training set, as named arrays.
 
         Iterative models such as k-means add the result of training on these rows alone. Secure
         aggregation tasks, and open ones that are trained in steps, add row hashes for detecting
-        later edits. The `statistics` are computed unless they are given. `table` has all rows in
-        the order of their file.
+        later edits, and so does any other task `with_fingerprints`. The `statistics` are computed
+        unless they are given. `table` has all rows of the file.
         """
         arrays = dict(statistics or compute_statistics(self.task, self.train))
         if self.task.is_stepwise:
@@ -139,7 +143,7 @@ class TaskDataset:
             if self.task.forecast is not None and self.task.uses_ledger:
                 # The stored contributions of forecasts are identified by the hash of this digest.
                 arrays["marks"] = digest_fingerprints(arrays["marks"])
-        elif self.task.is_stepwise or "weights" in self.task.parts:
+        elif with_fingerprints or self.task.is_stepwise or "weights" in self.task.parts:
             arrays |= fingerprint_split(self.train, self.test, table)
         return arrays
 
@@ -408,7 +412,7 @@ class JobRunner:
                 )
             )
         dataset = TaskDataset(task, split.train, split.test if len(split.test) else split.train)
-        arrays = self._fit_locally(dataset, opened, job.earlier, earlier_arrays)
+        arrays = self._fit_locally(dataset, opened, job, earlier_arrays)
         baselines = dataset.fit_baselines(arrays)
         scored = select_target(task, dataset.test)
         baseline = baselines.get(0) if scored else None
@@ -450,21 +454,25 @@ class JobRunner:
         self,
         dataset: TaskDataset,
         opened: OpenedRows[DatasetSplit],
-        earlier: EarlierRead | None,
+        job: OpenRows,
         known: Arrays,
     ) -> dict[str, Array]:
-        """Return the arrays of a read. Those of the `earlier` one are `known`, and are reused as
-        far as its rows are the same.
+        """Return the arrays of a read. Those of the job's earlier read are `known`, and are reused
+        as far as its rows are the same.
         """
         view = opened.view
-        if earlier is not None and earlier.view == view:
+        earlier = job.earlier
+        lacks_fingerprints = job.with_fingerprints and TRAINING_ROWS not in known
+        if earlier is not None and earlier.view == view and not lacks_fingerprints:
             return dict(known)
         trees = None
         if earlier is not None and self._snapshots.have_same_rows(earlier.view, view):
             trees = carry_trees(
                 open_built_in_task(earlier.card), known, dataset.task, dataset.train
             )
-        arrays = dataset.initial_arrays(trees, opened.data.rows)
+        arrays = dataset.initial_arrays(
+            trees, opened.data.rows, with_fingerprints=job.with_fingerprints
+        )
         return arrays | dataset.fit_local_weights(arrays)
 
     def _free_rows(self, task: bytes) -> None:

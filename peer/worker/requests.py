@@ -83,6 +83,8 @@ class OpenRows(Job[RowsOpened], frozen=True, kw_only=True):
     """True if the task does not run on this file yet, so that frequent unknown labels fail."""
     former_ids: Sequence[bytes] = ()
     """The task's earlier revisions, newest first."""
+    with_fingerprints: bool = False
+    """True if the core must notice deleted rows, although the task's own model forgets them."""
     freed_ids: Sequence[bytes] = ()
     """The tasks whose rows are freed before the read, so that no table is in memory twice."""
     earlier: EarlierRead | None = None

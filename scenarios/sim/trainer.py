@@ -21,6 +21,7 @@ from peer.core.jobs import (
     UpdateWeights,
 )
 from peer.core.release_rule.jobs import CompareRows, DeleteCopies, LoadLegacyRows
+from peer.core.tasks.removed_rows import drop_row_fingerprints
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit
@@ -53,6 +54,8 @@ class SimulatedTrainer:
         """A hook through which attacks alter local statistics or updated weights. For weights, it
         also receives the previous values.
         """
+        self.fingerprints_every_task = False
+        """True if summed open tasks have row fingerprints too, which matters only for revisions."""
         self.snapshots = SnapshotStore()
         self.snapshots_every_task = False
         """True if tasks without an update policy take snapshots too, which matters only beside
@@ -191,12 +194,10 @@ class SimulatedTrainer:
 
     def _open(self, request: Train, rows: TaskDataset) -> Trained:
         alone = self.score_local_baseline()
-        arrays = rows.initial_arrays()
-        local_baseline = {
-            name: array for name, array in arrays.items() if name.startswith("alone/")
-        }
+        arrays = rows.initial_arrays(with_fingerprints=self.fingerprints_every_task)
+        shared = drop_row_fingerprints(arrays)
         own = self.distort(
-            {name: array for name, array in arrays.items() if name not in local_baseline}, None
+            {name: array for name, array in shared.items() if not name.startswith("alone/")}, None
         )
         view = None
         if (self.task.uses_ledger or self.snapshots_every_task) and self.task.epsilon is None:
@@ -215,4 +216,4 @@ class SimulatedTrainer:
             view=view,
             lacks_target=bool(list_lacking_targets(self.task, rows.train)),
         )
-        return request.answer(result, {**own, **local_baseline})
+        return request.answer(result, {**arrays, **own})

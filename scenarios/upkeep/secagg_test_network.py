@@ -48,6 +48,7 @@ class MultiTaskTrainer(SimulatedTrainer):
     def __init__(self, find_task: Callable[[TaskId], Task], rows: Rows) -> None:
         super().__init__(_draft_card(None), rows, rows, 0.0)
         self._find_task, self.snapshots_every_task = find_task, True
+        self.fingerprints_every_task = True
 
     def run(self, request: Train, now: float) -> Trained:
         self.task = self._find_task(request.task)

@@ -49,13 +49,16 @@ class FileTrainer:
             file.writelines(",".join(cells) + "\n" for cells in lines)
         self.n_lines += len(lines)
 
+    def build_read(self, task):
+        settings = {"source": str(self.path), "test": self.test, "holdout": 0.2, "seed": 1}
+        settings["plans"] = str(self.home / "splits.json")
+        limits = TreeLimits(min_leaf=1, max_bins=256, max_depth=8)
+        return OpenRows(card=self.card, settings=settings, tree_limits=limits)
+
     def run(self, request, now):
         job = request.job
         if isinstance(job, LoadRows):
-            settings = {"source": str(self.path), "test": self.test, "holdout": 0.2, "seed": 1}
-            settings["plans"] = str(self.home / "splits.json")
-            limits = TreeLimits(min_leaf=1, max_bins=256, max_depth=8)
-            job = OpenRows(card=self.card, settings=settings, tree_limits=limits)
+            job = self.build_read(request.task)
         try:
             with np.errstate(all="ignore"):
                 arrays, result = self.runner.run(job, request.task, request.arrays)

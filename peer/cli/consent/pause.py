@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from ...client import routes
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ...terminal.output import format_time, get_output
 from ..activity_lists import describe_sharing
 from ..membership.commands import unneeded_yes_option
@@ -63,7 +64,7 @@ def _fetch_tasks(home: Path) -> list[TaskStatus]:
 
 
 def _fetch_removals(home: Path) -> list[tuple[Task, Removal]] | None:
-    """Return what the pause has done to each running task with a built-in model, or None if the
+    """Return what the pause has done to each accepted task with a built-in model, or None if the
     daemon does not answer.
     """
     try:
@@ -71,7 +72,7 @@ def _fetch_removals(home: Path) -> list[tuple[Task, Removal]] | None:
         cards = [
             card
             for card in routes.TASKS.call(control).tasks
-            if card.decision == "accepted" and not (card.custom or card.is_closed or card.obstacle)
+            if card.decision == "accepted" and not (card.custom or card.obstacle)
         ]
         return list(zip(cards, describe_withdrawals(control, cards), strict=True))
     except ControlError:
@@ -80,11 +81,36 @@ def _fetch_removals(home: Path) -> list[tuple[Task, Removal]] | None:
 
 @click.command(cls=Command, short_help="Resume sharing after a pause.")
 def resume() -> None:
-    """Resume all tasks that were active before `chinwag pause`."""
+    """Resume all tasks that were active before `chinwag pause`.
+
+    A task that has ended gets back the statistics that this device had shared last.
+    """
     out = get_output()
+    restored = [task.id for task in _fetch_tasks(out.home) if _is_restored_by_resume(task)]
     _update_pause(out.home, routes.RESUME, lambda since: None)
     out.print_result({"paused_since": None}, "Sharing has resumed.")
     out.print_info(*describe_sharing(out.home, "Sharing again"))
+    for task in _list_changed_tasks(out.home, restored):
+        out.note(
+            f"Warning: {task.name} has ended, and its model holds this device's rows as they were last shared. "
+            f"The file has changed since. To withdraw those rows, run: chinwag leave {task.id[:8]}"
+        )
+
+
+def _is_restored_by_resume(task: TaskStatus) -> bool:
+    has_ended = task.served and task.served.phase == "ended" and task.state != "left"
+    return bool(has_ended and task.withdrawal and task.withdrawal.state == "heard")
+
+
+def _list_changed_tasks(home: Path, ids: list[str]) -> list[TaskStatus]:
+    """Return those of the given tasks whose file differs from the rows in their model."""
+    if not ids:
+        return []
+    # The answer comes once the reads that the end of the pause has begun are over.
+    with suppress(ControlError):
+        routes.READ_SOURCE.call(Control.of(home), ids[0], timeout_s=READ_TIMEOUT_S)
+    tasks = [task for task in _fetch_tasks(home) if task.id in ids]
+    return [task for task in tasks if task.served and task.served.own_rows != "current"]
 
 
 def _update_pause(

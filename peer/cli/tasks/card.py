@@ -300,9 +300,7 @@ def _read_settings(chosen: NewOptions) -> dict[str, Any]:
 
 def _fetch_network(out: CommandOutput, control: Control) -> NetworkView:
     status = routes.STATUS.call(control)
-    cards = []
-    if any(task.is_included for task in status.tasks):
-        cards = [unwrap_response(card) for card in routes.TASKS.call(control).tasks]
+    cards = [unwrap_response(card) for card in routes.TASKS.call(control).tasks]
     home = Home(out.home)
     return NetworkView.from_status(
         unwrap_response(status),

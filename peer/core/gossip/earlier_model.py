@@ -16,6 +16,7 @@ from ...learning.training.revised_weights import ScaledWeights, convert_model
 from ..protocol_extension import NodeContext
 from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import Participation
+from ..tasks.superseded_revisions import has_departed
 from .state.served_weights import HANDOVER_EXCHANGES, ServedPhase
 from .state.training_pace import RETRAIN_CHANGE
 from .state.weights import WeightsPart
@@ -74,7 +75,8 @@ class EarlierModelWait:
         is_without_run = weights.scale is None and not served.is_local
         if not (served.phase is ServedPhase.EARLIER_REVISION or is_without_run):
             return []
-        missing = set(filter(self._is_missing, served.contributors))
+        task = self._participation.task_id
+        missing = {peer for peer in served.contributors if has_departed(self._context, task, peer)}
         if not missing:
             self._missing_since = None
         elif self._missing_since is None:
@@ -100,14 +102,3 @@ class EarlierModelWait:
             return []
         served.note_withdrawal()
         return weights.stop_waiting()
-
-    def _is_missing(self, peer: PeerId) -> bool:
-        """Return True if a device is revoked, or is known to take part in no revision."""
-        if self._context.membership.is_barred(peer):
-            return True
-        neighbour = self._context.view.neighbours.get(peer)
-        if neighbour is None or neighbour.record is None:
-            return False
-        task = self._participation.task_id
-        revisions = (task, *self._context.table.lineage.list_former(task))
-        return not any(map(neighbour.takes_part_in, revisions))

@@ -3,6 +3,7 @@
 Neighbours announce the versions of the cards that they hold and request those that they lack, so
 each card crosses the network about once per participant. A device that leaves or pauses signs a
 card without values, which replaces its statistics everywhere. One that is only away keeps its card.
+A paused device keeps a copy of its card, because a task that has ended accepts no new statistics.
 """
 
 from __future__ import annotations
@@ -32,7 +33,8 @@ from protocol.stored_statistics import (
 )
 from protocol.tensors import Arrays, BadTensor, decode
 
-from ..events import Action, LinkId, Persist, Seconds, TaskId
+from ...consent.grants import DenialReason
+from ..events import Action, LinkId, Persist, Seconds, TaskId, merge_persists
 from ..notifications import ResultPublished, TaskForgotten
 from ..overlay.connection_table import Link
 from ..persisted_records import Saved, StoreValue
@@ -45,6 +47,9 @@ NAMESPACE: Final = "stored-statistics"
 """Store namespace of the cards. A key is the task id followed by the signer's id, in
 hexadecimal.
 """
+
+PAUSED_NAMESPACE: Final = "paused-statistics"
+"""Store namespace of the values of this device's cards that a pause has withdrawn, by task id."""
 
 SEND_INTERVAL_S: Final = 0.25
 MAX_SENDS: Final = 16
@@ -77,6 +82,8 @@ class CardTable:
     is_changed: bool = True
     """True if the cards have changed since the result was computed."""
     was_away: bool = False
+    paused_values: bytes | None = None
+    """The values of this device's last shared card, from a pause until it signs another."""
 
     def get_version(self, peer: PeerId) -> Version:
         card = self.cards.get(peer)
@@ -102,6 +109,9 @@ class StatisticsForwarding(Extension):
             signer, content = open_statistics(card)
             if table := self._tables.get(TaskId(content.task)):
                 table.cards[signer] = StoredCard(card, content)
+        for task, values in saved.values.get(PAUSED_NAMESPACE, {}).items():
+            if table := self._tables.get(TaskId(bytes.fromhex(task))):
+                table.paused_values = values
 
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
         self._schedule(now)
@@ -143,6 +153,8 @@ class StatisticsForwarding(Extension):
                 table.informed.clear()
                 self._schedule(now)
             table.was_away = table.participation.sharing.is_away
+            if table.paused_values is not None:
+                actions += self._restore_paused_card(table, table.paused_values, now)
             actions += self._update_own_card(table, now)
             if (
                 revocation_count != self._revocation_count
@@ -206,6 +218,30 @@ class StatisticsForwarding(Extension):
             return []
         return self._sign(table, SHARED, values, now)
 
+    def _restore_paused_card(self, table: CardTable, values: bytes, now: Seconds) -> list[Action]:
+        """Sign the `values` that a pause has withdrawn again, once it is over and if the task has
+        ended. Delete them if the consent to them is gone.
+        """
+        participation = table.participation
+        sharing = participation.sharing
+        grant = self.context.gate.grant(participation)
+        is_lapsed = sharing.is_suspended and sharing.denial is not DenialReason.PAUSED
+        if grant is None or grant.only is not None or is_lapsed:
+            return [Persist(_keep_paused_values(table, None))]
+        if not sharing.is_allowed or not sharing.has_ended(now):
+            return []
+        shared = decode(table.part.manifest, values, table.part.encoding)
+        encoded = self.context.gate.encode_stored_statistics(
+            participation, shared, table.signed_at, now
+        )
+        if encoded is None:
+            return []
+        actions = self._sign(table, SHARED, encoded, now)
+        if table.part.own is None:
+            # They stand in until the file has been read. Without an input, they would be withdrawn.
+            actions.append(Persist(tuple(table.part.set_local_input(shared, now))))
+        return merge_persists(actions)
+
     def _confirm_removal(self, table: CardTable, link: Link) -> list[Action]:
         """Tell the owner of a device that has left if a neighbour's index lists its withdrawal."""
         me = self.context.me
@@ -239,7 +275,11 @@ class StatisticsForwarding(Extension):
         card = sign_card(STATISTICS_CARD, content.encode(), self.context.membership.identity.key)
         if state == SHARED:
             table.signed_at = now
-        return self._store(table, self.context.me, StoredCard(card, content), now)
+        last = table.cards.get(self.context.me)
+        is_paused = table.participation.denial is DenialReason.PAUSED
+        kept = last.content.values if last is not None and is_paused else None
+        actions = self._store(table, self.context.me, StoredCard(card, content), now)
+        return merge_persists([*actions, Persist(_keep_paused_values(table, kept))])
 
     def _store(
         self, table: CardTable, signer: PeerId, card: StoredCard, now: Seconds
@@ -398,3 +438,11 @@ class StatisticsForwarding(Extension):
 
 def _make_key(table: CardTable, signer: PeerId) -> str:
     return table.participation.task_id.hex() + signer.hex()
+
+
+def _keep_paused_values(table: CardTable, values: bytes | None) -> tuple[StoreValue, ...]:
+    """Set or delete the copy of a withdrawn card's values, and return the records to persist."""
+    if values == table.paused_values:
+        return ()
+    table.paused_values = values
+    return (StoreValue(PAUSED_NAMESPACE, table.participation.task_id.hex(), values),)

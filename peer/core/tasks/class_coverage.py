@@ -64,7 +64,7 @@ def describe_classes(
     """Return the classes that a device has gained and those that wait, or None if it has no joint
     classifier. `approval` is the one with which the owner could release waiting rows, if any.
     """
-    if _find_joint_total(table, task_id) is None:
+    if _find_joint_total(table, task_id, served) is None:
         return None
     classes = list_classes(table, task_id, served, has_partners=True)
     waiting = [each for each in classes if each.state == "waiting"]
@@ -93,7 +93,7 @@ def list_classes(
     """
     participation = table.supported[task_id]
     opened = participation.rows.opened
-    total = _find_joint_total(table, task_id)
+    total = _find_joint_total(table, task_id, served)
     uncertain: set[str] = set()
     if total is not None and total.counted is None:
         uncertain = _find_uncertain_classes(participation, served)
@@ -140,7 +140,9 @@ def _find_state(total: Total, index: int, n_examples: int) -> ClassState | None:
     return "withdrawn" if n_own > 0 and n_rows - n_own < 0.5 else "learned"
 
 
-def _find_joint_total(table: TaskTable, task_id: TaskId) -> Total | None:
+def _find_joint_total(
+    table: TaskTable, task_id: TaskId, served: ServedFields | None
+) -> Total | None:
     """Return the statistics of a classifier over several devices, or None. Noisy counts do not tell
     which classes have rows.
     """
@@ -150,11 +152,15 @@ def _find_joint_total(table: TaskTable, task_id: TaskId) -> Total | None:
     task = participation.task
     if not task.is_classification or task.epsilon is not None:
         return None
-    total = find_latest_total(table, task_id)
+    if served is not None:
+        answering = table.supported[TaskId(bytes.fromhex(served["revision"]))]
+        if answering.task.target.classes == task.target.classes:
+            participation = answering
+    total = find_latest_total(table, participation.task_id)
     result = participation.statistics.result
     if participation.gossip_weights is not None:
         total = _find_trained_total(participation.gossip_weights, participation.statistics.stored)
-    elif task.has_submodels and result is not None:
+    elif participation.task.has_submodels and result is not None:
         total = _find_submodel_total(participation, result.arrays)
     elif total is None and result is not None and "counts" in result.arrays:
         total = Total(result.arrays, None)
@@ -195,7 +201,8 @@ def _find_trained_total(weights: WeightsPart, stored: Mapping[PeerId, Arrays]) -
         untaught = sum(stored[peer]["counts"] for peer in stored if peer not in contributors)
         counts = counts * ((taught > 0.0) | (untaught <= 0.0))
     statistics = {**model["statistics"], "counts": counts}
-    if not stored:
+    # A contributor may have paused, or have yet to join this revision.
+    if not stored or not stored.keys() >= set(contributors):
         return Total(statistics, None)
     is_deleted = sum(each["counts"] for each in stored.values()) <= 0.0
     n_rows = counts * (estimate_peer_count(statistics) or 1.0)

@@ -80,6 +80,10 @@ def describe_withdrawal(task: Task) -> str:
             "Rows that you delete from the file stay until all contributors are online, for up to three days while this device is on. "
             "You can end that wait."
         )
+    if has_exact_unlearning(task) and uses_stored_statistics(task):
+        deletion += (
+            " After the task's description has changed, deleted rows can stay for up to three days."
+        )
     if _has_training_runs(task):
         deletion += " If you only change a row's label, training goes on and the old label fades."
     if task.has_private_sums and task.epsilon is None:

@@ -46,7 +46,13 @@ from .known_task import KnownTask
 from .notices import CLUSTER_BYTES, NoticeBoard, amend_task, assign_cluster, merge_proposals
 from .owner_decision import OwnerDecision
 from .participation import Participation
-from .superseded_revisions import erase_revision, list_replaced_revisions
+from .superseded_revisions import (
+    erase_revision,
+    hand_over_waits,
+    list_replaced_revisions,
+    review_contributor_wait,
+    review_earlier_model,
+)
 
 
 class TaskLifecycle(Extension):
@@ -78,6 +84,8 @@ class TaskLifecycle(Extension):
         """The numbers of tasks and revocations when all notices were last applied."""
         self._was_paused = False
         self._link_changes = -1
+        self._announce_at: float | None = None
+        """The time of a change that this device's record must reflect without delay."""
         self._consented_successors: set[TaskId] = set()
         """The successors that this device has signed without its owner, whose consent therefore
         carries over.
@@ -247,8 +255,11 @@ class TaskLifecycle(Extension):
         if verb == "start" and (ended := self._exchanges.secagg.end_wait(task_id)):
             # Any member can end the wait for absent devices, because the author may be among them.
             return ended
-        if verb == "start" and (records := self._tasks[task_id].refit.end_waits(now)):
-            return [Persist(tuple(records))]
+        if verb == "start":
+            waiting = self._tasks[task_id]
+            records = [*waiting.contributor_wait.end(), *waiting.refit.end_waits(now)]
+            if records:
+                return [Persist(tuple(records))]
         author_name = self.context.view.name(PeerId(task.author))
         if verb == "take-over":
             if not self.context.membership.is_known_revoked(PeerId(task.author)):
@@ -384,9 +395,7 @@ class TaskLifecycle(Extension):
             actions += merge_persists(
                 self._apply_notices({TaskId(task) for task, _ in self._board.cards}, now)
             )
-        for revision in list_replaced_revisions(self.context):
-            self._exchanges.gossip.forget(revision.task_id)
-            actions.append(Persist(tuple(erase_revision(revision))))
+        actions += self._review_revisions(now)
         was_paused, self._was_paused = self._was_paused, self.context.gate.paused_since is not None
         if was_paused and not self._was_paused:
             actions += self._send_notices(self.links.values(), list(self._board.cards.values()))
@@ -395,6 +404,32 @@ class TaskLifecycle(Extension):
         for participation in list(self._tasks.values()):
             actions += self._announce_file_state(participation, now)
         return actions
+
+    def next_deadline(self) -> float | None:
+        return self._announce_at
+
+    def _review_revisions(self, now: Seconds) -> list[Action]:
+        """End the waits for which earlier revisions are served, and erase those that are not."""
+        records: list[StoredRecord] = []
+        self._announce_at = None
+        for task_id in self._lineage.list_newest_successors():
+            revision = self._tasks.get(task_id)
+            if revision is None:
+                continue
+            if revision.contributor_wait.state.revision is not None:
+                author = revision.task.author.hex()
+                is_declined = self.is_declined(revision.original_id.hex(), author)
+                records += review_contributor_wait(
+                    self.context, revision, now, is_declined=is_declined
+                )
+                if revision.contributor_wait.state.revision is None:
+                    self._announce_at = now
+            if revision.statistics.number == 0 or revision.refit.earlier_model.is_served:
+                records += review_earlier_model(self.context, revision, now)
+        for revision in list_replaced_revisions(self.context):
+            self._exchanges.gossip.forget(revision.task_id)
+            records += erase_revision(revision)
+        return [Persist(tuple(records))] if records else []
 
     def _announce_availability(self, participation: Participation, now: Seconds) -> list[Action]:
         """Tell the members that wait for this device whether it is going to contribute."""
@@ -593,6 +628,7 @@ class TaskLifecycle(Extension):
             *self._lineage.supersede(old.task_id, new.task_id),
             KeepTask(old.task_id, old.card, OwnerDecision.OFFERED),
             *carry_model(old, new, now),
+            *hand_over_waits(old, new),
         ]
         actions = self._exchanges.gossip.abandon(old, old.task.parts, now)
         old.retire()

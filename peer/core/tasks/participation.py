@@ -34,6 +34,7 @@ from ..notifications import (
 )
 from ..persisted_records import Saved, StoredRecord, StoreValue
 from .consent_text import has_exact_unlearning
+from .contributor_wait import ContributorWait, WaitState
 from .epoch_schedule import EpochSchedule
 from .local_rows import LocalRows
 from .own_class_history import OwnClassHistory
@@ -110,6 +111,7 @@ class Participation:
         self.own_classes = OwnClassHistory(context)
         self.epochs = EpochSchedule(self.statistics, random)
         self.refit = choose_refit_policy(context, self.statistics, self.gossip_weights, self.epochs)
+        self.contributor_wait = ContributorWait(context)
         self._by_precedence = sorted(self.parts.values(), key=lambda part: part.precedence)
         self.fetches = ResultFetches(
             context, self.statistics, self.unlearning, self.sharing, self.rows, self.refit
@@ -182,6 +184,7 @@ class Participation:
         for part in self.parts.values():
             part.erase()
         self.refit.erase()
+        self.contributor_wait.change(WaitState())
         self.scoring.forget()
         self.is_erased = True
 
@@ -407,6 +410,9 @@ class Participation:
         if self.sharing.has_ended(now):
             self.epochs.cancel()
             return False
+        # An epoch without a partner would count as the departure of all others from this revision.
+        awaits_partner = partners == 0 and self.refit.earlier_model.is_served
+        is_cut_off |= awaits_partner and not self.statistics.needs_epoch
         return not self.sharing.is_away and self.epochs.is_due(partners, now, is_cut_off=is_cut_off)
 
     def on_partner_seen(self, now: float, *, is_new: bool) -> None:

@@ -107,12 +107,27 @@ def find_stall(participation: Participation, view: View, maintainer: Sequence[st
 
 def find_earlier_model_wait(participation: Participation, view: View) -> Wait | None:
     """Return the reason why the model of an earlier revision is still served, if any."""
-    weights = participation.gossip_weights
-    if weights is None or not weights.served.awaited or not participation.sharing.is_allowed:
+    wait = participation.contributor_wait
+    awaited = wait.list_awaited(participation.statistics.stored)
+    deadline = wait.state.deadline
+    if participation.gossip_weights is not None:
+        awaited = participation.gossip_weights.served.awaited
+        deadline = participation.gossip_weights.served.deadline
+    elif not participation.statistics.stored:
+        return None  # There is no other joint model to use yet.
+    if not awaited or not participation.sharing.is_allowed:
         return None
-    names = view.list_names(weights.served.awaited)
     action = Remedy(RemedyKind.START_WITHOUT)
-    return Wait(WaitCause.EARLIER_MODEL, names, weights.served.deadline, action=action)
+    return Wait(WaitCause.EARLIER_MODEL, view.list_names(awaited), deadline, action=action)
+
+
+def find_earlier_rows_wait(participation: Participation, now: float) -> Wait | None:
+    """Return the reason why an earlier revision's model still holds deleted rows, if any."""
+    earlier_model = participation.refit.earlier_model
+    if not earlier_model.is_served or not earlier_model.wait.is_waiting(now):
+        return None
+    deadline = earlier_model.wait.progress.deadline
+    return Wait(WaitCause.EARLIER_ROWS, deadline=deadline, action=Remedy(RemedyKind.START_WITHOUT))
 
 
 def explain_denial(denial: DenialReason) -> Wait:

@@ -10,16 +10,20 @@ A departure needs none of this, because it begins a fresh fit at once.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from protocol.tensors import Arrays
 
+from ...learning.secagg.row_fingerprints import TRAINING_ROWS
 from ...learning.training.shared_scaling import has_new_target_unit
 from ..gossip.state.iterative_statistics import IterativeStatistics
 from ..gossip.state.statistics import StatisticsPart
 from ..gossip.state.weights import WeightsPart
 from ..model_state import TaskContext
 from ..persisted_records import Record
+from .earlier_rows import EarlierModel
 from .epoch_schedule import EpochSchedule
-from .removal_wait import RESTORE_STORAGE_NAME, RemovalWait
+from .removal_wait import RESTORE_STORAGE_NAME, RemovalWait, RowChange
 from .removed_rows import RemovedRowDetector
 
 
@@ -41,6 +45,7 @@ class RefitPolicy:
         """The wait after a deletion of rows, if the model has to be fitted afresh to lose them."""
         self.restore_wait: RemovalWait | None = None
         """The wait after a restore from a backup, which has lost a run's control variate."""
+        self.earlier_model = EarlierModel(context, statistics)
 
     @property
     def _waits(self) -> list[RemovalWait]:
@@ -67,6 +72,9 @@ class RefitPolicy:
         """Arrange a fresh fit if the table has lost rows, or if its target has another unit. Return
         the records to persist.
         """
+        is_trained = self._weights is not None or self.removal_wait is not None
+        if TRAINING_ROWS not in loaded or not (is_trained or self.earlier_model.is_served):
+            return []
         detector = self._detector
         own = self._statistics.own
         records: list[Record] = []
@@ -79,21 +87,18 @@ class RefitPolicy:
             is_rescaled = own is not None and has_new_target_unit(own, loaded, edits)
         has_lost_rows = detector.has_lost_rows(loaded)
         is_corrected = detector.keeps_first_rows(loaded) or not has_lost_rows
+        change = RowChange(has_lost_rows or is_rescaled, not is_corrected, detector.training_rows)
         records += detector.remember(loaded)
-        return records + self._arrange_refit(
-            loaded, now, has_lost_rows=has_lost_rows or is_rescaled, is_corrected=is_corrected
-        )
+        return records + self._arrange_refit(loaded, change, now)
 
-    def _arrange_refit(
-        self, loaded: Arrays, now: float, *, has_lost_rows: bool, is_corrected: bool
-    ) -> list[Record]:
+    def _arrange_refit(self, loaded: Arrays, change: RowChange, now: float) -> list[Record]:
+        if self.earlier_model.is_served:
+            # This revision has exchanged nothing, so only the earlier model holds the old rows.
+            change = replace(change, may_roll=False)
+            return [*self.earlier_model.wait.on_rows_loaded(loaded, change, now)]
         if self.removal_wait is not None:
-            return [
-                *self.removal_wait.on_rows_loaded(
-                    loaded, now, has_lost_rows=has_lost_rows, may_roll=not is_corrected
-                )
-            ]
-        if has_lost_rows and is_corrected:
+            return [*self.removal_wait.on_rows_loaded(loaded, change, now)]
+        if change.has_lost_rows and not change.may_roll:
             self._epochs.request(now)  # Without runs, only a new epoch renews the scaling.
         return []
 
@@ -114,12 +119,14 @@ class RefitPolicy:
         """Go on without absent devices, or train a stalled model afresh. Return the records to
         persist, which are none if nothing was waiting.
         """
+        if self.earlier_model.is_served and (ended := self.earlier_model.wait.end(now)):
+            return [*ended]
         return [record for wait in self._waits for record in wait.end(now)]
 
     def erase(self) -> None:
         """Forget the rows and the waits. The model must have been erased before."""
         self._detector.erase()
-        for wait in self._waits:
+        for wait in (*self._waits, self.earlier_model.wait):
             wait.erase()
 
 
@@ -154,19 +161,15 @@ class GossipRunRefit(RefitPolicy):
         run = self._weights.state.run
         return run.revision > 0 and not run.follows_epochs
 
-    def _arrange_refit(
-        self, loaded: Arrays, now: float, *, has_lost_rows: bool, is_corrected: bool
-    ) -> list[Record]:
+    def _arrange_refit(self, loaded: Arrays, change: RowChange, now: float) -> list[Record]:
         weights = self._weights
         records: list[Record] = []
-        if has_lost_rows and weights.served.is_local:
+        if change.has_lost_rows and weights.served.is_local:
             # No other device has these weights, so no run needs to be agreed on.
             weights.begin_run(weights.state.run.number)
             records.append(weights.state.make_run_record())
-            has_lost_rows = False
-        return records + super()._arrange_refit(
-            loaded, now, has_lost_rows=has_lost_rows, is_corrected=is_corrected
-        )
+            change = replace(change, has_lost_rows=self.earlier_model.is_served)
+        return records + super()._arrange_refit(loaded, change, now)
 
     def end_waits(self, now: float) -> list[Record]:
         weights = self._weights

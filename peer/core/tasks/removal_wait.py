@@ -6,6 +6,9 @@ connections would not prove that, because one can look open for a minute after i
 switched off. Training goes on meanwhile, since a frozen model would learn nothing for days. The
 wait is local, so other peers need not know of it.
 
+Rows that return were not deleted, as after an export that was slow to rewrite the file. The wait is
+therefore cancelled if the table has every row that the model has learned.
+
 A departure starts a fresh fit without any wait, and every fresh fit removes the deleted rows too.
 A device that was restored from a backup needs a fresh fit as well, and waits in the same way.
 """
@@ -15,18 +18,30 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass, replace
 from typing import Final, Protocol
 
+import numpy as np
+
 from protocol.exchange import Epoch
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 from protocol.stored_statistics import MAX_CONTRIBUTORS
 from protocol.tensors import Arrays
 
-from ...learning.secagg.row_fingerprints import END_ROWS
+from ...learning.secagg.row_fingerprints import (
+    END_ROWS,
+    HELD_OUT_ROWS,
+    TRAINING_ROWS,
+    list_missing_rows,
+)
+from ...learning.stats.sufficient_statistics import Floats
 from ..gossip.state.statistics import StatisticsPart
 from ..model_state import TaskContext
 from ..persisted_records import HoldState
 
 STORAGE_NAME: Final = "removal wait"
 RESTORE_STORAGE_NAME: Final = "restore wait"
+EARLIER_STORAGE_NAME: Final = "earlier rows wait"
+
+ABSENT_ROWS: Final = "absent"
+"""The name of the stored array with the evidence that a wait can be cancelled."""
 
 ROLLING_INTERVAL_S: Final = 86_400.0
 """Minimum seconds from a fresh fit to one that a rolling log asks for. It leaves two days of the
@@ -62,6 +77,17 @@ class RemovalProgress:
     """The time at which the wait ends in any case, or None if no rows wait for their removal."""
 
 
+@dataclass(frozen=True, slots=True)
+class RowChange:
+    """The difference between two consecutive reads of a table."""
+
+    has_lost_rows: bool
+    may_roll: bool
+    """False if the rows are known to have been edited in place."""
+    learned: Floats | None
+    """The fingerprints of the first read's training rows, if they are comparable."""
+
+
 class RemovalWait:
     """Decides when a model is fitted afresh after this device has deleted or edited rows."""
 
@@ -80,21 +106,39 @@ class RemovalWait:
         self._ends: tuple[float, ...] = ()
         saved = context.states.get(name)
         self.progress = RemovalProgress(model.fit_number)
+        self._absent: Floats | None = None
+        """The fingerprints of the rows that the model has learned, and that are no training rows
+        now. It is None if no return of rows can cancel the wait.
+        """
         if saved is not None:
             self.progress = RemovalProgress(**saved.facts)
+            self._absent = saved.arrays.get(ABSENT_ROWS)
         self._saved_progress = self.progress
+        self._saved_absent = self._absent
 
-    def on_rows_loaded(
-        self, loaded: Arrays, now: float, *, has_lost_rows: bool, may_roll: bool
-    ) -> list[HoldState]:
-        """Begin the wait if rows were lost, and return the records to persist. `may_roll` is False
-        if they are known to have been edited in place.
+    def on_rows_loaded(self, loaded: Arrays, change: RowChange, now: float) -> list[HoldState]:
+        """Begin the wait if rows were lost, or cancel it if all are back. Return the records to
+        persist.
         """
         self._note_refit(now)
         self._ends = tuple(loaded[END_ROWS].tolist())
-        if has_lost_rows:
-            self.begin(now, self._choose_earliest_time(now) if may_roll else now)
+        if change.has_lost_rows and not self.holds_deleted_rows:
+            self._absent = np.empty(0)
+        if change.has_lost_rows:
+            self.begin(now, self._choose_earliest_time(now) if change.may_roll else now)
+        self._follow_absent_rows(loaded, change.learned, now)
         return self._save_progress()
+
+    def _follow_absent_rows(self, loaded: Arrays, learned: Floats | None, now: float) -> None:
+        if self._absent is None or learned is None or not self.is_waiting(now):
+            self._absent = None
+            return
+        # Training goes on during the wait, so rows that arrive and vanish meanwhile count too.
+        learned = np.concatenate([self._absent, learned])
+        self._absent = list_missing_rows(learned, loaded[TRAINING_ROWS])
+        if not len(list_missing_rows(self._absent, loaded[HELD_OUT_ROWS])):
+            self.progress = replace(self.progress, not_before=0.0, deadline=None)
+            self._absent = None
 
     def begin(self, now: float, not_before: float | None = None) -> None:
         """Ask for a fresh fit, which `advance` stores. An earlier request keeps its deadline."""
@@ -109,6 +153,7 @@ class RemovalWait:
     def take_over(self, earlier: RemovalWait) -> list[HoldState]:
         """Continue the wait of a revision whose model is still served. Return what to persist."""
         self.progress = replace(earlier.progress, fit_number=self._model.fit_number)
+        self._absent = None
         return self._save_progress()
 
     def _choose_earliest_time(self, now: float) -> float:
@@ -165,13 +210,18 @@ class RemovalWait:
     def _note_refit(self, now: float) -> None:
         if self._model.fit_number != self.progress.fit_number:
             self.progress = RemovalProgress(self._model.fit_number, now, self._ends)
+            self._absent = None
 
     def _save_progress(self) -> list[HoldState]:
-        if self.progress is self._saved_progress:
+        if self.progress is self._saved_progress and self._absent is self._saved_absent:
             return []
         self._saved_progress = self.progress
-        return [HoldState(self._task_id, self._name, self._epoch, {}, asdict(self.progress))]
+        self._saved_absent = self._absent
+        arrays = {} if self._absent is None else {ABSENT_ROWS: self._absent}
+        return [HoldState(self._task_id, self._name, self._epoch, arrays, asdict(self.progress))]
 
     def erase(self) -> None:
         self.progress = RemovalProgress(self._model.fit_number)
         self._saved_progress = self.progress
+        self._absent = None
+        self._saved_absent = None

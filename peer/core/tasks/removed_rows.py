@@ -7,7 +7,8 @@ a gradient-trained task: the row is still there, and further training learns its
 The exception is a target whose unit has changed, which the weights cannot follow.
 
 Rows are compared by their hashes. A count would miss a deletion that comes with an addition, and a
-hash of the whole file would change with a mere reordering.
+hash of the whole file would change with a mere reordering. The hashes cover fifteen significant
+digits, because a spreadsheet drops the others when it saves the same rows again.
 """
 
 from __future__ import annotations
@@ -22,16 +23,21 @@ from protocol.tensors import Arrays
 from ...learning.secagg.row_fingerprints import (
     COLUMN_HEADS,
     END_ROWS,
+    EXACT_PREFIX,
     HELD_OUT_ROWS,
     TRAINING_ROWS,
     UNLABELLED_ROWS,
-    count_missing_rows,
     has_same_counts,
+    list_missing_rows,
 )
+from ...learning.stats.sufficient_statistics import Floats
 from ..model_state import TaskContext
 from ..persisted_records import HoldState
 
 STORAGE_NAME: Final = "training rows"
+
+FINGERPRINT_VERSION: Final = 2
+"""The version of the stored fingerprints. Those without one are hashes of unrounded values."""
 
 
 class RemovedRowDetector:
@@ -46,6 +52,13 @@ class RemovedRowDetector:
         self._follows_labels = "weights" in context.task.parts
         saved = context.states.get(STORAGE_NAME)
         self._known: Arrays = saved.arrays if saved else {}
+        self._prefix = EXACT_PREFIX if saved and "version" not in saved.facts else ""
+        """The prefix of the loaded fingerprints that can be compared with the known ones."""
+
+    @property
+    def training_rows(self) -> Floats | None:
+        """The fingerprints of the last read, or None if there are none of the current version."""
+        return None if self._prefix else self._known.get(TRAINING_ROWS)
 
     def has_lost_rows(self, loaded: Arrays) -> bool:
         """Return True if an earlier training row is no longer in the table that was `loaded`."""
@@ -54,7 +67,8 @@ class RemovedRowDetector:
         # The counts must be equal, because a new row with the same features could otherwise hide a
         # deletion.
         unlabelled = self._known.get(UNLABELLED_ROWS)
-        if unlabelled is not None and has_same_counts(unlabelled, loaded[UNLABELLED_ROWS]):
+        loaded_unlabelled = loaded[self._prefix + UNLABELLED_ROWS]
+        if unlabelled is not None and has_same_counts(unlabelled, loaded_unlabelled):
             return False
         return self.measure_edits(loaded) > 0.0
 
@@ -64,15 +78,15 @@ class RemovedRowDetector:
             return 0.0
         training = self._known[TRAINING_ROWS]
         # A row that a new split holds out has not been deleted.
-        n_missing = count_missing_rows(training, loaded[TRAINING_ROWS], loaded[HELD_OUT_ROWS])
-        return n_missing / max(len(training), 1)
+        parts = [loaded[self._prefix + name] for name in (TRAINING_ROWS, HELD_OUT_ROWS)]
+        return len(list_missing_rows(training, *parts)) / max(len(training), 1)
 
     def keeps_first_rows(self, loaded: Arrays) -> bool:
         """Return True if some column of the table that was `loaded` still begins as before. Its
         rows were then edited in place, and have not moved as those of a rolling log do.
         """
         known = self._known.get(COLUMN_HEADS, ())
-        return bool(np.isin(known, loaded.get(COLUMN_HEADS, ())).any())
+        return bool(np.isin(known, loaded.get(self._prefix + COLUMN_HEADS, ())).any())
 
     def remember(self, loaded: Arrays) -> list[HoldState]:
         """Keep the fingerprints of the table that was `loaded`, and return the records to
@@ -83,10 +97,13 @@ class RemovedRowDetector:
         arrays = {TRAINING_ROWS: loaded[TRAINING_ROWS], COLUMN_HEADS: loaded[COLUMN_HEADS]}
         if self._follows_labels:
             arrays[UNLABELLED_ROWS] = loaded[UNLABELLED_ROWS]
-        if all(np.array_equal(self._known.get(name, ()), arrays[name]) for name in arrays):
+        is_same = all(np.array_equal(self._known.get(name, ()), arrays[name]) for name in arrays)
+        if is_same and not self._prefix:
             return []
         self._known = arrays
-        return [HoldState(self._task_id, STORAGE_NAME, self._epoch, arrays, {})]
+        self._prefix = ""
+        facts = {"version": FINGERPRINT_VERSION}
+        return [HoldState(self._task_id, STORAGE_NAME, self._epoch, arrays, facts)]
 
     def erase(self) -> None:
         self._known = {}
@@ -95,4 +112,8 @@ class RemovedRowDetector:
 def drop_row_fingerprints(loaded: Arrays) -> Arrays:
     """Return the arrays of a loaded table without the fingerprints, which must never be shared."""
     private = (TRAINING_ROWS, HELD_OUT_ROWS, UNLABELLED_ROWS, END_ROWS, COLUMN_HEADS)
-    return {name: array for name, array in loaded.items() if name not in private}
+    return {
+        name: array
+        for name, array in loaded.items()
+        if name.removeprefix(EXACT_PREFIX) not in private
+    }

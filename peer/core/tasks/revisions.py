@@ -30,6 +30,10 @@ class TaskLineage:
             task = self._successors[task]
         return task
 
+    def list_newest_successors(self) -> list[TaskId]:
+        """Return the newest revision of each task that has been revised."""
+        return sorted(set(self._successors.values()) - self._successors.keys())
+
     def list_former(self, task: TaskId) -> list[TaskId]:
         """Return the earlier revisions of a task, newest first."""
         chain = [task]

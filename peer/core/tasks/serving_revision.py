@@ -6,8 +6,9 @@ API, the page and MQTT. Commands and the Python API apply it to the stored state
 
 from __future__ import annotations
 
+from base64 import b64decode
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
@@ -16,11 +17,15 @@ if TYPE_CHECKING:
     from ..persisted_records import KeepResult, Saved
     from ..protocol_extension import NodeContext
 
+CONTRIBUTOR_WAIT: Final = "contributor wait"
+"""The name of the stored state of a `ContributorWait`."""
+
 
 class RevisionState(NamedTuple):
     """A revision with its published results on this device.
 
     `is_held` is True for an open revision that waits for the contributors of a secure one.
+    `defers_to` is the earlier revision that answers until its contributors have joined this one.
     """
 
     task_id: TaskId
@@ -28,11 +33,17 @@ class RevisionState(NamedTuple):
     statistics: KeepResult | None
     weights: KeepResult | None
     is_held: bool = False
+    defers_to: bytes | None = None
 
     @classmethod
     def from_saved(cls, saved: Saved, task_id: TaskId, task: Task) -> RevisionState:
         statistics = saved.results.get((task_id, "statistics"))
-        return cls(task_id, task, statistics, saved.results.get((task_id, "weights")))
+        weights = saved.results.get((task_id, "weights"))
+        wait = saved.states.get((task_id, CONTRIBUTOR_WAIT))
+        defers_to = None
+        if wait is not None and wait.facts["deadline"] is not None:
+            defers_to = b64decode(wait.facts["revision"])
+        return cls(task_id, task, statistics, weights, defers_to=defers_to)
 
     @property
     def has_joint_model(self) -> bool:
@@ -53,8 +64,11 @@ class RevisionState(NamedTuple):
 def find_serving_revision(revisions: Sequence[RevisionState]) -> RevisionState:
     """Return the newest revision that has a joint model, or else the newest of all.
 
-    `revisions` are those of one task, newest first.
+    `revisions` are those of one task, newest first. The newest may defer to an earlier one.
     """
+    for revision in revisions:
+        if revision.task_id == revisions[0].defers_to and revision.has_joint_model:
+            return revision
     for revision in revisions:
         if revision.has_joint_model:
             return revision
@@ -72,6 +86,7 @@ def list_live_revisions(context: NodeContext, task_id: TaskId) -> list[RevisionS
             each.statistics.result,
             each.parts["weights"].result if "weights" in each.parts else None,
             context.gate.is_held(each.task_id),
+            each.contributor_wait.served_revision,
         )
         for each in context.table.list_revisions(task_id)
     ]

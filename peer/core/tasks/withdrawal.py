@@ -10,6 +10,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from ...consent.grants import DenialReason
 from ..release_rule.ledger_state import LedgerState
 from ..secagg.statistics import SecureStatistics
 from .owner_decision import OwnerDecision
@@ -30,6 +31,9 @@ EARLIER_MODEL: Final = (
     "The others use it until this revision has a joint model."
 )
 ENDED: Final = "The task has ended, so its model no longer changes, and withdrawn rows may remain."
+RESTORED_BY_RESUME: Final = (
+    "The task has ended, so resuming restores the statistics that this device had shared last."
+)
 NO_PARTNERS: Final = (
     "No other device is known to take part in this task. Those that did keep the model they had."
 )
@@ -156,6 +160,8 @@ class WithdrawalReporter:
             return WithdrawalState.KEPT, [removal]
         if holder.revision is not participation:
             return WithdrawalState.KEPT, [EARLIER_MODEL]
+        if self._has_ended and participation.denial is DenialReason.PAUSED:
+            return WithdrawalState.HEARD, [removal, RESTORED_BY_RESUME]
         if self._has_ended:
             return WithdrawalState.HEARD, [removal]
         if participation.is_alone:

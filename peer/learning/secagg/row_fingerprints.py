@@ -5,15 +5,18 @@ the device.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from hashlib import sha256
 from typing import Final
 
 import numpy as np
+from numpy.typing import NDArray
 
 from protocol.secagg.masking import hash_arrays
 from protocol.tensors import Array, Arrays
 
 from ..encoded_dataset import Rows
+from ..significant_digits import round_to_saved_digits
 from ..stats.sufficient_statistics import Floats, split_into_blocks
 
 BITS: Final = 52
@@ -26,6 +29,9 @@ END_ROWS: Final = "fingerprints/ends"
 COLUMN_HEADS: Final = "fingerprints/columns"
 """The names of the arrays that `fingerprint_split` returns."""
 
+EXACT_PREFIX: Final = "exact/"
+"""The prefix of the same arrays without rounding, as releases up to 0.13.0 have stored them."""
+
 HEAD_ROWS: Final = 100
 """The first rows of a table by which `fingerprint_columns` recognizes a column."""
 
@@ -37,12 +43,14 @@ def fingerprint_rows(rows: Rows) -> Floats:
     return np.sort(_hash_rows(rows))
 
 
-def _hash_rows(rows: Rows) -> Floats:
+def _hash_rows(rows: Rows, *, is_rounded: bool = False) -> Floats:
     blocks = map(split_into_blocks, (rows.X, rows.y, rows.weights))
-    return np.concatenate(list(map(_hash_block, *blocks)))
+    return np.concatenate(list(map(partial(_hash_block, is_rounded=is_rounded), *blocks)))
 
 
-def _hash_block(X: Floats, y: Floats, weights: Floats) -> Floats:
+def _hash_block(X: Floats, y: Floats, weights: Floats, *, is_rounded: bool) -> Floats:
+    if is_rounded:
+        X, y, weights = map(round_to_saved_digits, (X, y, weights))
     hashes = np.zeros(len(X), dtype=np.uint64)
     # Mix in each column with the MurmurHash3 finalizer.
     for column in (*X.T, y, weights):
@@ -59,25 +67,45 @@ def fingerprint_split(train: Rows, test: Rows, table: Rows | None = None) -> dic
     """Return the fingerprints of the training rows, of the test rows, of all rows without their
     labels, of the first and last training row, and of the columns.
 
-    `test` is `train` if no rows are held out. `table` has all rows in the order of their file, and
-    is `train` by default.
+    Values are compared at the digits that a spreadsheet saves. `test` is `train` if no rows are
+    held out. `table` has all rows of the file, and is `train` by default.
     """
-    training = _hash_rows(train)
-    held_out = np.empty(0)
-    unlabelled = _fingerprint_features(train)
-    if test is not train:
-        held_out = fingerprint_rows(test)
-        unlabelled = np.sort(np.concatenate([unlabelled, _fingerprint_features(test)]))
+    table = train if table is None else table
+    exact = _fingerprint_parts(train, test, is_rounded=False)
+    exact[COLUMN_HEADS] = fingerprint_columns(table)
+    if test is not train and test.positions is not None and table.weight is not None:
+        # Test rows have no sample weights, so a row that a new split holds out would look edited.
+        test = _select_positions(table, test.positions)
+    rounded = _fingerprint_parts(train, test, is_rounded=True)
+    if table.positions is not None:
+        # The table has the training rows first, and a correction can move rows between the parts.
+        table = _select_positions(table, np.sort(table.positions)[:HEAD_ROWS])
+    rounded[COLUMN_HEADS] = fingerprint_columns(table, is_rounded=True)
+    ends = [_hash_rows(train.take(end)) for end in (slice(1), slice(-1, None))]
+    rounded[END_ROWS] = np.concatenate(ends)
+    return rounded | {EXACT_PREFIX + name: array for name, array in exact.items()}
+
+
+def _fingerprint_parts(train: Rows, test: Rows, *, is_rounded: bool) -> dict[str, Floats]:
+    def fingerprint(*parts: Rows) -> Floats:
+        return np.sort(np.concatenate([_hash_rows(part, is_rounded=is_rounded) for part in parts]))
+
+    parts = [train] if test is train else [train, test]
     return {
-        TRAINING_ROWS: np.sort(training),
-        HELD_OUT_ROWS: held_out,
-        UNLABELLED_ROWS: unlabelled,
-        END_ROWS: np.concatenate([training[:1], training[-1:]]),
-        COLUMN_HEADS: fingerprint_columns(train if table is None else table),
+        TRAINING_ROWS: fingerprint(train),
+        HELD_OUT_ROWS: np.empty(0) if test is train else fingerprint(test),
+        UNLABELLED_ROWS: fingerprint(*(replace(part, y=np.zeros(len(part))) for part in parts)),
     }
 
 
-def fingerprint_columns(rows: Rows) -> Floats:
+def _select_positions(table: Rows, positions: NDArray[np.intp]) -> Rows:
+    """Return the rows that have the given numbers in their file, in that order."""
+    assert table.positions is not None
+    _, indices, _ = np.intersect1d(table.positions, positions, return_indices=True)
+    return table.take(indices)
+
+
+def fingerprint_columns(rows: Rows, *, is_rounded: bool = False) -> Floats:
     """Return a hash of the first values of each column that would change if the rows moved up.
 
     Those are a target that varies, and the features whose values and steps are mostly distinct.
@@ -90,15 +118,13 @@ def fingerprint_columns(rows: Rows) -> Floats:
     ]
     if len(np.unique(rows.y[:HEAD_ROWS])) > 1:
         columns.append(rows.y[:HEAD_ROWS])
+    if is_rounded:
+        columns = list(map(round_to_saved_digits, columns))
     return np.array([digest_fingerprints(column)[0] for column in columns])
 
 
 def _is_mostly_distinct(values: Floats) -> bool:
     return 2 * len(np.unique(values)) > len(values)
-
-
-def _fingerprint_features(rows: Rows) -> Floats:
-    return fingerprint_rows(replace(rows, y=np.zeros(len(rows))))
 
 
 def digest_fingerprints(fingerprints: Floats) -> Floats:
@@ -138,12 +164,12 @@ def count_changed_rows(before: Floats, after: Floats) -> int:
     return int(max(difference[difference > 0].sum(), -difference[difference < 0].sum()))
 
 
-def count_missing_rows(before: Floats, *tables: Floats) -> int:
-    """Return the number of rows of `before` that the sorted fingerprint arrays `tables` lack."""
+def list_missing_rows(before: Floats, *tables: Floats) -> Floats:
+    """Return the fingerprints of `before` that the sorted fingerprint arrays `tables` lack."""
     values, n_missing = np.unique(before, return_counts=True)
     for table in tables:
         n_missing -= np.searchsorted(table, values, "right") - np.searchsorted(table, values)
-    return int(n_missing[n_missing > 0].sum())
+    return np.repeat(values, np.maximum(n_missing, 0))
 
 
 def has_same_counts(before: Floats, after: Floats) -> bool:

@@ -27,7 +27,7 @@ from ...core.tasks.lifecycle import TaskLifecycle
 from ...core.tasks.participation import Participation
 from ...core.tasks.status_fields import TaskStatus
 from ...core.tasks.summary import check_size, describe
-from ...drafting.network_view import Member
+from ...drafting.network_view import Member, is_abandoned_by
 from ...drafting.planning import warn_of_fixed_settings
 from ...drafting.revision import Revision, warn_of_older_members
 from ...local_api.api_client import ControlError, Exit, check_task_supported
@@ -145,10 +145,8 @@ async def supersede_abandoned(daemon: Daemon, task_id: bytes, task: Task) -> Non
     author has left or closed.
     """
     for old in daemon.tasks():
-        is_namesake = (old["name"], old["maintainer"]) == (task.name, task.author.hex()) and old[
-            "id"
-        ] != task_id.hex()
-        if is_namesake and (old["decision"] == "left" or old["is_closed"]) and not old["obstacle"]:
+        is_namesake = old["name"] == task.name and old["id"] != task_id.hex()
+        if is_namesake and is_abandoned_by(old, task.author.hex()):
             await send_notice(daemon, "close", bytes.fromhex(old["id"]), successor=task_id)
 
 
@@ -157,6 +155,7 @@ ENDED_BY_START: Final = (
     WaitCause.ROLLING_LOG,
     WaitCause.RESTORED_RUN,
     WaitCause.EARLIER_MODEL,
+    WaitCause.EARLIER_ROWS,
     WaitCause.STALLED,
 )
 

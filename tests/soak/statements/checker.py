@@ -41,9 +41,13 @@ class Checker:
         self.withdrawn = set()
         """The devices that have left, are paused or were revoked."""
         self.deleted = set()
+        self.excused = {}
+        """The groups that a sequence of events may have cost, as `histories.py` explains."""
         self._misscored_since = {}
         self._gone = set()
         """The groups that have been called removed."""
+        self.on_tick = lambda: None
+        """A further check, which runs with the others."""
 
     def list_judged(self):
         return [each for each in self.network.online if each not in self.withdrawn]
@@ -64,6 +68,7 @@ class Checker:
                 heard_at = min(heard_at, network.queue.now + NEWS_S)
             is_heard = network.queue.now >= heard_at
             self._check_removals()
+            self.on_tick()
             for device in self.list_judged():
                 status = network.read_status(device)
                 errors = network.predict(device)
@@ -124,7 +129,7 @@ class Checker:
                 assert errors[group] < 1.0, f"Included: {where}, group {group} has {errors}"
         if not status.served.may_hold_removed_rows:
             own = self.deleted if device is network.devices[0] else ()
-            for group in (*own, *self._list_groups(self.withdrawn)):
+            for group in (*own, *self.list_groups(self.withdrawn)):
                 assert errors[group] >= 1.0, f"Removed: {where}, group {group} has {errors}"
 
     def _check_score(self, where, device, status, errors, max_lag_s):
@@ -138,7 +143,7 @@ class Checker:
         lag_s = now - self._misscored_since.setdefault(device, now)
         assert lag_s < max_lag_s, f"Scored: {where}, the model lacks {unknown} despite {recalls}"
 
-    def _list_groups(self, devices):
+    def list_groups(self, devices):
         """Return the groups of rows that only these devices have."""
         groups = self.network.groups
         others = groups.keys() - set(devices)
@@ -153,8 +158,8 @@ class Checker:
             used = [group for group in self._gone if errors[group] < 1.0]
             assert not used, f"Removed: {device.config.name} still knows the groups {used}"
         speakers = [each for each in self.withdrawn if each.is_up]
-        self._gone |= self._list_groups(filter(network.is_called_removed, speakers))
+        self._gone |= self.list_groups(filter(network.is_called_removed, speakers))
 
     def readmit(self, device):
         self.withdrawn.remove(device)
-        self._gone -= self._list_groups([device])
+        self._gone -= self.list_groups([device])

@@ -3,7 +3,6 @@
 from peer.core import events as ev
 from protocol.cards.task_notices import NOTICES
 from scenarios.upkeep.backups import Backup
-from tests.peer.status.test_advice import revise
 
 from .checker import NEWS_S
 from .network import ADDED_GROUP, DELETED_GROUP
@@ -65,7 +64,7 @@ def approve(network, checker):
 
 
 def revise_task(network, checker):
-    revise(network, network.id, network.devices, about="Another purpose")
+    network.revise(network.devices, about="Another purpose")
     for device in network.devices[1:]:
         device.feed(ev.AcceptTask(device.resolve(network.id)))
     checker.watch(may_hang=network.task.epsilon is not None)
@@ -84,10 +83,10 @@ def pause(network, checker):
 def pause_after_refused_gossip(network, checker):
     """The author proposes gossip, and returns to the secure task because an owner stays out."""
     author, device, *_ = network.devices
-    revision = revise(network, network.id, [author, device], privacy="open")
+    revision = network.revise([author, device], privacy="open")
     device.feed(ev.AcceptTask(revision))
     network.run(5.0)
-    secure = revise(network, network.id, network.devices, privacy="sums")
+    secure = network.revise(network.devices, privacy="sums")
     assert device.resolve(network.id) == secure
     device.feed(ev.AcceptTask(secure))
     network.run(1.0)

@@ -10,11 +10,14 @@ from peer.cli.tasks import removal
 from peer.client.models import find_published_result
 from peer.client.responses import view_response
 from peer.client.task_lookup import _list_saved_revisions
+from peer.core import events as ev
 from peer.core.tasks.serving_revision import find_serving_revision
+from peer.drafting.revision import Revision
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models import fit
 from peer.learning.multi_model_tasks.multi_target import attach_targets
 from peer.learning.multi_model_tasks.submodel_selection import select_models
+from protocol.cards.task_notices import NOTICES
 from protocol.signed_envelopes import card_id, sign_card
 from scenarios.upkeep.secagg_test_network import Consortium
 
@@ -35,15 +38,16 @@ N_LARGE = 10
 MAX_COHORT = 6
 """The devices of a large network, and the limit on a sum that divides them in two."""
 
-LIFETIME_S = 600
-"""The time until the task's end date. Every other event is over by then."""
-
 
 class Network(Consortium):
     """Devices with one group of rows each. The first also has `DELETED_GROUP`.
 
     Events happen to the first two devices and to the last. All others share one group of rows.
     """
+
+    n_group_rows = 30
+    lifetime_s = 600
+    """The time until the task's end date. Every other event is over by then."""
 
     def __init__(self, kind, seed):
         n_devices = 4 if kind.options.privacy == "sums" else 3
@@ -54,7 +58,7 @@ class Network(Consortium):
         self.devices[1].skew_clock(-20.0)
         peers = [device.peer for device in self.devices]
         now = int(author.now())
-        task = draft(kind, peers, now, ends=now + LIFETIME_S)
+        task = draft(kind, peers, now, ends=now + self.lifetime_s)
         self.task = replace(task, network=author.identity.network, author=author.peer)
         card = sign_card("task", self.task.encode(), author.identity.key)
         self.id = card_id(card)
@@ -62,13 +66,12 @@ class Network(Consortium):
         self.groups = {device: [min(device.number, 2)] for device in self.devices}
         self.groups[self.devices[-1]] = [n_devices - 1]
         self.groups[author].append(DELETED_GROUP)
-        n_rows = 30 if self.task.epsilon is None else 600
+        n_rows = self.n_group_rows if self.task.epsilon is None else 600
         self._features = self._generator.normal(CENTRES[:, None], 0.3, (N_GROUPS, n_rows, N_GROUPS))
         self._models = {}
         for device in self.devices:
-            device.trainer.rows = self.make_rows(device)
-            # A device shares no score unless its test rows are a table of their own.
-            device.trainer.test = self.make_rows(device)
+            self.rewrite(device)
+        for device in self.devices:
             device.accept(card, self.id)
 
     def make_rows(self, device, factor=1.0):
@@ -84,6 +87,7 @@ class Network(Consortium):
         return Rows(X, y if self.task.has_target else np.zeros(len(y)))
 
     def rewrite(self, device, factor=1.0):
+        # A device shares no score unless its test rows are a table of their own.
         device.trainer.test = self.make_rows(device, factor)
         self.set_rows(device, self.make_rows(device, factor))
 
@@ -101,15 +105,33 @@ class Network(Consortium):
             [report] = removal.describe_withdrawals(control, cards)
         return report.is_removed is True
 
+    def revise(self, members, **changes):
+        """Have the author revise the newest revision and accept it. Return the revision's id."""
+        author = self.devices[0]
+        task = author.resolve(self.id)
+        peers = tuple(sorted(device.peer for device in members))
+        revised = Revision(**changes).apply(self.tasks[task], peers, int(author.now()))
+        card = sign_card("task", revised.encode(), author.identity.key)
+        revision = card_id(card)
+        self.tasks[revision] = revised
+        author.feed(ev.AddTask(card))
+        author.feed(ev.ExtensionCommand(NOTICES, "close", {"task": task, "successor": revision}))
+        author.feed(ev.AcceptTask(revision))
+        self.run()
+        return revision
+
+    def list_stored_revisions(self, device):
+        """Return a device's revisions as a command finds them in its store, newest first."""
+        revisions = device.node.participations
+        newest = device.resolve(self.id)
+        ids = (newest, *device.node.lineage.list_former(newest))
+        return _list_saved_revisions(device.disk, {each: revisions[each].task for each in ids})
+
     def predict(self, device):
         """Return how far the stored model is off at each group, in units of the tolerance. It
         knows the groups below 1.
         """
-        revisions = device.node.participations
-        newest = device.resolve(self.id)
-        ids = (newest, *device.node.lineage.list_former(newest))
-        stored = _list_saved_revisions(device.disk, {each: revisions[each].task for each in ids})
-        served = find_serving_revision(stored)
+        served = find_serving_revision(self.list_stored_revisions(device))
         found = find_published_result(device.disk, served.task_id, served.task)
         if found is None:
             return np.full(N_GROUPS, np.inf)

@@ -116,6 +116,8 @@ class StatisticsPart(AveragedPart):
         """The exchanges in the consecutive earlier epochs that ended before they had converged."""
         self.withdrawals: dict[PeerId, int] = {}
         """The times at which devices withdrew their stored statistics, if the task has any."""
+        self.holds_blank_card = False
+        """True if a device has withdrawn its stored statistics, or restricts their recipients."""
         self.n_known_devices = 1
         """The number of participants in this peer's view at its last exchange, including itself."""
         if self.exchanges_in_epoch > 0:

@@ -87,6 +87,13 @@ class StoredStatistics(StatisticsPart):
         return self._me in self.contributions
 
     @property
+    def lacks_own_rows(self) -> bool:
+        signed = self.stored.get(self._me)
+        if signed is None or self.own is None:
+            return super().lacks_own_rows
+        return not all(np.array_equal(array, self.own[name]) for name, array in signed.items())
+
+    @property
     def number(self) -> int:
         if self.uses_cards and self.result is not None:
             return self.result.epoch.number
@@ -110,6 +117,7 @@ class StoredStatistics(StatisticsPart):
             for peer, card in cards.items()
             if card.content.state == WITHDRAWN
         }
+        self.holds_blank_card = len(shared) < len(cards)
         is_restricted = any(card.content.state == RESTRICTED for card in cards.values())
         self.uses_cards = (
             2 <= len(shared) <= MAX_CONTRIBUTORS and len(cards) < MAX_CARDS and not is_restricted
