@@ -98,7 +98,10 @@ class StatusReporter:
             if p.decision == OwnerDecision.LEFT or p.sharing.is_suspended:
                 task_status |= self._describe_withdrawal(p, task_status, now)
             former = self._table.lineage.list_former(p.task_id)
-            task_status |= describe_stored_coverage(p, former, self._me, self._view, now)
+            answering = self._table.supported[p.contributor_wait.served_revision or p.task_id]
+            task_status |= describe_stored_coverage(answering, former, self._me, self._view, now)
+            if answering is not p:
+                task_status["evaluation"] = None  # It scores a model that does not answer yet.
             task_status |= describe_unreadable_files(p, task_status, self._me, self._view)
             scales = list_scale_messages(p, self._view)
             ignored = list_ignored_columns(p, self._gate.get_restrictions(p.task_id))

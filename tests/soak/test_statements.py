@@ -1,6 +1,7 @@
 """A sample of the generated test of statements, and the check that its kinds cover all tasks.
 
-`python -m tests.soak.statements` plays every pair of a kind and an event.
+`python -m tests.soak.statements` plays every pair of a kind and an event, and
+`python -m tests.soak.statements.sequences` plays sequences of events.
 """
 
 from contextlib import suppress
@@ -14,6 +15,7 @@ from peer.drafting.options import DraftError, TaskOptions
 from protocol.model_registry import KINDS as MODELS
 from protocol.wire import WireError
 
+from .statements import histories, sequences
 from .statements.__main__ import EARLY, NAMES, play, start
 from .statements.checker import Checker
 from .statements.events import explain_impossible
@@ -62,6 +64,31 @@ def test_statements_are_true(kind, name):
         Checker(network).watch()
     if explain_impossible(network.task, name) is None:
         play(network, name)
+
+
+KNOWN_SEQUENCES = (
+    ("robust", 0, "describe delete-rows restart"),
+    ("k-means", 0, "describe delete-rows pass-deadline"),
+    ("stored", 0, "close pause-and-resume restart"),
+    ("stored", 0, "sleep describe close"),
+    ("stored", 0, "close delete-rows restart"),
+    ("stored", 65, "describe restart add-rows"),
+    ("weights", 0, "sleep stall-export follow-advice"),
+    ("weights", 0, "sleep save-again pass-deadline"),
+    ("k-means", 0, "sleep add-rows"),
+    ("targets", 0, "delete-rows"),
+)
+"""Sequences that once cost a model, or in which a statement was untrue."""
+
+SAMPLED_SEQUENCES = [
+    (kind, 0, " ".join(sequences.draw_events(kind, 0)))
+    for kind in ("stored", "wide", "k-means", "robust", "secure", "batched")
+]
+
+
+@pytest.mark.parametrize(("kind", "seed", "names"), [*KNOWN_SEQUENCES, *SAMPLED_SEQUENCES])
+def test_harmless_events_cost_no_model(kind, seed, names, tmp_path):
+    histories.play(sequences.converge(kind, tmp_path), names.split(), Random(seed))
 
 
 @pytest.mark.parametrize("kind", [name for name, kind in KINDS.items() if kind.is_large])

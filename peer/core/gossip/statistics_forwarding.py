@@ -156,12 +156,11 @@ class StatisticsForwarding(Extension):
             if table.paused_values is not None:
                 actions += self._restore_paused_card(table, table.paused_values, now)
             actions += self._update_own_card(table, now)
-            if (
-                revocation_count != self._revocation_count
-                or table.participation.decision != OwnerDecision.ACCEPTED
-            ):
+            is_accepted = table.participation.decision == OwnerDecision.ACCEPTED
+            if revocation_count != self._revocation_count or not is_accepted:
                 actions += self._delete_unwanted_cards(table)
-            if table.is_changed and table.part.is_taking_part:
+            # A superseded revision has its state again after a restart, but no cards of the others.
+            if table.is_changed and table.part.is_taking_part and is_accepted:
                 actions += self._update_result(table, now)
         self._revocation_count = revocation_count
         if self._send_at is not None and now >= self._send_at:

@@ -155,7 +155,8 @@ class ServedRecorder:
         if not served.sharing.is_allowed or served.refit.holds_deleted_rows:
             return True  # A model that no longer learns does not follow withdrawals either.
         if served.sharing.has_ended(self._now):
-            return not served.follows_signed_withdrawals or served.statistics.lacks_own_rows
+            may_have_changed = served.rows.is_reading or served.statistics.lacks_own_rows
+            return may_have_changed or not served.follows_signed_withdrawals
         if served.task.uses_ledger:
             # A model with noise is trained once.
             return served.task.epsilon is not None or self._holds_withdrawn_input()

@@ -24,6 +24,11 @@ ZERO_TOLERANCE: Final = 1e-12
 produces about 1e-15.
 """
 
+RESIDUE_SHARE: Final = 1e-10
+"""Share of the rows below which a class is only the residue of its deletion from a running average.
+That residue would still recognize the class. Converged averages differ by 1e-12.
+"""
+
 ROW_NORM: Final = 4.0
 """Root mean square norm of a standardized row, tuned for the logistic learning rate of 0.3.
 
@@ -109,7 +114,7 @@ def counts_of(statistics: Arrays) -> Floats:
     counts = np.maximum(statistics["counts"], 0.0)
     if not counts.sum() > 0.0:
         raise NothingLearned("No row has come into the average yet.")
-    return np.asarray(counts)
+    return np.where(counts > RESIDUE_SHARE * counts.sum(), counts, 0.0)
 
 
 def means(task: Task, sums: Floats, rows: float) -> Floats:

@@ -121,7 +121,9 @@ class Checker:
         if names is not None:
             assert len(names) == status.served.n_devices, f"Included: {where}, {names} are named"
         for owner, groups in network.groups.items():
-            if owner in self.withdrawn or self._names_loss(status, owner):
+            # A count alone does not tell which devices are missing after several events.
+            is_unclear = names is None and groups[0] in self.excused
+            if owner in self.withdrawn or self._names_loss(status, owner) or is_unclear:
                 continue
             # Only a device's own status tells whether its newest rows have entered.
             is_current = owner is device and not (notes and status.served.own_rows != "current")
@@ -154,6 +156,8 @@ class Checker:
         """Check the claims of the previous tick, which leaves the news half a second to spread."""
         network = self.network
         for device in self.list_judged():
+            if not device.has_accepted(network.id):
+                continue  # The report of a removal says that such a device may keep the rows.
             errors = network.predict(device)
             used = [group for group in self._gone if errors[group] < 1.0]
             assert not used, f"Removed: {device.config.name} still knows the groups {used}"

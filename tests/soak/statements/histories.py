@@ -49,6 +49,7 @@ class History:
         self.checker.on_tick = self._check_deletions
         self.excused = {}
         """The reason for which a model may lack each group of rows."""
+        self.is_averaged = name_path(network.task) in (("open", "robust"), ("open", False, False))
         self.has_ended = False
         self.has_lost_rows = False
         """True once rows were really deleted or edited."""
@@ -97,8 +98,7 @@ class History:
 
     def watch(self, actor=None, seconds=STEP_S):
         """Let time pass after an event on `actor`, and check all properties."""
-        path = name_path(self.network.task)
-        if path in (("open", "robust"), ("open", False, False)):
+        if self.is_averaged:
             self.excuse(self.list_absent(), Loss.AVERAGED)
         self.checker.excused = self.excused
         self.checker.watch(actor, is_public=False, seconds=seconds, may_hang=True)
@@ -128,6 +128,7 @@ class History:
         self.watch(seconds=5.0)
         if not self.has_ended:
             accept_revision(self, self.list_members())
+            self.network.run(NEWS_S)
             self.watch(seconds=None)
             is_secure = self.network.task.has_private_sums
             self.excused = {group: loss for group, loss in self.excused.items() if is_secure}
@@ -234,7 +235,8 @@ def sleep(history):
     if history.last.is_up:
         history.last.power_off(is_silent=False, is_durable=True)
         history.network.run(0.1)
-        history.watch(seconds=5.0)
+        # An average loses a sleeper with the epoch after a minute, which is part of this event.
+        history.watch(seconds=70.0 if history.is_averaged else 5.0)
 
 
 def wake(history):

@@ -151,6 +151,7 @@ class IterativeStatistics(StatisticsPart):
     def on_data_loaded(self, own: Arrays, rows: int, now: float) -> list[Any]:
         self.alone = select_prefix(own, "alone/")
         own = {name: a for name, a in own.items() if not name.startswith("alone/")}
+        self._has_new_input |= self._initial is not None and not _are_equal(own, self._initial)
         self._initial = own
         if self.own is None or float(self.own["step"]) == float(own["step"]):
             return self.set_local_input(own, now)

@@ -128,3 +128,43 @@ def test_repeated_deletions_do_not_wait_while_all_devices_are_present(model):
         delete_a_row(network, range(n_deleted))
         network.run(45.0)
         assert count_fits(network) == n_deleted
+
+
+@each_model
+@pytest.mark.parametrize(
+    ("tables", "is_cancelled"),
+    [
+        pytest.param([np.r_[:20], np.r_[:30]], True, id="all-back"),
+        pytest.param([np.r_[:20], np.r_[:25], np.r_[35:-1:-1]], True, id="back-in-steps-with-more"),
+        pytest.param([np.r_[:20], np.r_[:29]], False, id="one-missing"),
+        pytest.param([np.r_[1:30], np.r_[1:20], np.r_[1:30]], False, id="earlier-deletion"),
+        pytest.param([np.r_[:20, 40], np.r_[:30]], False, id="learned-meanwhile-and-gone"),
+    ],
+)
+def test_wait_is_cancelled_only_if_every_learned_row_is_back(model, tables, is_cancelled):
+    network = start(model)
+    first, _, sleeper = network.devices
+    sleep(network, sleeper)
+    for selection in tables:
+        keep_rows(network, 0, selection, n_batches=2)
+        network.run(3.0)
+        sleep(network, first)
+        network.wake(first)
+        network.run(3.0)
+    assert (get_wait(network) is None) == is_cancelled
+    assert count_fits(network) == 0
+
+
+def test_wait_of_an_older_release_is_never_cancelled():
+    network = start("k-means")
+    first, _, sleeper = network.devices
+    sleep(network, sleeper)
+    delete_a_row(network)
+    network.run(3.0)
+    sleep(network, first)
+    key = (network.id, removal_wait.STORAGE_NAME)
+    first.disk.states[key] = replace(first.disk.states[key], arrays={})
+    keep_rows(network, 0, slice(30))
+    network.wake(first)
+    network.run(3.0)
+    assert get_wait(network)["cause"] == "removal"

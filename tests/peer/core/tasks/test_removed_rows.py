@@ -1,12 +1,14 @@
 """Tests of which changes to a table count as the loss of a training row."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 
 from peer.core.model_state import TaskContext
 from peer.core.tasks.removed_rows import STORAGE_NAME, RemovedRowDetector, drop_row_fingerprints
 from peer.learning.encoded_dataset import Rows
-from peer.learning.secagg.row_fingerprints import fingerprint_split
+from peer.learning.secagg.row_fingerprints import EXACT_PREFIX, fingerprint_split
 from protocol.cards.tasks import Column, Target
 from protocol.membership.identity import PeerId
 from scenarios.datasets import card
@@ -58,3 +60,55 @@ def test_relabelled_row_may_move_to_the_test_rows():
 
 def test_no_fingerprint_is_shared():
     assert drop_row_fingerprints(load(TABLE)) == {}
+
+
+def draw_table(n_rows=200):
+    generator = np.random.default_rng(0)
+    X = generator.normal(size=(n_rows, 2))
+    return Rows(X, generator.integers(0, 2, n_rows), positions=np.arange(n_rows))
+
+
+def save_with(table, digits):
+    X = np.vectorize(lambda value: float(f"{value:.{digits}g}"))(table.X)
+    return replace(table, X=X)
+
+
+def split(table, seed):
+    """Fingerprint a table that is ordered as `load_split` leaves it."""
+    is_test = np.random.default_rng(seed).random(len(table)) < 0.2
+    rows = table.take(np.argsort(is_test, kind="stable"))
+    n_train = np.count_nonzero(~is_test)
+    test = replace(rows.take(slice(n_train, None)), weight=None)
+    return fingerprint_split(rows.take(slice(n_train)), test, rows)
+
+
+@pytest.mark.parametrize("weight", [None, np.linspace(1.0, 2.0, 200)])
+@pytest.mark.parametrize(("digits", "is_loss"), [(15, False), (14, True)])
+def test_rows_are_compared_at_fifteen_digits_in_any_split(digits, is_loss, weight):
+    table = replace(draw_table(), weight=weight)
+    detector = restart_after_reading(split(table, 0))
+    assert detector.has_lost_rows(split(save_with(table, digits), 1)) == is_loss
+
+
+def test_correction_that_changes_the_split_is_no_rolling_log():
+    table = draw_table()
+    detector = restart_after_reading(split(table, 0))
+    assert detector.keeps_first_rows(split(replace(table, X=table.X * [1.0, 1000.0]), 1))
+    assert not detector.keeps_first_rows(split(table.take(slice(1, None)), 0))
+
+
+@pytest.mark.parametrize(("n_rows", "is_loss"), [(200, False), (150, True)])
+def test_upgrade_neither_invents_nor_misses_a_deletion(n_rows, is_loss):
+    table = draw_table()
+    loaded = split(table, 0)
+    context = TaskContext(PeerId(bytes(32)), bytes(32), TASK)
+    (record,) = RemovedRowDetector(context).remember(loaded)
+    arrays = {name: loaded[EXACT_PREFIX + name] for name in record.arrays}
+    states = {STORAGE_NAME: replace(record, arrays=arrays, facts={})}
+    detector = RemovedRowDetector(TaskContext(context.me, context.task_id, TASK, states=states))
+    later = split(table.take(slice(n_rows)), 0)
+    assert detector.has_lost_rows(later) == is_loss
+    assert detector.keeps_first_rows(later)
+    assert detector.training_rows is None
+    assert detector.remember(later)
+    assert not detector.has_lost_rows(later)

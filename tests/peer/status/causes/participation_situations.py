@@ -22,6 +22,7 @@ from tests.peer.status.causes.situation_registry import (
     produces,
     watch_task,
 )
+from tests.soak.statements.setups import converge, delete_group
 
 
 @produces(WaitCause.UNHEARD, then=WaitCause.FORGOTTEN)
@@ -139,6 +140,14 @@ def delete_row_while_a_device_sleeps():
 @produces(WaitCause.EARLIER_MODEL, RemedyKind.START_WITHOUT)
 def add_class_while_a_device_sleeps():
     return watch_removal(add_class_beside_sleeper())
+
+
+@produces(WaitCause.EARLIER_ROWS, RemedyKind.START_WITHOUT)
+def delete_rows_while_a_revision_waits():
+    network = converge("stored")
+    network.revise(network.devices, about="Another purpose")
+    delete_group(network)
+    return watch_removal(network)
 
 
 @produces(WaitCause.ROLLING_LOG, RemedyKind.START_WITHOUT)
