@@ -20,7 +20,7 @@ from protocol.tensors import Arrays
 from ..events import TaskId
 from ..model_state import TaskContext
 from ..persisted_records import HoldState
-from .serving_revision import CONTRIBUTOR_WAIT
+from .revisions import CONTRIBUTOR_WAIT
 
 
 class ContributionMark(msgspec.Struct, frozen=True):

@@ -11,6 +11,9 @@ from ..persisted_records import Saved, StoreValue
 
 SUCCESSORS: Final = "task-successors"
 
+CONTRIBUTOR_WAIT: Final = "contributor wait"
+"""The name of the stored state with which a revision defers to the model of an earlier one."""
+
 
 class TaskLineage:
     """Maps each superseded task to the revision that replaced it. The mapping has no cycles."""

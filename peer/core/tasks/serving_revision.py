@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from base64 import b64decode
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
+
+from .revisions import CONTRIBUTOR_WAIT
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
@@ -16,9 +18,6 @@ if TYPE_CHECKING:
     from ..events import TaskId
     from ..persisted_records import KeepResult, Saved
     from ..protocol_extension import NodeContext
-
-CONTRIBUTOR_WAIT: Final = "contributor wait"
-"""The name of the stored state of a `ContributorWait`."""
 
 
 class RevisionState(NamedTuple):
