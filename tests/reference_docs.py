@@ -191,7 +191,7 @@ def describe_type(schema: dict[str, Any]) -> str:
     return ", ".join(
         [
             schema["type"],
-            *(f"{sign} {schema[key]:g}" for key, sign in BOUNDS.items() if key in schema),
+            *(f"{sign} {schema[key]:.15g}" for key, sign in BOUNDS.items() if key in schema),
         ]
     )
 

@@ -1,6 +1,6 @@
 """Registry of part classes, and construction of the parts that a task needs.
 
-To add a part, write a module in `model_state/`, list its class in PARTS, define its arrays
+To add a part, write a module in `gossip/state/`, list its class in PARTS, define its arrays
 (`peer/learning/local_statistics.py`) and allow its name in PROPOSE (`protocol/messages.py`).
 """
 

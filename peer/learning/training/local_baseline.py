@@ -41,7 +41,7 @@ PASSES: Final = 100
 
 MIN_UPDATES: Final = 320
 """Minimum number of local updates. A peer makes this many before it slows down
-(`core/gossip/state/weights.py`), so the comparison is fair.
+(`core/gossip/state/training_pace.py`), so the comparison is fair.
 """
 
 MAX_UPDATES: Final = 4000
