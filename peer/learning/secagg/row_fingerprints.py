@@ -4,8 +4,7 @@ the device.
 
 from __future__ import annotations
 
-from dataclasses import replace
-from functools import partial
+from collections.abc import Iterable
 from hashlib import sha256
 from typing import Final
 
@@ -16,6 +15,7 @@ from protocol.secagg.masking import hash_arrays
 from protocol.tensors import Array, Arrays
 
 from ..encoded_dataset import Rows
+from ..holdout import Hashes
 from ..significant_digits import round_to_saved_digits
 from ..stats.sufficient_statistics import Floats, split_into_blocks
 
@@ -43,24 +43,32 @@ def fingerprint_rows(rows: Rows) -> Floats:
     return np.sort(_hash_rows(rows))
 
 
-def _hash_rows(rows: Rows, *, is_rounded: bool = False) -> Floats:
-    blocks = map(split_into_blocks, (rows.X, rows.y, rows.weights))
-    return np.concatenate(list(map(partial(_hash_block, is_rounded=is_rounded), *blocks)))
+def _hash_rows(rows: Rows) -> Floats:
+    return _add_labels(_hash_features(rows, is_rounded=False), rows.y, rows.weights)
 
 
-def _hash_block(X: Floats, y: Floats, weights: Floats, *, is_rounded: bool) -> Floats:
-    if is_rounded:
-        X, y, weights = map(round_to_saved_digits, (X, y, weights))
-    hashes = np.zeros(len(X), dtype=np.uint64)
-    # Mix in each column with the MurmurHash3 finalizer.
-    for column in (*X.T, y, weights):
+def _hash_features(rows: Rows, *, is_rounded: bool) -> Hashes:
+    hashes = []
+    for block in split_into_blocks(rows.X):
+        X = round_to_saved_digits(block) if is_rounded else block
+        hashes.append(_mix_columns(np.zeros(len(X), dtype=np.uint64), X.T))
+    return np.concatenate(hashes)
+
+
+def _add_labels(features: Hashes, y: Floats, weights: Floats) -> Floats:
+    return (_mix_columns(features, (y, weights)) >> np.uint64(64 - BITS)).astype(np.float64)
+
+
+def _mix_columns(hashes: Hashes, columns: Iterable[Floats]) -> Hashes:
+    """Mix each column into the hashes of its rows, with the MurmurHash3 finalizer."""
+    for column in columns:
         values = np.asarray(column, dtype=np.float64) + 0.0
         values[np.isnan(values)] = np.nan
         hashes = (hashes ^ values.view(np.uint64)) * np.uint64(0xFF51AFD7ED558CCD)
         hashes ^= hashes >> np.uint64(33)
         hashes *= np.uint64(0xC4CEB9FE1A85EC53)
         hashes ^= hashes >> np.uint64(29)
-    return (hashes >> np.uint64(64 - BITS)).astype(np.float64)
+    return hashes
 
 
 def fingerprint_split(train: Rows, test: Rows, table: Rows | None = None) -> dict[str, Floats]:
@@ -87,14 +95,18 @@ def fingerprint_split(train: Rows, test: Rows, table: Rows | None = None) -> dic
 
 
 def _fingerprint_parts(train: Rows, test: Rows, *, is_rounded: bool) -> dict[str, Floats]:
-    def fingerprint(*parts: Rows) -> Floats:
-        return np.sort(np.concatenate([_hash_rows(part, is_rounded=is_rounded) for part in parts]))
-
-    parts = [train] if test is train else [train, test]
+    labelled = []
+    unlabelled = []
+    for part in [train] if test is train else [train, test]:
+        features = _hash_features(part, is_rounded=is_rounded)
+        y = round_to_saved_digits(part.y) if is_rounded else part.y
+        weights = round_to_saved_digits(part.weights) if is_rounded else part.weights
+        labelled.append(np.sort(_add_labels(features, y, weights)))
+        unlabelled.append(_add_labels(features, np.zeros(len(part)), weights))
     return {
-        TRAINING_ROWS: fingerprint(train),
-        HELD_OUT_ROWS: np.empty(0) if test is train else fingerprint(test),
-        UNLABELLED_ROWS: fingerprint(*(replace(part, y=np.zeros(len(part))) for part in parts)),
+        TRAINING_ROWS: labelled[0],
+        HELD_OUT_ROWS: np.empty(0) if test is train else labelled[1],
+        UNLABELLED_ROWS: np.sort(np.concatenate(unlabelled)),
     }
 
 
