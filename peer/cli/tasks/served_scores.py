@@ -53,6 +53,8 @@ def describe_served_model(task: TaskStatus, report: ModelReport | None) -> str:
         model = "serves the local model"
     elif task.peers == 1 and is_earlier:
         model += " of an earlier revision; the scores are the local model's"
+    elif task.served_id:
+        model += " of an earlier revision; the scores are the new revision's"
     elif served == "shared" and task.peers == 1:
         model = "serves the local model until there is a shared one"
     elif task.serving.use in ("best", "auto") and served != "auto" and not is_training(task):
