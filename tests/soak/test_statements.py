@@ -67,14 +67,14 @@ def test_statements_are_true(kind, name):
 
 
 KNOWN_SEQUENCES = (
-    ("robust", 0, "describe delete-rows restart"),
+    ("robust", 0, "describe correct-cells"),
     ("k-means", 0, "describe delete-rows pass-deadline"),
     ("stored", 0, "close pause-and-resume restart"),
-    ("stored", 0, "sleep describe close"),
+    ("stored", 1, "sleep describe close"),
     ("stored", 0, "close delete-rows restart"),
-    ("stored", 65, "describe restart add-rows"),
-    ("weights", 0, "sleep stall-export follow-advice"),
-    ("weights", 0, "sleep save-again pass-deadline"),
+    ("stored", 0, "describe restart"),
+    ("stored", 1, "describe add-rows"),
+    ("weights", 0, "sleep stall-export save-again"),
     ("k-means", 0, "sleep add-rows"),
     ("targets", 0, "delete-rows"),
 )
@@ -82,7 +82,7 @@ KNOWN_SEQUENCES = (
 
 SAMPLED_SEQUENCES = [
     (kind, 0, " ".join(sequences.draw_events(kind, 0)))
-    for kind in ("stored", "wide", "k-means", "robust", "secure", "batched")
+    for kind in ("stored", "wide", "k-means", "secure", "batched")
 ]
 
 

@@ -260,6 +260,14 @@ def delete_rows(history):
         history.watch(history.author)
 
 
+def correct_cells(history):
+    history.author.trainer.rows.X[-4:, 0] += 0.1
+    history.has_lost_rows = True
+    note_changed_statistics(history)
+    history.network.save(history.author)
+    history.watch(history.author)
+
+
 def leave(history):
     device = history.other
     if device in history.list_members():
@@ -305,7 +313,9 @@ HARMLESS_EVENTS = name_events(
     sleep,
     wake,
 )
-EVENTS = HARMLESS_EVENTS | name_events(delete_rows, leave, follow_advice, pass_deadline)
+EVENTS = HARMLESS_EVENTS | name_events(
+    delete_rows, correct_cells, leave, follow_advice, pass_deadline
+)
 
 
 def play(network, names, random):
