@@ -168,17 +168,31 @@ class InputValidationMixin:
             return features
         if self._selects_columns:
             X = self._select_columns(X)
-        X = self._validate_input(
+        features = self._validate_input(
             pop_site_column(X, getattr(self, "_site_column", None))[0], is_first=False
         )
-        if self._is_categorical():
-            return inmemory.encode_categories(X, self.model_.words())
         encoder: RawRowEncoder | None = getattr(self, "_raw_encoder", None)
-        if encoder is not None:
-            X, notes = encoder.remove_codes(X)
+        if self._is_categorical():
+            features = inmemory.encode_categories(features, self.model_.words())
+        elif encoder is not None:
+            features, notes = encoder.remove_codes(features)
             for note in notes:
                 warn_caller(note, UserWarning)
-        return X
+        if encoder is not None:
+            self._warn_of_rows_without_inputs(encoder, X, features)
+        return features
+
+    def _warn_of_rows_without_inputs(self, encoder: RawRowEncoder, X: Any, features: Any) -> None:
+        """Warn if rows of X, which has the model's inputs as its columns, lack all of them."""
+        is_number = [c.source is None and not c.is_category for c in encoder.model.task.columns]
+        # Reading the cells is slow, and a row with any number has an input.
+        if not np.isnan(features[:, is_number]).all(axis=1).any():
+            return
+        names = list(self.feature_names_in_)
+        values = [X[name] for name in names] if hasattr(X, "columns") else np.asarray(X).T
+        columns = dict(zip(names, map(_to_cells, values), strict=True))
+        for note in encoder.describe_rows_without_inputs(columns):
+            warn_caller(note, UserWarning)
 
     def _encode_raw_rows(self, X: Any) -> Any:
         """Map and derive the columns of a frame for a model from `load_model`. Return None if X has

@@ -17,7 +17,7 @@ from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.encoding.model_facts import parse_model_facts
 from ..tabular.io.memory_source import MemorySource
 from ..tabular.io.number_formats import NUMERIC_MISSING
-from ..tabular.loader import encode_for_prediction
+from ..tabular.loader import PredictionInput, encode_for_prediction
 from ..tabular.mapping.column_request import MapCommand, request_task_columns
 from ..tabular.profiling.number_conventions import (
     list_missing_codes,
@@ -94,6 +94,14 @@ class RawRowEncoder:
                 note = f"{name}: {code:.12g} is unusual but was read as a number. If it means missing, pass NaN."
                 notes.append(note)
         return np.where(is_missing, np.nan, X), notes
+
+    def describe_rows_without_inputs(self, columns: Mapping[str, Sequence[str]]) -> list[str]:
+        """Return a note if some rows lack all inputs. `columns` has the task's column names."""
+        table = MemorySource("X", columns=columns).open()
+        reader = PredictionInput(self.model.task, table, self.conventions, self.model.words())
+        for block in reader.inputs.mapped.table.blocks():
+            reader.count_rows_without_inputs(block)
+        return reader.describe_rows_without_inputs()
 
     def is_ambiguous(self, columns: Mapping[str, Sequence[str]]) -> bool:
         """Return True if the columns fit both the task and the device's mapping, and the two

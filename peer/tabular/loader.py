@@ -29,6 +29,7 @@ from .encoding.clipping import clip_to_range
 from .encoding.derived_table import derive_table
 from .encoding.feature_builder import FeatureBuilder
 from .encoding.incomplete_rows import ends_in_left_out_rows, find_complete_rows
+from .encoding.missing_inputs import MAX_NAMED_ROWS, MissingInputs, describe_rows_without_inputs
 from .encoding.sample_weights import add_sample_weights
 from .encoding.target_encoding import TargetBuilder
 from .encoding.winsorizing import Winsorizer
@@ -560,6 +561,15 @@ class PredictionInput:
             prepared.task, self._mapped, words, allow_missing=True, refused=refused
         )
         self._irregular = IrregularLines()
+        self.inputs = MissingInputs(prepared.task, self._mapped, words)
+        self._n_lacking = 0
+        self._lacking_lines: list[int] = []
+        """The first lines of the rows without any input."""
+
+    def encode(self, block: Block) -> NDArray[np.float64]:
+        """Return the features of a block of the mapped table, with shape (n, d)."""
+        self._features.add(block)
+        return self._features.matrix()
 
     def encode_blocks(self) -> Iterator[tuple[Block, NDArray[np.float64]]]:
         """Yield each block of `table` with its features of shape (n, d). The rows before a gap
@@ -569,14 +579,26 @@ class PredictionInput:
         for block in self._mapped.table.blocks(self._on_progress, self._irregular):
             if block.lines[0] <= last_known:
                 block = block.select([line > last_known for line in block.lines])
-            self._features.add(block)
-            X = self._features.matrix()
+            X = self.encode(block)
             if self._refused.lines:
                 is_kept = [line not in self._refused.lines for line in block.lines]
                 block = block.select(is_kept)
                 X = X[is_kept]
             if block.lines:
+                self.count_rows_without_inputs(block)
                 yield Block(block.lines, block.columns[: len(self.table.names)]), X
+
+    def count_rows_without_inputs(self, block: Block) -> None:
+        """Record the rows of a block that lack all inputs, for the notes."""
+        rows = np.flatnonzero(self.inputs.mark_rows_without_inputs(block))
+        self._n_lacking += len(rows)
+        n_unnamed = MAX_NAMED_ROWS - len(self._lacking_lines)
+        self._lacking_lines += [block.lines[row] for row in rows[:n_unnamed].tolist()]
+
+    def describe_rows_without_inputs(self) -> list[str]:
+        """Return a note if some of the rows so far lack all inputs."""
+        places = [self.table.describe_line(line) for line in self._lacking_lines]
+        return describe_rows_without_inputs(self._n_lacking, places)
 
     def list_notes(self) -> tuple[str, ...]:
         """Return the notes on how the blocks so far were read."""
@@ -584,6 +606,7 @@ class PredictionInput:
         return (
             *self._mapped.describe(),
             *self._features.notes(),
+            *self.describe_rows_without_inputs(),
             *omitted,
             *self._refused.describe(self.table),
         )
@@ -614,6 +637,15 @@ def read_manual_row(
     `words` lists the model's known categories, and `mapping` may state the conventions of the
     training rows. Raises DataError for an unknown column or a value that the task does not allow.
     """
+    table = open_manual_row(task, values, mapping or {})
+    X, table = encode_for_prediction(task, table, mapping or {}, words)
+    return X, list(table.notes)
+
+
+def open_manual_row(
+    task: Task, values: Mapping[str, str | float | None], mapping: Mapping[str, str]
+) -> Table:
+    """Return a manually entered row as a table. Raises DataError for an unknown column."""
     request = request_task_columns(task, needs_target=False, has_population=False)
     names = request.names
     unknown = [name for name in values if name not in names]
@@ -631,8 +663,7 @@ def read_manual_row(
         number = parse_float(text) if name in numeric else None
         cells[name] = (text,) if number is None else NumberCells(np.array([number]))
     table = MemorySource("the entered values", columns=cells).open()
-    if has_only_measurements(cells.values(), mapping or {}):
+    if has_only_measurements(cells.values(), mapping):
         # Inferring the formats would take most of the time for a wide row, such as an embedding.
         table = SettledSource(table.source.location, table=table, date_formats={}).open()
-    X, table = encode_for_prediction(task, table, mapping or {}, words)
-    return X, list(table.notes)
+    return table

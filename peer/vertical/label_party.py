@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from hashlib import sha256
-from itertools import combinations
+from itertools import combinations, compress
 from pathlib import Path
 from shlex import quote
 from typing import Any, Final
@@ -21,6 +21,7 @@ from typing import Any, Final
 import numpy as np
 from msgspec import Struct
 from msgspec.structs import replace
+from numpy.typing import ArrayLike
 
 from protocol.tensors import Arrays
 from protocol.vertical import MAX_FEATURES, count_blocks
@@ -29,8 +30,10 @@ from protocol.wire import WireError
 from ..core.vertical.jobs import RunEnded
 from ..core.vertical.stored_state import TableSettings, VerticalTask
 from ..core.vertical.task_builder import check_width
+from ..learning.forecasting.series import Mask
 from ..learning.stats.sufficient_statistics import Floats
-from ..text.formatting import plural
+from ..tabular.encoding.missing_inputs import MAX_NAMED_ROWS
+from ..text.formatting import format_list, plural
 from ..text.user_messages import UserMessage
 from . import models, privacy_checks, psi
 from .bfv import Integers, compute_scale, to_signed
@@ -49,6 +52,7 @@ from .protocol_generators import (
     split_items,
 )
 from .table_loader import KeyedTable, load_prediction_rows, load_table
+from .unusable_values import mark_rows_without_inputs
 
 REFUSALS: Final = {
     "offline": ("{peer} is offline.", "start Chinwag on {peer}"),
@@ -96,6 +100,9 @@ REFUSALS: Final = {
     ),
 }
 """The message and remedy for each way in which a request can fail."""
+
+MAX_CALIBRATION_ROWS: Final = 50_000
+"""Number of evenly spread rows on which the local model is calibrated, which bounds the memory."""
 
 ALIGNMENT_SHARE: Final = 0.6
 """The approximate share of alignment in the training time, for progress reports."""
@@ -315,6 +322,8 @@ class Lead(Party):
         """Fit a model on this party's own columns, for use when a joint prediction is unavailable.
 
         It uses all local rows that are not held out, whether or not the other parties have them.
+        A classifier is calibrated on them too. It mostly serves the rows that a partner lacks, and
+        the held-out rows, which all parties have, can differ from these in their base rate.
         """
         snapshots = map(self.read_snapshot, range(batch + 1))
         held_out = {
@@ -323,9 +332,7 @@ class Lead(Party):
             for identifier in snapshot.identifiers[len(snapshot.train) :]
         }
         train = [identifier for identifier in table.identifiers if identifier not in held_out]
-        gram = models.compute_gram(
-            encode_features(self.read_encoding().features, table.select(train), len(train))
-        )
+        parts = [encode_features(self.read_encoding().features, table.select(train), len(train))]
         present = set(table.identifiers)
         # A newer file may lack the rows of earlier batches.
         for snapshot in map(self.read_snapshot, range(batch)):
@@ -333,10 +340,15 @@ class Lead(Party):
                 identifier not in present
                 for identifier in snapshot.identifiers[: len(snapshot.train)]
             ]
-            gram += models.compute_gram(
-                snapshot.train[is_absent] / compute_scale(len(snapshot.train))
-            )
-        return models.fit_model(self.card, gram, self.task.alpha)
+            parts.append(snapshot.train[is_absent] / compute_scale(len(snapshot.train)))
+        gram = np.sum([models.compute_gram(part) for part in parts], axis=0)
+        model = models.fit_model(self.card, gram, self.task.alpha)
+        if not self.task.table.classes:
+            return model
+        stride = 1 + sum(map(len, parts)) // MAX_CALIBRATION_ROWS
+        sample = np.concatenate([part[::stride] for part in parts])
+        targets, features = np.hsplit(sample, [self.card.target_width])
+        return model.calibrate(_score_locally(model, features), targets)
 
     # The Gram matrix
 
@@ -450,9 +462,8 @@ class Lead(Party):
             joint = _score_locally(model.joint, features)
             try:
                 for party in self._partners:
-                    joint += self._decode_scores(
-                        (yield from self._call(party, "evaluate", model.batch)), len(joint)
-                    )
+                    reply = yield from self._call(party, "evaluate", model.batch)
+                    joint += self._decode_scores(reply, len(joint))[0]
             except StepError as error:
                 if error.status != "no-predictions":
                     raise
@@ -479,25 +490,24 @@ class Lead(Party):
             evaluation["log_loss"] = models.compute_log_loss(
                 models.cross_validate_calibration(joint, targets), targets
             )
-            model = replace(
-                model,
-                joint=model.joint.calibrate(joint, targets),
-                local=model.local.calibrate(alone, targets),
-            )
+            model = replace(model, joint=model.joint.calibrate(joint, targets))
         elif self.task.table.classes:
             evaluation["note"] = (
                 "The model is uncalibrated, because the held-out rows lack a class."
             )
         return replace(model, evaluation=evaluation)
 
-    def _decode_scores(self, payload: bytes, rows: int) -> Floats:
+    def _decode_scores(self, payload: bytes, rows: int) -> tuple[Floats, Mask]:
         """Decode another party's quantized partial predictions into an array of shape (rows,
-        outputs), with NaN for withheld rows.
+        outputs), with NaN for withheld rows. Also mark the rows with the first or the last level,
+        whose scores may have been clipped.
         """
         outputs = self.card.outputs
         lowest, step = decode_matrix(payload[: 16 * outputs], "<f8", 2, outputs)
         levels = decode_matrix(payload[16 * outputs :], "u1", rows, outputs)
-        return np.where(levels == WITHHELD_LEVEL, np.nan, lowest + step * levels)
+        is_at_limit = np.isin(levels, (0, privacy_checks.SCORE_LEVELS - 1)) & (step > 0)
+        scores = np.where(levels == WITHHELD_LEVEL, np.nan, lowest + step * levels)
+        return scores, np.asarray(is_at_limit.any(axis=1))
 
     def predict(self, settings: TableSettings) -> Steps[tuple[Arrays, RunEnded]]:
         """Predict each row of a file from all parties' features, falling back to a local-only model
@@ -513,6 +523,11 @@ class Lead(Party):
             encoding[self.card.target_width :], table.columns, len(table.identifiers)
         )
         notes = [*table.notes, *self.review_new_rows(table.columns)]
+        notes += _describe_rows(
+            mark_rows_without_inputs(encoding[self.card.target_width :], table.columns),
+            "All of this device's inputs are missing and were imputed",
+            "Unless a partner has scored such a row, its prediction says nothing about it.",
+        )
         remedy = None
         try:
             partial, days = yield from self._collect_scores(model.batch, table.identifiers, notes)
@@ -563,7 +578,14 @@ class Lead(Party):
         for party, (session, tokens) in zip(self._partners, found, strict=True):
             payload = session + b"".join(tokens[key] for key in shared)
             reply = yield from self._call(party, "score", batch, 1, payload)
-            totals += (scores := self._decode_scores(reply[:size], len(shared)))
+            scores, is_at_limit = self._decode_scores(reply[:size], len(shared))
+            totals += scores
+            limited = set(compress(shared, is_at_limit))
+            notes += _describe_rows(
+                [identifier in limited for identifier in identifiers],
+                f"The score of {self.names[party]} was at its limit",
+                "Those predictions may be far less extreme than they should be.",
+            )
             days = np.minimum(days, self._decode_days(party, reply[size:], len(shared), notes))
             if np.isnan(scores).any():
                 notes.append(
@@ -592,6 +614,15 @@ class Lead(Party):
                 f"the oldest is {age} old). Its owner can allow new scores, as the task's status there explains; then predict again."
             )
         return days
+
+
+def _describe_rows(is_affected: ArrayLike, problem: str, consequence: str) -> list[str]:
+    """Return a note with the count and the first numbers of the marked rows, if there are any."""
+    rows = np.flatnonzero(is_affected) + 1
+    if not len(rows):
+        return []
+    numbers = format_list(map(str, rows.tolist()), MAX_NAMED_ROWS)
+    return [f"{problem} in {plural(len(rows), 'row')} ({numbers}). {consequence}"]
 
 
 def _score_locally(model: LinearModel, features: Floats) -> Floats:

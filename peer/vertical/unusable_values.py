@@ -63,6 +63,12 @@ def describe_unusable_values(
     return notes
 
 
+def mark_rows_without_inputs(features: Sequence[Feature], columns: Columns) -> NDArray[np.bool_]:
+    """Return a mask of the rows that lack every column that the `features` read."""
+    masks = [_find_missing(columns[name]) for name in {each.column for each in features}]
+    return np.asarray(np.all(masks, axis=0) & bool(masks))
+
+
 def _find_missing(values: NDArray[Any]) -> NDArray[np.bool_]:
     return np.asarray(values == "" if values.dtype == object else np.isnan(values))
 

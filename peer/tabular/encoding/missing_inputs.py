@@ -1,0 +1,83 @@
+"""The inputs that a row to predict lacks, which a model imputes.
+
+The cells of the source decide. The features cannot, because a missing category is encoded like a
+known one, and a derived column can have a value without its sources.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+from protocol.cards.tasks import Task
+
+from ...learning.encoded_dataset import MAX_VALUE
+from ...text.formatting import plural
+from ..io.fast_numbers import factorize
+from ..io.number_formats import NUMERIC_MISSING
+from ..io.tokenizer import Block
+from ..mapping.column_request import RequestedColumn
+from ..mapping.mapped_table import MappedTable, Recoder
+
+MAX_NAMED_ROWS: Final = 5
+
+
+class MissingInputs:
+    """Finds the missing inputs in the blocks of a table that is mapped for prediction. `words`
+    lists the categories that the model knows for each of the task's columns.
+
+    Attributes
+    ----------
+    measured : list of RequestedColumn
+        The inputs that tell whether a row has any. A logger writes the time even if all sensors
+        have failed, so that counts only if there is no other input. A mapped constant never does.
+    """
+
+    def __init__(
+        self, task: Task, mapped: MappedTable, words: Sequence[Sequence[str]] = ()
+    ) -> None:
+        self.mapped = mapped
+        self._words = dict(zip((column.name for column in task.columns), words, strict=False))
+        columns = mapped.request.columns
+        read = [each for each in columns if isinstance(mapped.locations[each.name], int)]
+        self.measured = [each for each in read if each.kind != "timestamp"] or read or [*columns]
+
+    def mark(self, block: Block, column: RequestedColumn) -> NDArray[np.bool_]:
+        """Return a mask (n,) of the rows that lack one input."""
+        if column.kind == "number":
+            values, _ = self.mapped.parse_numbers(block, column.name)
+            return ~(np.abs(values) <= MAX_VALUE)
+        # A word such as "unknown" is an input if the model has learned it as a category.
+        known = (*column.categories, *self._words.get(column.name, ()))
+        markers = NUMERIC_MISSING - {text.lower() for text in known if text}
+        recoder = Recoder(self.mapped.list_meanings(column), self.mapped.table.has_decimal_comma)
+        distinct, indices = factorize(self.mapped.get_cells(block, column.name))
+        is_missing = np.array([recoder.recode(cell).lower() in markers for cell in distinct], bool)
+        return is_missing[indices]
+
+    def mark_rows_without_inputs(self, block: Block) -> NDArray[np.bool_]:
+        """Return a mask (n,) of the rows that lack all measured inputs."""
+        is_lacking = np.ones(len(block.lines), bool)
+        for column in self.measured:
+            if is_lacking.any():  # In most blocks, the first column settles it.
+                is_lacking &= self.mark(block, column)
+        return is_lacking
+
+    def list_names(self, row: Block) -> list[str]:
+        """Return the names of the inputs that a block of one row lacks."""
+        columns = self.mapped.request.columns
+        return list(dict.fromkeys(each.name for each in columns if self.mark(row, each)[0]))
+
+
+def describe_rows_without_inputs(n_rows: int, first_places: Sequence[str]) -> list[str]:
+    """Return a note on the rows that lack all inputs, if there are any."""
+    if not n_rows:
+        return []
+    places = ", ".join(first_places) + " …" * (n_rows > len(first_places))
+    return [
+        f"{plural(n_rows, 'row has', 'rows have')} no input at all ({places}). "
+        "Such a prediction rests on imputed values, and says nothing about its row."
+    ]
