@@ -8,7 +8,7 @@ only the daemon requests in `model_jobs.py` and `peer/worker/requests.py`.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -20,6 +20,10 @@ from ..text.user_messages import UserMessage
 
 if TYPE_CHECKING:
     from ..learning.secagg.training_plan import TrainingPlan
+
+
+NO_SOURCE: Final = "no-source"
+"""The cause of the failure to read the rows of a task for which no source is configured."""
 
 
 class JobResult(Struct, frozen=True):

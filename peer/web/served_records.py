@@ -34,6 +34,7 @@ def read_served(task: TaskStatus) -> Served:
         n_devices=task.peers,
         n_rows=task.rows_total,
         own_rows="unknown",
+        is_source_unusable=False,
         may_hold_removed_rows=None,
         is_unfinished=is_unfinished,
         is_converged=origin == "joint" and not (is_working or is_unfinished),

@@ -23,6 +23,7 @@ from protocol.cards.tasks import Task, open_built_in_task
 from protocol.tensors import Array, Arrays
 
 from ..core.jobs import (
+    NO_SOURCE,
     ComputeStatistics,
     Job,
     JobDone,
@@ -70,6 +71,7 @@ from ..learning.variants.unsent_statistics import Total
 from ..tabular.io.file_validation import source_label, source_version
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.loader import check_skipped_labels
+from ..text.user_messages import UserMessage
 from .algorithm_steps import advance_algorithm, return_arrays
 from .carried_trees import carry_trees
 from .dataset_registration import (
@@ -385,7 +387,8 @@ class JobRunner:
         self._tree_limits[task_id] = job.tree_limits
         if not source:
             remedy = shlex.join(["chinwag", "task", "accept", task.name, "--data", "FILE"])
-            raise DataError(f"No data file is configured for {task.name}.", remedy)
+            problem = UserMessage(f"No data file is configured for {task.name}.", cause=NO_SOURCE)
+            raise DataError(problem, remedy)
         file_version = source_version(source) if task.has_private_sums else 0.0
         opened = self._read_split(task_id, task, {**job.settings, "source": source}, job)
         split = opened.data

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -25,6 +26,9 @@ POLL_S: Final = 0.5
 
 MIN_READ_TIMEOUT_S: Final = 5.0
 """Seconds for the examination of the source, so that a short timeout can still report a model."""
+
+SOURCE_GRACE_S: Final = 10.0
+"""Seconds for which an unusable source is read again, in case it is being written."""
 
 OWN_ROWS_NOTES: Final = {
     "absent": "The model does not hold this device's rows.",
@@ -60,7 +64,8 @@ def wait(name: str, devices: int, timeout_s: int) -> None:
     release and spends no budget. Custom models, vertical tasks and studies cannot be awaited.
 
     After the timeout, the command names the cause and exits with 8. It fails at once if the task
-    was left or has ended without such a model.
+    was left or has ended without such a model. Instead of succeeding while this device's data
+    cannot be used, it tries the data for ten more seconds and then fails.
     """
     out = get_output()
     control = Control.of(out.home)
@@ -69,25 +74,45 @@ def wait(name: str, devices: int, timeout_s: int) -> None:
         raise ControlError(sentence, "chinwag watch", Exit.USAGE)
     deadline = time.monotonic() + timeout_s
     with out.busy(f"Waiting for {name}") as show:
-        _read_source(control, name, timeout_s)
-        task = _fetch_renewed_status(control, name, devices)
-        while obstacle := find_obstacle(task, devices):
-            if read_served(task).phase == "ended":
-                raise ControlError(f"{task.name} has stopped: {obstacle}.", task.next, Exit.FAILED)
-            if time.monotonic() >= deadline:
-                sentence = (
-                    f"{task.name} is not ready after {format_duration(timeout_s)}: {obstacle}."
-                )
-                raise ControlError(sentence, task.next or "chinwag status", Exit.TIMEOUT)
-            show(f"{task.name}: {obstacle}")
+        task = _await_model(control, name, devices, timeout_s, deadline, show)
+        grace_end = min(time.monotonic() + SOURCE_GRACE_S, deadline)
+        while read_served(task).is_source_unusable:
+            reasons = " ".join(_list_reasons(task))
+            if time.monotonic() >= grace_end:
+                sentence = f"The model of {task.name} may lack rows of this device, whose data cannot be used. {reasons}"
+                raise ControlError(sentence, task.next or "chinwag status", Exit.FAILED)
+            show(f"{task.name}: {reasons}")
             time.sleep(POLL_S)
-            task = _fetch_renewed_status(control, name, devices)
+            task = _await_model(control, name, devices, timeout_s, deadline, show)
     out.print_result(
         unwrap_response(task),
         f"{task.name} has converged, with the rows of {plural(task.peers or 0, 'device')}.",
     )
     for note in list_notes(task):
         out.note(note)
+
+
+def _await_model(
+    control: Control,
+    name: str,
+    n_devices: int,
+    timeout_s: float,
+    deadline: float,
+    show: Callable[[str], object],
+) -> TaskStatus:
+    """Read the source, and return the task's status once it has a converged model."""
+    _read_source(control, name, timeout_s)
+    task = _fetch_renewed_status(control, name, n_devices)
+    while obstacle := find_obstacle(task, n_devices):
+        if read_served(task).phase == "ended":
+            raise ControlError(f"{task.name} has stopped: {obstacle}.", task.next, Exit.FAILED)
+        if time.monotonic() >= deadline:
+            sentence = f"{task.name} is not ready after {format_duration(timeout_s)}: {obstacle}."
+            raise ControlError(sentence, task.next or "chinwag status", Exit.TIMEOUT)
+        show(f"{task.name}: {obstacle}")
+        time.sleep(POLL_S)
+        task = _fetch_renewed_status(control, name, n_devices)
+    return task
 
 
 def _read_source(control: Control, name: str, timeout_s: float) -> None:

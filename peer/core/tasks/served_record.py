@@ -61,6 +61,7 @@ class ServedRecord:
     is_estimated: bool
     contributors: list[str] | None
     own_rows: OwnRows
+    is_source_unusable: bool
     may_hold_removed_rows: bool
     is_unfinished: bool
     phase: Phase
@@ -84,6 +85,7 @@ class ServedRecord:
             "is_estimated": self.is_estimated,
             "contributors": self.contributors,
             "own_rows": self.own_rows.value,
+            "is_source_unusable": self.is_source_unusable,
             "may_hold_removed_rows": self.may_hold_removed_rows,
             "is_unfinished": self.is_unfinished,
             "is_converged": self.is_converged,

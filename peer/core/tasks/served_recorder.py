@@ -8,8 +8,10 @@ from typing import Final
 from protocol.release_rule.statements import Status
 
 from ...status.waits import BLOCKED_CAUSES, WaitCause
+from ...text.user_messages import get_cause
 from ..gossip.state.served_weights import ServedPhase
 from ..gossip.state.training_pace import CHECK_EXCHANGES
+from ..jobs import NO_SOURCE
 from ..release_rule import ledger_waits
 from ..secagg.groups.group_readiness import TRANSIENT_CAUSES
 from ..secagg.sessions import SecAggCoordinator
@@ -79,6 +81,9 @@ class ServedRecorder:
             n_devices = 1
             n_rows = served.n_train_rows
         own_rows = self._find_own_rows(origin)
+        is_source_unusable = self._is_source_unusable()
+        if is_source_unusable and own_rows is OwnRows.CURRENT:
+            own_rows = OwnRows.OUTDATED
         weights = served.gossip_weights
         is_unfinished = not (served.statistics if weights is None else weights.served).is_finished
         causes = self._list_causes()
@@ -92,6 +97,7 @@ class ServedRecorder:
             is_estimated=count is not None and count.is_peers_estimated,
             contributors=self._list_contributors(n_devices),
             own_rows=own_rows,
+            is_source_unusable=is_source_unusable,
             may_hold_removed_rows=self._may_hold_removed_rows(origin),
             is_unfinished=is_unfinished,
             phase=self._find_phase(causes, is_incomplete=is_incomplete),
@@ -122,6 +128,15 @@ class ServedRecorder:
         names = [each["name"] for each in coverage["devices"]]
         # The coverage may describe only this device's group, or a total that is not served yet.
         return names if len(names) == n_devices else None
+
+    def _is_source_unusable(self) -> bool:
+        """Return True if the last read has failed. A task that may not share, or has ended, does
+        not notice a repair.
+        """
+        newest = self._newest
+        if not newest.may_share or newest.has_ended(self._now):
+            return False
+        return newest.file_problem is not None and get_cause(newest.file_problem) != NO_SOURCE
 
     def _find_own_rows(self, origin: Origin) -> OwnRows:
         served = self._served

@@ -74,6 +74,7 @@ class ServedFields(TypedDict):
     is_estimated: bool
     contributors: list[str] | None
     own_rows: str
+    is_source_unusable: bool
     may_hold_removed_rows: bool
     is_unfinished: bool
     is_converged: bool

@@ -352,6 +352,7 @@ class Served(ResponseModel, frozen=True):
 
     `revision` and `run` identify it; only gossip-trained models have runs. `contributors` is null
     where only their number is known. `own_rows` compares it with the rows that were last read.
+    They are not "current" if `is_source_unusable`, which only a running task reports.
     `is_unfinished` marks the intermediate result of a training.
 
     In the `phase` "working", the model changes by itself. "waiting" needs a device, a deadline or
@@ -367,6 +368,7 @@ class Served(ResponseModel, frozen=True):
     is_estimated: bool
     contributors: list[str] | None
     own_rows: Literal["absent", "current", "outdated", "unknown"]
+    is_source_unusable: bool
     may_hold_removed_rows: bool
     is_unfinished: bool
     is_converged: bool
