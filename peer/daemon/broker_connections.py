@@ -149,7 +149,19 @@ class BrokerConnections:
 
     def published(self) -> list[dict[str, Any]]:
         """Return the delivery status of each task whose predictions are published over MQTT."""
-        return self._publishers.status() if self._publishers is not None else []
+        if self._publishers is None:
+            return []
+        # The messages on a broker that is no longer used cannot be deleted, so nothing awaits that.
+        urls = {broker.url for broker in self._brokers}
+        entries = [entry for entry in self._publishers.status() if entry["broker"] in urls]
+        for card in self._node.tasks():
+            target = card["grant"] and card["grant"]["publish"]
+            if target and target["broker"] not in urls:
+                trouble = "this device no longer uses that broker"
+                entries.append(
+                    {"task": card["name"], **target, "is_connected": False, "trouble": trouble}
+                )
+        return entries
 
     def _state(self, task: TaskId) -> TaskStatus | None:
         return next(

@@ -12,10 +12,11 @@ from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
+from ..publication_status import suggest_move
 from ..root_command import Command
 
 if TYPE_CHECKING:
-    from ...web.responses import GrantTold, Published
+    from ...web.responses import GrantTold, Published, Status
 
 
 DELIVERY_TIMEOUT_S: Final = 6.0
@@ -47,7 +48,9 @@ def publish(
     task's --where excludes from training are covered too.
 
     Anyone with access to the broker can read the predictions, so publishing is off by default and
-    subject to the terms of `chinwag grant`. Without TASK, list the current publications.
+    subject to the terms of `chinwag grant`. They also see when inputs are missing: an answer is
+    flagged if some were imputed, and withdrawn if it is no longer current. Without TASK, list the
+    current publications.
     """
     from ...home.mqtt_settings import EXAMPLE, BadUrl, parse_broker_url
     from ..consent.grants import extract_terms, fetch_grant
@@ -55,9 +58,7 @@ def publish(
     out = get_output()
     control = Control.of(out.home)
     if task is None:
-        _print_publications(
-            out, routes.GRANTS.call(control).grants, routes.STATUS.call(control).published
-        )
+        _print_publications(out, routes.GRANTS.call(control).grants, routes.STATUS.call(control))
         return
     if (before := fetch_grant(control, task)) is None:
         raise ControlError(
@@ -107,6 +108,8 @@ def publish(
         out.print_result(
             {"task": before.name, "publish": None}, f"Stopped publishing for {before.name}."
         )
+        if before.publish and before.publish.broker not in brokers:
+            out.note(f"Its last messages stay on {before.publish.broker}, which is no longer used.")
         return
     if (warning := _wait_for_delivery(control, before.name)) is not None:
         out.note(f"warning: {warning}")
@@ -115,7 +118,7 @@ def publish(
         what = f"for rows that arrive under {publisher['topic']}/rows"
     else:
         what = "for the newest row of your file"
-    message = f"Publishing {before.name} predictions {what} to {where}. Anyone with access to the broker can read them."
+    message = f"Publishing {before.name} predictions {what} to {where}. Anyone with access to the broker can read them, and sees when inputs are missing."
     if card and card.definitions and card.definitions.where and not listen:
         message += " This also covers rows that the task's --where excludes, and a prediction can reveal a row's values."
     if is_forecast:
@@ -124,6 +127,10 @@ def publish(
             "the broker can read them, and a forecast reveals the recent readings."
         )
     out.print_result({"task": before.name, "publish": publisher}, message)
+    out.note(
+        "The discovery messages for Home Assistant need write access to homeassistant/#. If no "
+        "device appears there, grant it at the broker and repeat this command."
+    )
     out.next("chinwag publish", "to check the connection")
 
 
@@ -143,9 +150,8 @@ def _wait_for_delivery(control: Control, task: str) -> str | None:
         time.sleep(0.2)
 
 
-def _print_publications(
-    out: CommandOutput, grants: list[GrantTold], statuses: list[Published]
-) -> None:
+def _print_publications(out: CommandOutput, grants: list[GrantTold], status: Status) -> None:
+    statuses = status.published
     by_task = {entry.task: entry for entry in statuses if not entry.is_stopping}
     publications: list[Published] = []
     for grant in grants:
@@ -173,3 +179,8 @@ def _print_publications(
         if entry.is_connected and entry.trouble:
             lines.append(f"  {entry.trouble}")
     out.print_result({"published": [unwrap_response(entry) for entry in publications]}, *lines)
+    brokers = [entry.url for entry in status.relays]
+    for entry in publications:
+        if entry.broker not in brokers:
+            for command in suggest_move(entry.task, brokers, is_asked=entry.is_asked):
+                out.next(command)

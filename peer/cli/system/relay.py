@@ -16,6 +16,7 @@ from ...local_api.api_client import Control, ControlError, Exit, reload_daemon
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ...text.user_messages import get_cause
+from ..publication_status import warn_of_ended_publications
 from ..root_command import EXISTING_FILE, Group
 
 if TYPE_CHECKING:
@@ -125,6 +126,7 @@ def use(
         )
     out.print_result({"url": broker.url, "is_used": True}, *lines)
     reload_daemon(out.home)
+    warn_of_ended_publications(out)
     options = {"--user": broker.user, "--ca": ca and Path(ca).name, "--pin": pin}
     words = [word for option, value in options.items() if value for word in (option, value)]
     out.next(shlex.join(["chinwag", "relay", "use", broker.url, *words]), "on your other devices")
@@ -183,6 +185,7 @@ def serve(port: int) -> None:
         "Devices that you invite from now on will use it. On your other devices, run:",
     ]
     out.print_result({"port": port, "command": command}, *lines, "", f"  {command}", "")
+    warn_of_ended_publications(out)
     out.next("chinwag relay", "to see who is there")
 
 
@@ -204,6 +207,7 @@ def leave(url: str | None) -> None:
         "Stopped using the broker." if removed else "Stopped using all brokers.",
     )
     reload_daemon(out.home)
+    warn_of_ended_publications(out)
 
 
 def format_broker_status(out: CommandOutput, status: Relay) -> str:

@@ -17,9 +17,15 @@ export function renderRelays() {
 			"div",
 			{},
 			state.status.relays.length > 0 && h("ul", { class: "rows" }, state.status.relays.map(renderBroker)),
+			...state.status.published.filter(({ broker }) => !state.status.relays.some(({ url }) => url === broker)).map(renderEndedPublication),
 			(draft ??= renderRelayForm()),
 		),
 	);
+}
+
+function renderEndedPublication({ task, broker }) {
+	const ending = `${task} is no longer published, because this device has stopped using ${broker}. `;
+	return h("p", { class: "trouble" }, ending, "To move or end the publication, follow ", h("code", {}, "chinwag status"), ".");
 }
 
 function renderBroker({ url, is_connected: isConnected, trouble, members }) {

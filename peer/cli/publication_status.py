@@ -1,0 +1,61 @@
+"""The reports on publications that are interrupted, or whose broker is no longer used."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from ..terminal.output import CommandOutput
+from ..terminal.status_blocks import format_commands
+
+if TYPE_CHECKING:
+    from ..web.responses import Published
+
+
+def format_publication_problems(
+    out: CommandOutput, publications: Sequence[Published], brokers: Sequence[str]
+) -> list[str]:
+    """Return the lines of `status` on publications. `brokers` holds the URLs in use."""
+    lines = []
+    for entry in publications:
+        if entry.broker not in brokers:
+            lines.append(f"  {out.bad('warning')}: {describe_ending(entry.task, entry.broker)}")
+            lines += format_commands(
+                out, suggest_move(entry.task, brokers, is_asked=entry.is_asked)
+            )
+        elif entry.trouble:
+            lines.append(f"  publication {out.strong(entry.task)}   {entry.trouble}")
+    return lines
+
+
+def warn_of_ended_publications(out: CommandOutput) -> None:
+    """Name the publications whose broker is no longer used. The daemon need not run."""
+    from ..client.task_lookup import has_saved_task, load_saved_task
+    from ..consent.signed_grant import SignedGrant
+    from ..home.mqtt_settings import load_brokers
+    from ..relay.retained_topics import RetainedTopics
+
+    brokers = [broker.url for broker in load_brokers(out.home)]
+    names = {entry.task for entry in RetainedTopics(out.home).list_known()}
+    for name in sorted(name for name in names if has_saved_task(out.home, name)):
+        task_id, _, saved = load_saved_task(out.home, name)
+        record = saved.grants.get(task_id)
+        target = record.grant(task_id).publish if isinstance(record, SignedGrant) else None
+        if target is not None and target.broker not in brokers:
+            out.note(f"warning: {describe_ending(name, target.broker)}")
+            for command in suggest_move(name, brokers, is_asked=target.is_asked):
+                out.next(command)
+
+
+def describe_ending(task: str, broker: str) -> str:
+    return f"{task} is no longer published, because this device has stopped using {broker}."
+
+
+def suggest_move(task: str, brokers: Sequence[str], *, is_asked: bool) -> list[str]:
+    """Return the commands that move a publication to the newest broker, if there is one, or end
+    it. Only the owner may move it, because another broker has other readers.
+    """
+    words = ["chinwag", "publish", task]
+    moves = [[*words, "--broker", url, *["--listen"] * is_asked] for url in brokers[-1:]]
+    return [shlex.join(command) for command in (*moves, [*words, "--stop"])]
