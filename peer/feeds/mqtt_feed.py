@@ -13,6 +13,7 @@ from ..local_api.api_client import ControlError, Exit
 from ..relay.mqtt_client import CERTIFICATE_REMEDIES, MqttClient
 from ..text.user_messages import UserMessage, get_cause
 from .mqtt_rows import RowAssembler
+from .own_topics import OwnTopics
 from .reading_log import ReadingLog
 from .storage import Feed, MqttSettings
 
@@ -85,6 +86,7 @@ class MqttFeed:
         self._feed = feed
         self._log = ReadingLog(feed.table, settings.max_bytes)
         self._rows = RowAssembler(settings, self.state, time.time())
+        self._own_topics = OwnTopics(feed.folder.parent.parent, settings)
         self._client = MqttClient(settings.broker, ignores_retained=True)
         self._client.on_connect = lambda: self._client.subscribe(settings.topics)
         self._client.on_message = self._receive
@@ -132,6 +134,8 @@ class MqttFeed:
             self._flood.clear()
 
     def _receive(self, topic: str, payload: bytes) -> None:
+        if topic in self._own_topics:
+            return
         now = time.time()
         if not self._flood.is_set() and self._rows.admit(now):
             self._rows.add(topic, payload, now)
