@@ -101,13 +101,18 @@ class TargetPrediction(Struct, frozen=True):
 
 
 class RowPredicted(JobResult, frozen=True):
-    """The predictions of the served model (`now`) and the local baseline (`alone`) for one row."""
+    """The predictions of the served model (`now`) and the local baseline (`alone`) for one row.
+
+    `imputed` names the inputs that the row lacks, and `has_inputs` is False if it lacks all.
+    """
 
     variant: str
     now: Prediction
     alone: Prediction | None = None
     notes: Sequence[str] = ()
     targets: list[TargetPrediction] | UnsetType = UNSET
+    imputed: Sequence[str] = ()
+    has_inputs: bool = True
 
 
 class PredictRow(ModelQuery[RowPredicted], frozen=True):
@@ -116,8 +121,21 @@ class PredictRow(ModelQuery[RowPredicted], frozen=True):
     values: Values
 
 
-class PredictNewest(ModelQuery[RowPredicted], frozen=True):
-    """Predict the last row of a file."""
+class NewestPredicted(JobResult, frozen=True):
+    """The prediction for the last of a log's `n_rows` rows with inputs, or None if the later rows
+    rule it out. `margin` is the model's, which holds for any row.
+    `peer.tabular.series.newest_row` explains the times.
+    """
+
+    row: RowPredicted | None
+    margin: float | None
+    n_rows: int = 0
+    stale_at: float | None = None
+    unzoned_time: float | None = None
+
+
+class PredictNewest(ModelQuery[NewestPredicted], frozen=True):
+    """Predict the last row of a file that has any input."""
 
     source: str
     mapping: Mapping[str, str]

@@ -14,7 +14,7 @@ from protocol.light_dataclasses import dataclass
 from protocol.tensors import Arrays
 
 from ..core.events import TaskId, Train, Trained
-from ..core.model_jobs import Prediction, PredictNewest, RowPredicted, Serving, UseModel
+from ..core.model_jobs import NewestPredicted, PredictNewest, Serving, UseModel
 from ..home.served_files import ServedFile
 from ..tabular.io.source_spec import Source
 from ..worker.requests import FollowLog
@@ -26,12 +26,12 @@ from .log_follower import Continuation, LogFollower, hash_model
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
-    """The trainer's last `result`, the settings and the model (`basis`) that it holds for, and the
-    follower of the log.
+    """The `margin` of the trainer's last result, the settings and the model (`basis`) that it holds
+    for, and the follower of the log.
     """
 
     basis: object
-    result: RowPredicted
+    margin: float | None
     follower: LogFollower
 
 
@@ -73,7 +73,7 @@ class NewestPredictions:
             if predicted is not None:
                 return request.answer(predicted)
         response = await self._run_job(request)
-        if not isinstance(response.result, RowPredicted) or not state.n_lines:
+        if not isinstance(response.result, NewestPredicted) or not state.n_lines:
             return response
         follow = FollowLog(job.card, query.source, query.mapping)
         opened = await self._run_job(Train(NO_TASK, follow))
@@ -81,17 +81,18 @@ class NewestPredictions:
             follower = LogFollower(
                 partial(_continue_prediction, follow, opened.arrays, file), state
             )
-            self._entries[request.task] = _Entry(basis, response.result, follower)
+            self._entries[request.task] = _Entry(basis, response.result.margin, follower)
         return response
 
-    async def _follow(self, entry: _Entry, request: Train, state: LogState) -> RowPredicted | None:
+    async def _follow(
+        self, entry: _Entry, request: Train, state: LogState
+    ) -> NewestPredicted | None:
         encoded = await entry.follower.renew(state, request.arrays)
         if encoded is None:
             return None
         self._entries[request.task] = entry
-        prediction = msgspec.json.decode(encoded, type=Prediction)
-        prediction = msgspec.structs.replace(prediction, margin=entry.result.now.margin)
-        return msgspec.structs.replace(entry.result, now=prediction)
+        predicted = msgspec.json.decode(encoded, type=NewestPredicted)
+        return msgspec.structs.replace(predicted, margin=entry.margin)
 
 
 def _needs_only_last_line(source: str) -> bool:
@@ -104,4 +105,4 @@ def _needs_only_last_line(source: str) -> bool:
 def _continue_prediction(job: FollowLog, outputs: Arrays, file: ServedFile | None) -> Continuation:
     from ..worker.live_predictions import LivePrediction
 
-    return LivePrediction(job, outputs["tail"], file)
+    return LivePrediction(job, outputs, file)

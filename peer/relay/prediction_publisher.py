@@ -5,7 +5,7 @@ payloads.
 
     TOPIC/model        the model's score and its numbers of devices and rows
     TOPIC/prediction   the prediction for the newest local row, or for the last requested row; or
-                       the forecast
+                       the forecast; or an empty answer with the reason
     TOPIC/series/NAME  the forecast of each series, if the task has several
     TOPIC/rows         incoming prediction requests as JSON objects, if the grant allows them
     TOPIC/available    "online" or "offline"
@@ -21,20 +21,21 @@ import time
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
 from ..background_loops import start_loop
 from ..consent.grants import PublishTarget
 from ..core.events import Publish, PublishToBroker, TaskId
-from ..core.jobs import JobFailed
-from ..core.model_jobs import ModelQuery, Prediction, PredictNewest, PredictRow, RowPredicted
+from ..core.jobs import JobFailed, R_co
+from ..core.model_jobs import ModelQuery, NewestPredicted, PredictNewest, PredictRow
 from ..home.mqtt_settings import BrokerSettings
 from ..learning.forecasting.report import EncodedReport, EncodedSeries
 from .forecast_messages import format_forecast
 from .home_assistant import build_discovery_messages, format_series_level
 from .mqtt_client import MqttClient
+from .prediction_messages import LatestPrediction, format_prediction, format_withdrawal
 from .retained_topics import RetainedTopic, RetainedTopics
 
 POLL_INTERVAL_S: Final = 2.0
@@ -42,6 +43,9 @@ POLL_INTERVAL_S: Final = 2.0
 
 MAX_READ_TIME_FRACTION: Final = 0.05
 """Maximum fraction of time spent reading a data file to find its newest row."""
+
+RETRY_S: Final = 300.0
+"""Seconds after which an unusable file is read again. The end of a lock does not change it."""
 
 MAX_WAITING_ROWS: Final = 100
 """Maximum queued prediction requests, each of which takes a few milliseconds. Further requests are
@@ -64,6 +68,14 @@ class LocalRows(NamedTuple):
     source: str
     mapping: Mapping[str, str]
     version: object
+
+
+class RunJob(Protocol):
+    """A function that runs a trainer job with a task's model, or returns None if there is none."""
+
+    async def __call__(
+        self, task: TaskId, query: ModelQuery[R_co], /
+    ) -> R_co | JobFailed | None: ...
 
 
 class PredictionPublishers:
@@ -96,9 +108,7 @@ class PredictionPublishers:
         device: str,
         device_name: str,
         submit: Callable[[Publish], Awaitable[object]],
-        run_job: Callable[
-            [TaskId, ModelQuery[RowPredicted]], Awaitable[RowPredicted | JobFailed | None]
-        ],
+        run_job: RunJob,
         state: Callable[[TaskId], Mapping[str, Any] | None],
         rows: Callable[[TaskId], LocalRows],
         get_forecast: Callable[[TaskId], EncodedReport | None] = lambda task: None,
@@ -139,7 +149,7 @@ class PredictionPublishers:
                 if task not in self._publishers and (target := targets[task]) is not None:
                     self._publishers[task] = _TaskPublisher(self, task, card, *target)
                 if task in self._publishers:
-                    self._publishers[task].card = card
+                    self._publishers[task].set_card(card)
             await self.update_retained(brokers)
 
     async def update_retained(self, brokers: Sequence[BrokerSettings]) -> None:
@@ -226,7 +236,11 @@ class _TaskPublisher:
         """The model status last published on this connection."""
         self._rows: object = None
         self._newest: object = None
+        """The version of the prediction or forecast that was last published on this connection."""
+        self._latest = LatestPrediction()
+        self._basis: object = None
         """The data version and model status from which the latest prediction was made."""
+        self._is_discovery_due = False
         self._read_again = 0.0
         self._units: dict[str, str | None] | None = None
         """The unit of each series of a forecast that has several, or None until there is a
@@ -247,6 +261,13 @@ class _TaskPublisher:
             start_loop(f"broker of the task {card['name']}", self._broker.run),
             start_loop(f"predictions of {card['name']}", self._run),
         ]
+
+    def set_card(self, card: Mapping[str, Any]) -> None:
+        """Follow a task's description. A renewed grant has the discovery messages sent again,
+        because the broker does not tell if it has denied them.
+        """
+        self._is_discovery_due |= card["grant"].get("record") != self.card["grant"].get("record")
+        self.card = card
 
     def status(self) -> dict[str, Any]:
         target = {
@@ -386,39 +407,62 @@ class _TaskPublisher:
             "devices": n_devices,
             "rows": n_rows,
         }
-        if payload == self._model:
+        is_announcing = self._model is None or self._is_discovery_due
+        if payload == self._model and not is_announcing:
             return
-        discovery = self._build_discovery() if self._model is None else {}
+        discovery = self._build_discovery() if is_announcing else {}
         if await self._submit("model", {**discovery, self._topic("model"): payload}):
-            if self._model is None:
+            if is_announcing:
+                self._is_discovery_due = False
+                self._newest = None
                 self._series.clear()
                 self._broker.publish(self._topic("available"), b"online", retain=True)
                 self._confirm_by = time.monotonic() + READ_BACK_S
             self._model = payload
 
     async def _publish_latest_prediction(self) -> None:
-        """Publish a prediction for the newest local row if the data or the model has changed."""
-        source, mapping, rows = self._owner.rows(self._task)
-        is_growing, self._rows = rows != self._rows, rows
-        if (
-            wanted := (rows, is_growing, self._model)
-        ) == self._newest or time.monotonic() < self._read_again:
+        """Publish the prediction for the newest local row, or withdraw it, if that has changed."""
+        if not await self._renew_latest_prediction():
             return
+        result = self._latest.result
+        if result is None and not self._may_have_outdated_value():
+            return
+        payload = self._latest.format(time.time())
+        self._error = result.error if isinstance(result, JobFailed) else payload.get("error")
+        # Another sensor's row publishes nothing, or two devices could answer each other forever.
+        version = payload, result.n_rows if isinstance(result, NewestPredicted) else 0
+        if version != self._newest and await self._submit(
+            "prediction", {self._topic("prediction"): payload}
+        ):
+            self._newest = version
+
+    async def _renew_latest_prediction(self) -> bool:
+        """Predict again if the data or the model has changed. Return False if that must wait."""
+        source, mapping, rows = self._owner.rows(self._task)
+        is_growing = rows != self._rows
+        self._rows = rows
+        basis = rows, is_growing, self._model
         began = time.monotonic()
+        has_failed = not isinstance(self._latest.result, NewestPredicted)
+        if basis == self._basis and not (has_failed and began > self._read_again + RETRY_S):
+            return True
+        if began < self._read_again:
+            return False
         result = await self._owner.run_job(self._task, PredictNewest(source, mapping, is_growing))
         ended = time.monotonic()
         self._read_again = ended + max(
             (ended - began) / MAX_READ_TIME_FRACTION, self.card["grant"]["every_s"]
         )
-        self._error = result.error if isinstance(result, JobFailed) else None
-        if (
-            result is None
-            or isinstance(result, JobFailed)
-            or await self._submit(
-                "prediction", {self._topic("prediction"): _format_prediction(result)}
-            )
-        ):
-            self._newest = wanted
+        self._basis = basis
+        self._latest.update(result, time.time())
+        return True
+
+    def _may_have_outdated_value(self) -> bool:
+        """Return True if the lack of a result is no passing state of a task that has just started,
+        so that the broker may hold an earlier value.
+        """
+        served = (self._owner.state(self._task) or {}).get("served")
+        return self._newest is not None or bool(served and served["is_source_unusable"])
 
     async def _publish_forecast(self) -> None:
         """Publish the forecast if it has changed."""
@@ -426,7 +470,7 @@ class _TaskPublisher:
         if self._units:
             await self._publish_series(report.series if report is not None else [])
             return
-        if report is None and self._newest is None:
+        if report is None and not self._may_have_outdated_value():
             return
         payload = format_forecast(report, time.time())
         if payload != self._newest and await self._submit(
@@ -476,28 +520,7 @@ class _TaskPublisher:
         try:
             values = msgspec.json.decode(message, type=dict[str, str | int | float | None])
         except (msgspec.MsgspecError, UnicodeDecodeError):
-            payload: dict[str, Any] = {"answer": None, "error": INVALID_ROW_ERROR}
+            payload = format_withdrawal(INVALID_ROW_ERROR)
         else:
-            result = await self._owner.run_job(self._task, PredictRow(values))
-            if result is not None:
-                payload = _format_prediction(result)
-            else:
-                payload = {"answer": None, "error": "there is no model yet"}
+            payload = format_prediction(await self._owner.run_job(self._task, PredictRow(values)))
         await self._submit("prediction", {self._topic("prediction"): payload})
-
-
-def _format_prediction(result: RowPredicted | JobFailed) -> dict[str, Any]:
-    """Convert the result of a prediction job to an MQTT JSON payload that holds the predicted
-    values or an error.
-    """
-    if isinstance(result, JobFailed):
-        return {"answer": None, "error": result.error}
-    payload = _omit_empty_fields(result.now)
-    if result.targets:
-        payload["targets"] = {each.name: _omit_empty_fields(each.now) for each in result.targets}
-    return payload
-
-
-def _omit_empty_fields(prediction: Prediction) -> dict[str, Any]:
-    fields = prediction.to_json()
-    return {name: value for name, value in fields.items() if value is not None or name == "answer"}

@@ -21,6 +21,7 @@ from protocol.tensors import Arrays
 
 from ..learning.errors import DataError
 from ..learning.forecasting.angles import FULL_TURN, centre_directions
+from ..learning.forecasting.cadence import STALE_INTERVALS, compute_stale_age
 from ..learning.forecasting.history import count_cycle_periods
 from ..learning.forecasting.methods import Scores, name_method
 from ..learning.forecasting.outlook import Outlook, OutlookCache, OutlookFunction, compute_outlook
@@ -46,12 +47,6 @@ from ..tabular.series.recent_readings import RecentReadings
 from .forecast_answers import build_answer
 from .live_logs import decode_state, open_live_log
 from .requests import ComputeForecast
-
-STALE_INTERVALS: Final = 3
-MIN_STALE_S: Final = 900
-"""Readings are stale once this many of them are overdue, and the last one is at least `MIN_STALE_S`
-old. A usual silence can last longer.
-"""
 
 RECENT_CYCLES: Final = 3
 MAX_RECENT_POINTS: Final = 900
@@ -217,7 +212,7 @@ def build_report(
         for each in outlook.unusual[-MAX_LISTED_UNUSUAL:]
     ]
     last_time = readings.to_datetime(readings.last_time_s)
-    overdue_s = max(STALE_INTERVALS * max(readings.interval_s, settings.step), MIN_STALE_S)
+    stale_age_s = compute_stale_age(max(readings.interval_s, settings.step), readings.silence_s)
     column = task.columns[1]
     display_unit = readings.find_display_unit(column.name, column.unit)
     events = group_events(outlook.unusual, settings.step)[-MAX_LISTED_UNUSUAL:]
@@ -233,7 +228,7 @@ def build_report(
         errors={method: _round(error) for method, error in outlook.scores.errors.items()},
         scored_steps=outlook.scores.n_periods,
         last_reading=_format_time(last_time, settings.step),
-        stale_at=_to_unix_time(last_time) + max(overdue_s, readings.silence_s or 0),
+        stale_at=_to_unix_time(last_time) + stale_age_s,
         is_unusual=bool(outlook.unusual)
         and outlook.unusual[-1].period == int(readings.series.periods[-1]),
         unusual=unusual,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 from numpy.typing import NDArray
@@ -14,35 +14,41 @@ from ..core.model_jobs import InputForm
 from ..home.served_files import ServedFile
 from ..learning.errors import DataError
 from ..learning.models import fit
+from ..tabular.loader import PredictionInput
 from ..tabular.series.log_tail import FullReadNeeded, LogTail
+from ..tabular.series.newest_row import NewestRow
 from .live_logs import decode_state, encode_state, open_live_log
 from .requests import FollowLog
-from .served_answers import predict_last_row
+from .served_answers import find_newest_row, predict_newest_row
 from .served_model import ServedModel, ServedTarget, read_served_model
 
 
 def follow_log(job: FollowLog, home: str | None) -> dict[str, NDArray[Any]]:
-    """Return the array `tail` for a `LivePrediction`, or nothing if the log cannot be followed."""
+    """Return the arrays `tail` and `newest` for a `LivePrediction`, or nothing if the log cannot be
+    followed.
+    """
     card = open_built_in_task(job.card)
     if card.has_submodels:  # The device's own rows select the model.
         return {}
-    _, tail = open_live_log(card, home, job.source, job.mapping)
+    log, tail = open_live_log(card, home, job.source, job.mapping)
     if tail is None:
         return {}
-    return {"tail": encode_state(tail)}
+    newest = find_newest_row(PredictionInput(card, log.open(), job.mapping))
+    return {"tail": encode_state(tail), "newest": encode_state(newest)}
 
 
 class LivePrediction:
-    """Predicts the last complete row of a log with the model in `file`, or else with the shared
+    """Predicts the last row with inputs with the model in `file`, or else with the shared
     one. It must be replaced when that model changes.
     """
 
-    def __init__(self, job: FollowLog, encoded_tail: NDArray[Any], file: ServedFile | None) -> None:
+    def __init__(self, job: FollowLog, followed: Arrays, file: ServedFile | None) -> None:
         self._task = open_built_in_task(job.card)
         self._file = file
         self._served: ServedModel | None = None
         self._mapping = job.mapping
-        self._tail = decode_state(encoded_tail, LogTail)
+        self._tail = decode_state(followed["tail"], LogTail)
+        self._newest = decode_state(followed["newest"], NewestRow)
         self.path = self._tail.file.path
 
     def renew(self, arrays: Arrays) -> bytes | None:
@@ -52,14 +58,19 @@ class LivePrediction:
         self._served = self._served or self._load_model(arrays)
         if self._served is None:
             return None
+        model = self._served.first.model
         try:
-            _, excerpt = self._tail.advance()
-            # The table reader accepts an excerpt in memory wherever it accepts a source.
-            source = cast(str, excerpt)
-            predicted = predict_last_row(self._served, source, self._mapping, is_growing=True)
+            known, excerpt = self._tail.advance()
+            n_known = sum(len(block.lines) for block in known.open().blocks())
+            reader = PredictionInput(model.task, excerpt.open(), self._mapping, model.words())
+            [block] = reader.inputs.mapped.table.blocks()
+            added = block.select([row >= n_known for row in range(len(block.lines))])
+            if added.lines:
+                self._newest.add(added, reader.inputs)
+            predicted = predict_newest_row(self._served, reader, self._newest, self._tail.file)
         except (FullReadNeeded, DataError):
             return None
-        return msgspec.json.encode(predicted.now)
+        return msgspec.json.encode(predicted)
 
     def _load_model(self, arrays: Arrays) -> ServedModel | None:
         if self._file is not None:

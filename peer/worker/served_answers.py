@@ -5,7 +5,6 @@ Rows that the user enters are not stored.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -23,6 +22,7 @@ from ..core.model_jobs import (
     FilePredicted,
     ModelExported,
     ModelQuery,
+    NewestPredicted,
     PredictFile,
     Prediction,
     PredictNewest,
@@ -38,7 +38,12 @@ from ..learning.learned_ranges import describe_unlearned_values
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.encoding.encoders import add_conventions
 from ..tabular.io.output_format import write_table
-from ..tabular.loader import PredictionInput, open_to_predict, read_manual_row
+from ..tabular.io.source_spec import Source
+from ..tabular.io.tokenizer import Block
+from ..tabular.loader import PredictionInput, open_manual_row, open_to_predict
+from ..tabular.series.log_clock import find_clock
+from ..tabular.series.log_tail import ends_in_empty_row
+from ..tabular.series.newest_row import NewestRow
 from .file_prediction import predict_table
 from .served_model import ServedModel
 
@@ -82,21 +87,46 @@ def predict_values(served: ServedModel, values: Values) -> RowPredicted:
     """
     model = served.first.model
     mapping = add_conventions({}, served.conventions, model)
-    X, notes = read_manual_row(model.task, values, model.words(), mapping)
-    return _predict_row(served, X, notes, with_baseline=True)
+    table = open_manual_row(model.task, values, mapping)
+    reader = PredictionInput(model.task, table, mapping, model.words())
+    [(row, X)] = reader.encode_blocks()
+    predicted = _predict_row(served, X, reader.list_notes(), with_baseline=True)
+    has_inputs = not reader.inputs.mark_rows_without_inputs(row)[0]
+    imputed = reader.inputs.list_names(row)
+    return msgspec.structs.replace(predicted, imputed=imputed, has_inputs=has_inputs)
 
 
 def predict_last_row(
     served: ServedModel, source: str, mapping: Mapping[str, str], *, is_growing: bool
-) -> RowPredicted:
-    """Predict the last row of a file. Raises DataError if the file is unusable or empty."""
+) -> NewestPredicted:
+    """Predict the last row with inputs. Raises DataError if the file is unusable or empty."""
     model = served.first.model
     table = open_to_predict(model.task, source, mapping, is_growing=is_growing)
-    blocks = PredictionInput(model.task, table, mapping, model.words()).encode_blocks()
-    last = deque((X[-1:] for _, X in blocks if len(X)), maxlen=1)
-    if not last:
+    reader = PredictionInput(model.task, table, mapping, model.words())
+    return predict_newest_row(served, reader, find_newest_row(reader), table.source)
+
+
+def find_newest_row(reader: PredictionInput) -> NewestRow:
+    """Read a whole log. Raises DataError if it is unusable or empty."""
+    newest = NewestRow(find_clock(reader.table))
+    for block in reader.inputs.mapped.table.blocks():
+        newest.add(block, reader.inputs)
+    if not newest.n_rows and not newest.is_blank:
         raise DataError("There is no row to predict for yet.")
-    return _predict_row(served, last[0], [], with_baseline=False)
+    return newest
+
+
+def predict_newest_row(
+    served: ServedModel, reader: PredictionInput, newest: NewestRow, log: Source
+) -> NewestPredicted:
+    """Predict the last row with inputs, unless the later rows of the `log` rule it out."""
+    margin = served.targets[0].margin if 0 in served.targets else None
+    if newest.has_failed or newest.is_blank or ends_in_empty_row(log):
+        return NewestPredicted(None, margin)
+    row = Block([newest.line], tuple([cell] for cell in newest.cells))
+    predicted = _predict_row(served, reader.encode(row), [], with_baseline=False)
+    predicted = msgspec.structs.replace(predicted, imputed=reader.inputs.list_names(row))
+    return NewestPredicted(predicted, margin, newest.n_rows, newest.stale_at, newest.unzoned_time)
 
 
 def _predict_row(

@@ -50,6 +50,12 @@ MIN_SHIFT_READINGS: Final = 6
 MAX_SHIFT_DRIFT_S: Final = 3 * HOUR_S
 """A daily pause can begin this much earlier or end this much later than usual, as on a dark day."""
 
+STALE_INTERVALS: Final = 3
+MIN_STALE_S: Final = 900
+"""Readings are stale once this many of them are overdue, and the last one is at least `MIN_STALE_S`
+old. A usual silence can last longer.
+"""
+
 
 @dataclass(frozen=True, slots=True)
 class UsualSilence:
@@ -162,6 +168,13 @@ def measure_usual_silence(times_s: Integers) -> UsualSilence | None:
     if np.median(intervals_s[rows]) < longest_s / 2:
         return None
     return UsualSilence(longest_s + drift_s, is_shift=True)
+
+
+def compute_stale_age(interval_s: float, silence_s: float | None) -> float:
+    """Return the age in seconds from which the last reading is stale, given the usual interval and
+    any usual silence.
+    """
+    return max(STALE_INTERVALS * interval_s, MIN_STALE_S, silence_s or 0)
 
 
 def _is_usually_uneven(days: list[_Day]) -> bool:

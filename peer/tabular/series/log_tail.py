@@ -49,6 +49,7 @@ own.
 
 ZERO_DIGITS: Final = str.maketrans("123456789", "0" * 9)
 LONG_NUMBER: Final = re.compile("0{4,}")
+EMPTY_LAST_ROW: Final = re.compile(rb'\n[ "]*+[,;|\t][ ",;|\t]*+[\r\n]*+\Z')
 
 Columns = Mapping[str, Sequence[str]]
 
@@ -249,6 +250,20 @@ def _find_end(source: Source) -> tuple[Path, int] | None:
     if b"\n" not in text or text.endswith(b"}"):
         return None
     return path, start + _find_last_line_end(text)
+
+
+def ends_in_empty_row(source: Source) -> bool:
+    """Return True if the last complete line of a log has only separators. The reader omits it."""
+    end = _find_end(source)
+    if end is None:
+        return False
+    path, offset = end
+    try:
+        with path.open("rb") as file:
+            start = file.seek(max(offset - CONTEXT_BYTES, 0))
+            return EMPTY_LAST_ROW.search(file.read(offset - start)) is not None
+    except OSError:
+        return False  # The next read reports the problem.
 
 
 def _find_last_line_end(text: bytes) -> int:

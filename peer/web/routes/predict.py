@@ -92,11 +92,16 @@ class TargetAnswers(ResponseModel, frozen=True):
 class Answers(ResponseModel, frozen=True):
     """Predictions of the served model (`now`) and the local baseline, if any (`alone`), with notes
     on how the row was parsed.
+
+    `imputed` names the inputs that the row lacks. If `has_inputs` is false, it lacks all of them,
+    apart from a time, and the prediction says nothing about it.
     """
 
     now: Answer
     alone: Answer | None
     notes: list[str]
+    imputed: list[str]
+    has_inputs: bool
     variant: str
     targets: list[TargetAnswers] | UnsetType = UNSET
 

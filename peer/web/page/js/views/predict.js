@@ -83,7 +83,7 @@ function renderForm(schema) {
 		while (isStale) {
 			isStale = false;
 			await predict(schema.id, values)
-				.then((output) => show(...(output.targets ? renderTargets : renderPredictions)(schema, output)))
+				.then((output) => show(...(output.targets ? renderTargets : renderPredictions)(schema, output), renderImputed(output)))
 				.catch((error) => show(h("h1", {}, renderTitle(schema)), h("p", { class: "trouble" }, error.message)));
 		}
 		isPending = false;
@@ -204,6 +204,13 @@ const toConfidence = (chance) => Math.min(Math.max(Math.round(100 * (chance ?? 0
 function renderProbability(label, chance) {
 	const bar = h("i", { class: label === "Alone" && "alone", style: { "--share": chance ?? 0 } });
 	return h("div", { class: "probability" }, `${label}: `, h("b", {}, `${toConfidence(chance)} %`), bar);
+}
+
+/** Name the inputs that the model had to fill in. */
+function renderImputed({ imputed, has_inputs: hasInputs }) {
+	if (!imputed.length) return null;
+	const consequence = hasInputs ? "" : " Without any input, this prediction says nothing about your case.";
+	return h("p", { class: "trouble" }, `Missing and imputed: ${formatList(imputed)}.${consequence}`);
 }
 
 /** Render one row of predictions for each target of a task that has several. */

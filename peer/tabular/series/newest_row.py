@@ -1,0 +1,120 @@
+"""The row of a log whose prediction is published, and the time at which it becomes stale.
+
+Several sensors may share a log. The rows of the others are passed over, but a row that shows the
+task's own sensors to have failed is not.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+import numpy as np
+
+from protocol.cards.forecasts import DAY_S
+
+from ...learning.forecasting.cadence import (
+    REFERENCE_DAYS,
+    compute_stale_age,
+    measure_usual_silence,
+)
+from ...learning.forecasting.series import Integers, measure_interval
+from ...text.cell_text import parse_float
+from ..encoding.missing_inputs import MissingInputs
+from ..io.number_formats import NUMERIC_MISSING
+from ..io.tokenizer import Block
+from .log_clock import LogClock, convert_to_unix_time
+
+PLACEHOLDERS: Final = NUMERIC_MISSING - {"unavailable", "unknown"}
+"""The cells with which a logger fills the columns of sensors that have not reported. Any other cell
+without a value reports a failure.
+"""
+
+INTERVAL_ROWS: Final = 1000
+"""Number of latest rows from which the usual interval is measured, as for a forecast."""
+
+
+@dataclass(slots=True)
+class NewestRow:
+    """A summary of a log's rows so far, from which its later rows can be judged.
+
+    Attributes
+    ----------
+    cells : list of str
+        The last row with inputs, which is on `line`, if `n_rows` is not zero.
+    n_rows : int
+        The number of rows with inputs.
+    times_s : ndarray of int
+        The wall-clock times of the latest of these rows.
+    stale_at : float or None
+        The Unix time from which `cells` is stale, or None if it has no time.
+    unzoned_time : float or None
+        The Unix time of the newest row of any sensor, if its time zone had to be assumed.
+    has_failed : bool
+        True if an input has since read something like "unavailable".
+    is_blank : bool
+        True if the newest row has neither an input nor another sensor's values.
+    """
+
+    clock: LogClock | None
+    cells: list[str] = field(default_factory=list)
+    line: int = 0
+    n_rows: int = 0
+    times_s: Integers = field(default_factory=lambda: np.empty(0, np.int64))
+    stale_at: float | None = None
+    unzoned_time: float | None = None
+    has_failed: bool = False
+    is_blank: bool = False
+
+    def add(self, block: Block, inputs: MissingInputs) -> None:
+        """Take in the next rows."""
+        rows = np.flatnonzero(~inputs.mark_rows_without_inputs(block))
+        n_passed = 0
+        if len(rows):
+            n_passed = int(rows[-1]) + 1
+            self.cells = [cells[n_passed - 1] for cells in block.columns]
+            self.line = block.lines[n_passed - 1]
+            self.n_rows += len(rows)
+            self.has_failed = False
+        for column in inputs.measured:
+            later_cells = inputs.mapped.get_cells(block, column.name)[n_passed:]
+            self.has_failed |= any(cell.lower() not in PLACEHOLDERS for cell in later_cells)
+        self.is_blank = n_passed < len(block.lines) and not self._is_of_other_sensor(block, inputs)
+        if self.clock is not None:
+            self._add_times(self.clock, block, rows)
+
+    def _is_of_other_sensor(self, block: Block, inputs: MissingInputs) -> bool:
+        """Return True if the last row of a block, which has no input, holds other values.
+
+        A text in a column that the last row with inputs has filled too is a name or a label.
+        """
+        own_places = [*inputs.mapped.locations.values(), self.clock and self.clock.place]
+        for place, earlier in enumerate(self.cells):
+            cell = block.columns[place][-1]
+            if place in own_places or cell.lower() in NUMERIC_MISSING:
+                continue
+            if earlier.lower() in PLACEHOLDERS or parse_float(cell.replace(",", ".")) is not None:
+                return True
+        return False
+
+    def _add_times(self, clock: LogClock, block: Block, rows: Integers) -> None:
+        times_s = clock.read(block)
+        self.unzoned_time = None
+        if clock.read_zone(block, -1) is None and not np.isnan(times_s[-1]):
+            self.unzoned_time = convert_to_unix_time(times_s[-1], None)
+        if not len(rows):
+            return
+        last_s = times_s[rows[-1]]
+        self.stale_at = None
+        if np.isnan(last_s):
+            return
+        # Later times in earlier rows come from a clock that has since been corrected.
+        known_s = np.append(self.times_s, times_s[rows])
+        known_s = np.unique(known_s[known_s <= last_s]).astype(np.int64)
+        n_recent = int((known_s >= last_s - (REFERENCE_DAYS + 1) * DAY_S).sum())
+        self.times_s = known_s[-max(n_recent, INTERVAL_ROWS) :]
+        interval_s = measure_interval(self.times_s[-INTERVAL_ROWS:])
+        if interval_s is not None:
+            silence = measure_usual_silence(self.times_s)
+            age_s = compute_stale_age(interval_s, silence.limit_s if silence else None)
+            self.stale_at = convert_to_unix_time(last_s, clock.read_zone(block, rows[-1])) + age_s
