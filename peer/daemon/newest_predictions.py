@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
 from protocol.light_dataclasses import dataclass
 from protocol.tensors import Arrays
@@ -92,7 +93,10 @@ class NewestPredictions:
             return None
         self._entries[request.task] = entry
         predicted = msgspec.json.decode(encoded, type=NewestPredicted)
-        return msgspec.structs.replace(predicted, margin=entry.margin)
+        row = predicted.row
+        if row is not None:
+            row = replace(row, now=replace(row.now, margin=entry.margin))
+        return replace(predicted, row=row, margin=entry.margin)
 
 
 def _needs_only_last_line(source: str) -> bool:

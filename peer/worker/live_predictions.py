@@ -16,10 +16,10 @@ from ..learning.errors import DataError
 from ..learning.models import fit
 from ..tabular.loader import PredictionInput
 from ..tabular.series.log_tail import FullReadNeeded, LogTail
-from ..tabular.series.newest_row import NewestRow
+from ..tabular.series.newest_row import NewestRow, find_newest_row
 from .live_logs import decode_state, encode_state, open_live_log
 from .requests import FollowLog
-from .served_answers import find_newest_row, predict_newest_row
+from .served_answers import predict_newest_row
 from .served_model import ServedModel, ServedTarget, read_served_model
 
 
@@ -33,7 +33,7 @@ def follow_log(job: FollowLog, home: str | None) -> dict[str, NDArray[Any]]:
     log, tail = open_live_log(card, home, job.source, job.mapping)
     if tail is None:
         return {}
-    newest = find_newest_row(PredictionInput(card, log.open(), job.mapping))
+    newest = find_newest_row(card, PredictionInput(card, log.open(), job.mapping))
     return {"tail": encode_state(tail), "newest": encode_state(newest)}
 
 
@@ -63,10 +63,11 @@ class LivePrediction:
             known, excerpt = self._tail.advance()
             n_known = sum(len(block.lines) for block in known.open().blocks())
             reader = PredictionInput(model.task, excerpt.open(), self._mapping, model.words())
-            [block] = reader.inputs.mapped.table.blocks()
-            added = block.select([row >= n_known for row in range(len(block.lines))])
-            if added.lines:
-                self._newest.add(added, reader.inputs)
+            for block in reader.inputs.mapped.table.blocks():
+                added = block.select([row >= n_known for row in range(len(block.lines))])
+                n_known -= len(block.lines)
+                if added.lines:
+                    self._newest.add(added, reader.inputs)
             predicted = predict_newest_row(self._served, reader, self._newest, self._tail.file)
         except (FullReadNeeded, DataError):
             return None

@@ -41,9 +41,8 @@ from ..tabular.io.output_format import write_table
 from ..tabular.io.source_spec import Source
 from ..tabular.io.tokenizer import Block
 from ..tabular.loader import PredictionInput, open_manual_row, open_to_predict
-from ..tabular.series.log_clock import find_clock
 from ..tabular.series.log_tail import ends_in_empty_row
-from ..tabular.series.newest_row import NewestRow
+from ..tabular.series.newest_row import NewestRow, find_newest_row
 from .file_prediction import predict_table
 from .served_model import ServedModel
 
@@ -103,17 +102,7 @@ def predict_last_row(
     model = served.first.model
     table = open_to_predict(model.task, source, mapping, is_growing=is_growing)
     reader = PredictionInput(model.task, table, mapping, model.words())
-    return predict_newest_row(served, reader, find_newest_row(reader), table.source)
-
-
-def find_newest_row(reader: PredictionInput) -> NewestRow:
-    """Read a whole log. Raises DataError if it is unusable or empty."""
-    newest = NewestRow(find_clock(reader.table))
-    for block in reader.inputs.mapped.table.blocks():
-        newest.add(block, reader.inputs)
-    if not newest.n_rows and not newest.is_blank:
-        raise DataError("There is no row to predict for yet.")
-    return newest
+    return predict_newest_row(served, reader, find_newest_row(model.task, reader), table.source)
 
 
 def predict_newest_row(

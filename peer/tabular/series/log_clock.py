@@ -1,4 +1,4 @@
-"""The times of a log's rows, whether or not a task reads them."""
+"""The columns that tell when a log's rows were written, whether or not a task reads them."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Final
 import numpy as np
 
 from ...learning.stats.sufficient_statistics import Floats
+from ...text.cell_text import parse_float
 from ..dates.date_formats import TIME_NAME, DateFormat, DateFormatDetector, detect_date_format
 from ..dates.split_timestamps import CLOCK_FORMAT, SAMPLE_ROWS, list_clock_columns
 from ..dates.time_zones import parse_offsets
@@ -19,6 +20,9 @@ from .wrong_clocks import MAX_DISORDER
 
 MAX_TIME_S: Final = 2**32
 """Later times, like those before 1970, are placeholders or come from a clock that was not set."""
+
+COUNTER_ROWS: Final = 20
+"""Number of first rows in which a counter must rise. A measurement hardly ever does so."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +72,16 @@ def find_clock(table: Table) -> LogClock | None:
         if not form.is_unclear and (steps_s < 0).sum() < MAX_DISORDER * (steps_s > 0).sum():
             return clock
     return None
+
+
+def list_counters(table: Table) -> list[int]:
+    """Return the columns that rise in every row, such as a row number or an uptime."""
+    first = next(table.blocks(), None)
+    if first is None or len(first.lines) < COUNTER_ROWS:
+        return []
+    numbers = [list(map(parse_float, cells[:COUNTER_ROWS])) for cells in first.columns]
+    steps = np.diff(np.array(numbers, float))
+    return [place for place, each in enumerate(steps) if (each > 0).all()]
 
 
 def convert_to_unix_time(time_s: float, zone: timezone | None) -> float:

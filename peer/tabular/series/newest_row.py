@@ -12,7 +12,9 @@ from typing import Final
 import numpy as np
 
 from protocol.cards.forecasts import DAY_S
+from protocol.cards.tasks import Task
 
+from ...learning.errors import DataError
 from ...learning.forecasting.cadence import (
     REFERENCE_DAYS,
     compute_stale_age,
@@ -23,7 +25,9 @@ from ...text.cell_text import parse_float
 from ..encoding.missing_inputs import MissingInputs
 from ..io.number_formats import NUMERIC_MISSING
 from ..io.tokenizer import Block
-from .log_clock import LogClock, convert_to_unix_time
+from ..loader import PredictionInput
+from ..mapping.column_names import resolve_mapping
+from .log_clock import LogClock, convert_to_unix_time, find_clock, list_counters
 
 PLACEHOLDERS: Final = NUMERIC_MISSING - {"unavailable", "unknown"}
 """The cells with which a logger fills the columns of sensors that have not reported. Any other cell
@@ -40,6 +44,8 @@ class NewestRow:
 
     Attributes
     ----------
+    own_places : list of int
+        The columns in which a value does not come from another sensor.
     cells : list of str
         The last row with inputs, which is on `line`, if `n_rows` is not zero.
     n_rows : int
@@ -57,6 +63,7 @@ class NewestRow:
     """
 
     clock: LogClock | None
+    own_places: list[int]
     cells: list[str] = field(default_factory=list)
     line: int = 0
     n_rows: int = 0
@@ -79,19 +86,18 @@ class NewestRow:
         for column in inputs.measured:
             later_cells = inputs.mapped.get_cells(block, column.name)[n_passed:]
             self.has_failed |= any(cell.lower() not in PLACEHOLDERS for cell in later_cells)
-        self.is_blank = n_passed < len(block.lines) and not self._is_of_other_sensor(block, inputs)
+        self.is_blank = n_passed < len(block.lines) and not self._is_of_other_sensor(block)
         if self.clock is not None:
             self._add_times(self.clock, block, rows)
 
-    def _is_of_other_sensor(self, block: Block, inputs: MissingInputs) -> bool:
+    def _is_of_other_sensor(self, block: Block) -> bool:
         """Return True if the last row of a block, which has no input, holds other values.
 
         A text in a column that the last row with inputs has filled too is a name or a label.
         """
-        own_places = [*inputs.mapped.locations.values(), self.clock and self.clock.place]
         for place, earlier in enumerate(self.cells):
             cell = block.columns[place][-1]
-            if place in own_places or cell.lower() in NUMERIC_MISSING:
+            if place in self.own_places or cell.lower() in NUMERIC_MISSING:
                 continue
             if earlier.lower() in PLACEHOLDERS or parse_float(cell.replace(",", ".")) is not None:
                 return True
@@ -118,3 +124,24 @@ class NewestRow:
             silence = measure_usual_silence(self.times_s)
             age_s = compute_stale_age(interval_s, silence.limit_s if silence else None)
             self.stale_at = convert_to_unix_time(last_s, clock.read_zone(block, rows[-1])) + age_s
+
+
+def find_newest_row(task: Task, reader: PredictionInput) -> NewestRow:
+    """Read a whole log. Raises DataError if it is unusable or empty."""
+    mapped = reader.inputs.mapped
+    own_places = [place for place in mapped.locations.values() if isinstance(place, int)]
+    own_places += list_counters(reader.table)
+    clock = find_clock(reader.table)
+    if clock is None:
+        # The target has a sensor of its own, but here its rows would keep an old answer forever.
+        target = task.target.name
+        column = resolve_mapping([target], reader.table.names, mapped.mapping).get(target, target)
+        own_places += [place for place, name in enumerate(reader.table.names) if name == column]
+    else:
+        own_places.append(clock.place)
+    newest = NewestRow(clock, own_places)
+    for block in mapped.table.blocks():
+        newest.add(block, reader.inputs)
+    if not newest.n_rows and not newest.is_blank:
+        raise DataError("There is no row to predict for yet.")
+    return newest
