@@ -26,6 +26,7 @@ class LatestPrediction:
     def __init__(self) -> None:
         self.result: NewestPredicted | JobFailed | None = None
         self._unzoned_time: float | None = None
+        self._lag_s: int | None = None
         self._zone_error_s = 0
         """The time by which the log's clock is behind, as when only the log is in UTC."""
 
@@ -34,11 +35,13 @@ class LatestPrediction:
         self.result = result
         if not isinstance(result, NewestPredicted) or result.unzoned_time is None:
             return
-        # Only a row that is seen to arrive shows the zone of times that state none.
-        lag_s = now - result.unzoned_time
-        is_new = self._unzoned_time is not None and result.unzoned_time > self._unzoned_time
-        if is_new and abs(lag_s) < MAX_ZONE_S + ZONE_STEP_S:
-            self._zone_error_s = ZONE_STEP_S * round(lag_s / ZONE_STEP_S)
+        if result.unzoned_time == self._unzoned_time:
+            return
+        # Times that state no zone show it when successive rows arrive with the same lag.
+        lag_s = ZONE_STEP_S * round((now - result.unzoned_time) / ZONE_STEP_S)
+        if lag_s == self._lag_s and abs(lag_s) <= MAX_ZONE_S:
+            self._zone_error_s = lag_s
+        self._lag_s = lag_s
         self._unzoned_time = result.unzoned_time
 
     def format(self, now: float) -> dict[str, Any]:
@@ -51,8 +54,7 @@ class LatestPrediction:
             return format_withdrawal(NO_INPUTS)
         if self.result.stale_at is not None and now >= self.result.stale_at + self._zone_error_s:
             return format_withdrawal(STALE)
-        payload = format_prediction(self.result.row)
-        return payload if self.result.margin is None else payload | {"margin": self.result.margin}
+        return format_prediction(self.result.row)
 
 
 def format_withdrawal(reason: str) -> dict[str, Any]:

@@ -124,7 +124,8 @@ class PredictionPublishers:
         self.rows = rows
         self._publishers: dict[TaskId, _TaskPublisher] = {}
         self._lock = asyncio.Lock()
-        self.device_name, self._retained = device_name, RetainedTopics(home)
+        self.device_name = device_name
+        self.retained = RetainedTopics(home)
 
     async def reconcile(
         self, cards: Sequence[Mapping[str, Any]], brokers: Sequence[BrokerSettings]
@@ -156,13 +157,13 @@ class PredictionPublishers:
         """Record the topics that are in use, and delete the messages on all others from
         `brokers`.
         """
-        known = self._retained.list_known()
-        self._retained.set_active(
+        known = self.retained.list_known()
+        self.retained.set_active(
             topic
             for publisher in self._publishers.values()
             for topic in publisher.list_retained(known)
         )
-        await self._retained.delete_obsolete(brokers)
+        await self.retained.delete_obsolete(brokers)
 
     def publish(self, action: PublishToBroker) -> None:
         """Publish a task's model status or prediction over MQTT. The message must already have
@@ -180,7 +181,7 @@ class PredictionPublishers:
         """Return the connection status of each publisher, for display."""
         pending = {
             (entry.task, entry.broker): entry.topic
-            for entry in sorted(self._retained.obsolete, reverse=True)
+            for entry in sorted(self.retained.obsolete, reverse=True)
         }
         stopping = {
             "is_asked": False,
@@ -473,9 +474,11 @@ class _TaskPublisher:
         if report is None and not self._may_have_outdated_value():
             return
         payload = format_forecast(report, time.time())
-        if payload != self._newest and await self._submit(
-            "prediction", {self._topic("prediction"): payload}
-        ):
+        # If the log has been unreadable since the start, the broker still holds each series.
+        retained = [entry.topic for entry in self.list_retained(self._owner.retained.list_known())]
+        topics = [topic for topic in retained if topic.startswith(self._topic("series/"))]
+        payloads = dict.fromkeys(topics or [self._topic("prediction")], payload)
+        if payload != self._newest and await self._submit("prediction", payloads):
             self._newest = payload
 
     async def _follow_series(self) -> None:
