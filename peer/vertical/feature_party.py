@@ -40,6 +40,7 @@ from .protocol_generators import (
     split_items,
 )
 from .table_loader import KeyedTable, load_table
+from .unusable_values import mark_rows_without_inputs
 
 
 class Answer(Struct, frozen=True, array_like=True):
@@ -308,7 +309,11 @@ class Partner(Party):
             self.files.write("answers", answers)
             outdated = {key: answer for key, answer in outdated.items() if key not in fresh}
         self.report["answered_rows"] = len(answers)
-        notes = self.review_new_rows(self._table.select(identifiers))
+        columns = self._table.select(identifiers)
+        notes = self.review_new_rows(columns)
+        # Only this owner is told, because a mark on the score would disclose the rows' cells.
+        if n_empty := int(mark_rows_without_inputs(self.read_encoding().features, columns).sum()):
+            notes.append(f"All inputs are missing and were imputed in {plural(n_empty, 'row')}.")
         if notes:
             notes.insert(0, "The last prediction met unusable values in this device's table.")
         if outdated:
