@@ -55,4 +55,4 @@ def test_appended_row_is_predicted_without_the_trainer(tmp_path, monkeypatch, us
     result = asyncio.run(predictions.run(request)).result
     assert names == [UseModel, FollowLog]
     assert result == asyncio.run(run_job(request)).result
-    assert result.now.answer == pytest.approx(41.0, abs=0.2)
+    assert result.row.now.answer == pytest.approx(41.0, abs=0.2)

@@ -1,5 +1,7 @@
 """`chinwag task wait` follows the record of the served model, and notes its limits."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from peer.cli.tasks import wait
@@ -36,3 +38,23 @@ def test_limits_of_a_converged_model_are_noted(sample, served, note):
 def test_daemon_of_an_earlier_release_is_judged_by_its_flags(sample):
     assert wait.find_obstacle(view_response(sample.task()), 2) is None
     assert wait.find_obstacle(view_response(sample.task(training_progress=0.04)), 2)
+
+
+@pytest.mark.parametrize(("n_unusable_reads", "code"), [(2, 0), (1000, 1)])
+def test_unusable_source_is_read_again_for_a_grace(
+    chinwag, daemon, sample, monkeypatch, n_unusable_reads, code
+):
+    reads = []
+
+    def read_source(control, name, timeout_s):
+        reads.append(name)
+        served = CONVERGED | {"is_source_unusable": len(reads) <= n_unusable_reads}
+        daemon.respond("GET /status", sample.status(tasks=[sample.task(served=served)]))
+
+    clock = SimpleNamespace(monotonic=lambda: len(reads), sleep=lambda duration_s: None)
+    monkeypatch.setattr(wait, "time", clock)
+    monkeypatch.setattr(wait, "_read_source", read_source)
+    monkeypatch.setattr(wait, "_fetch_renewed_status", lambda *args: wait._fetch_status(*args[:2]))
+    daemon.respond("GET /tasks", {"tasks": [sample.card(decision="accepted")]})
+    assert chinwag("task", "wait", "pump-faults").code == code
+    assert len(reads) == min(n_unusable_reads, wait.SOURCE_GRACE_S) + 1

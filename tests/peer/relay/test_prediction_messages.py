@@ -1,0 +1,47 @@
+"""The payload for the newest row, as time passes."""
+
+import pytest
+
+from peer.core.jobs import JobFailed
+from peer.core.model_jobs import NewestPredicted, Prediction, RowPredicted
+from peer.relay.prediction_messages import STALE, UNUSABLE, LatestPrediction
+
+NOW = 1_800_000_000.0
+HOUR_S = 3600
+
+
+def predict(row_time, imputed=()):
+    row = RowPredicted("shared", Prediction(answer=21.0, margin=0.5), imputed=imputed)
+    return NewestPredicted(row, 0.5, 1, stale_at=row_time + 900, unzoned_time=row_time)
+
+
+def test_prediction_expires_without_a_new_read():
+    latest = LatestPrediction()
+    latest.update(predict(NOW), NOW)
+    assert latest.format(NOW + 899) == {"answer": 21.0, "margin": 0.5, "is_imputed": False}
+    assert latest.format(NOW + 900) == {"answer": None, "error": STALE}
+
+
+def test_broker_learns_neither_the_column_nor_the_file():
+    latest = LatestPrediction()
+    latest.update(predict(NOW, imputed=["temp"]), NOW)
+    assert latest.format(NOW) == {"answer": 21.0, "margin": 0.5, "is_imputed": True}
+    latest.update(JobFailed("There is no file /mnt/ward7.csv.", None, 6), NOW)
+    assert latest.format(NOW) == {"answer": None, "error": UNUSABLE}
+
+
+@pytest.mark.parametrize("lag_s", [2 * HOUR_S, -5.5 * HOUR_S])
+def test_log_in_another_zone_is_current_while_its_rows_arrive(lag_s):
+    latest = LatestPrediction()
+    for now in (NOW, NOW + 60):
+        latest.update(predict(now - lag_s), now)
+    assert latest.format(NOW + 61)["answer"] == 21.0
+    assert latest.format(NOW + 960)["answer"] is None
+
+
+@pytest.mark.parametrize("lags_h", [(2, 2), (3, 2), (48, 48)], ids=["unchanged", "late", "old"])
+def test_old_rows_are_not_taken_for_another_zone(lags_h):
+    latest = LatestPrediction()
+    for number, lag_h in enumerate(lags_h):
+        latest.update(predict(NOW - lag_h * HOUR_S + number * (lag_h > 24)), NOW + number)
+    assert latest.format(NOW + 2)["answer"] is None

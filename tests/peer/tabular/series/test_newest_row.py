@@ -1,0 +1,95 @@
+"""The row of a log that is published, and the time for which it stays current."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from peer.tabular.io.tokenizer import Block
+from peer.tabular.loader import PredictionInput, open_to_predict
+from peer.tabular.series.newest_row import NewestRow, find_newest_row
+from tests.peer.tabular.device_logs import SCHEDULES, START, make_log
+
+
+@pytest.fixture
+def open_log(make_task, make_file):
+    task = make_task(("temp",), "power", model="ridge")
+
+    def open_text(text):
+        table = open_to_predict(task, make_file(text), {})
+        return task, PredictionInput(task, table, {})
+
+    return open_text
+
+
+def format_time(minute):
+    return (START + timedelta(minutes=minute)).replace(tzinfo=UTC).isoformat()
+
+
+def write_rows(first_column, last_rows):
+    """Return a log with 30 complete rows, whose first column has times, a counter or a name."""
+    first = {"time": format_time, "uptime": lambda k: 60_000 * k, "unit": lambda k: "A"}
+    rows = [f"{20 + k % 7},{60 + k % 3},{50 + k % 5},ok" for k in range(30)] + last_rows
+    lines = [f"{first[first_column](k)},{row}\n" for k, row in enumerate(rows)]
+    return f"{first_column},temp,power,humidity,state\n" + "".join(lines)
+
+
+@pytest.mark.parametrize("first_column", ["time", "uptime", "unit"])
+@pytest.mark.parametrize(
+    ("last_rows", "is_withdrawn"),
+    [
+        ([",,61.5,"], False),
+        (["nan,nan,61.5,ok"], False),
+        ([",,,", ",,61.5,"], False),
+        (["unavailable,,,", "21,,,"], False),
+        ([",,,"], True),
+        (["nan,nan,nan,ok"], True),
+        ([",,unavailable,"], True),
+        (["unavailable,,61.5,"], True),
+        (["ERR,,,", ",,61.5,"], True),
+    ],
+)
+def test_only_another_sensors_row_is_passed_over(open_log, first_column, last_rows, is_withdrawn):
+    newest = find_newest_row(*open_log(write_rows(first_column, last_rows)))
+    assert (newest.has_failed or newest.is_blank) == is_withdrawn
+    assert newest.cells[1] == "21"
+    assert (newest.stale_at is not None) == (first_column == "time")
+
+
+@pytest.mark.parametrize("first_column", ["time", "unit"])
+def test_target_alone_keeps_an_answer_only_if_it_can_expire(open_log, first_column):
+    newest = find_newest_row(*open_log(write_rows(first_column, [",60,,"])))
+    assert newest.is_blank == (newest.stale_at is None)
+
+
+def test_other_sensors_do_not_keep_a_row_current(open_log):
+    newest = find_newest_row(*open_log(write_rows("time", [",,61.5,"] * 100)))
+    assert newest.stale_at == datetime.fromisoformat(format_time(29 + 15)).timestamp()
+
+
+def test_dates_that_do_not_rise_are_no_clock(open_log):
+    rows = [f"{1950 + 17 * k % 50}-03-15,{k % 7},1\n" for k in range(60)]
+    assert find_newest_row(*open_log("born,temp,power\n" + "".join(rows))).stale_at is None
+
+
+def replay(open_log, rows):
+    """Yield the time of each row, that of the next one, and the time at which the first expires."""
+    lines = [f"{time.replace(tzinfo=UTC).isoformat()},{value}\n" for time, value in rows]
+    task, reader = open_log("time,temp\n" + "".join(lines))
+    whole = find_newest_row(task, reader)
+    newest = NewestRow(whole.clock, whole.own_places)
+    times = [time.replace(tzinfo=UTC).timestamp() for time, _ in rows]
+    for k, (at, following) in enumerate(zip(times, [*times[1:], None], strict=True)):
+        cells = lines[k].strip().split(",")
+        newest.add(Block([k + 2], tuple([cell] for cell in cells)), reader.inputs)
+        yield at, following, newest.stale_at
+    assert newest.stale_at == whole.stale_at
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("schedule", SCHEDULES)
+def test_sound_sensor_keeps_its_prediction_once_its_habit_shows(open_log, schedule):
+    rows = make_log(0, "level", schedule).rows
+    settled_at = (START + timedelta(days=3)).replace(tzinfo=UTC).timestamp()
+    for at, following, stale_at in replay(open_log, rows):
+        if at >= settled_at:
+            assert (following or at) < stale_at < at + 86_400
