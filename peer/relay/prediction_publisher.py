@@ -429,7 +429,8 @@ class _TaskPublisher:
         if result is None and not self._may_have_outdated_value():
             return
         payload = self._latest.format(time.time())
-        self._error = result.error if isinstance(result, JobFailed) else payload.get("error")
+        reason = result.error if isinstance(result, JobFailed) else payload.get("error")
+        self._error = reason and f"the prediction is withdrawn: {reason}"
         # Another sensor's row publishes nothing, or two devices could answer each other forever.
         version = payload, result.n_rows if isinstance(result, NewestPredicted) else 0
         if version != self._newest and await self._submit(

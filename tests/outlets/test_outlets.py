@@ -66,3 +66,11 @@ def test_restart_without_the_log_withdraws_what_the_broker_holds(device):
     during = list_violations(device, "missing-file")
     device.pump.recover()
     assert (during, list_violations(device, None)) == ({}, {})
+
+
+def test_wait_succeeds_on_an_unusable_source_after_the_end(device):
+    """This must stay the last test, because it ends the task."""
+    FAULTS["renamed-column"](device.pump)
+    assert device.run("task", "wait", "newest").code == 1
+    device.type_in("task", "close", "newest", "--yes")
+    assert device.run("task", "wait", "newest").code == 0

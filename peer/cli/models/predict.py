@@ -111,7 +111,7 @@ def predict(
     input, whose lines are answered as they arrive unless you pass --out.
 
     Unknown categories get a neutral prediction, and invalid numbers and dates count as missing
-    values. Both are reported, and so is the line of each row that gets no prediction.
+    values. Both are reported, as are rows without any input or prediction.
 
     A model of pictures, sounds or text also takes files and folders, and writes one line per file.
     Its last column, `unfamiliar`, is true for an input that resembles none of the classes. A

@@ -59,13 +59,14 @@ def find_clock(table: Table) -> LogClock | None:
         return None
     for place, name in enumerate(table.names):
         allow_unix = TIME_NAME.search(name) is not None
-        sample = detect_date_format(first.columns[place][:SAMPLE_ROWS], allow_unix=allow_unix)
-        if sample is None or not sample.has_date:
+        form = detect_date_format(first.columns[place][:SAMPLE_ROWS], allow_unix=allow_unix)
+        if form is None or not form.has_date:
             continue
-        detector = DateFormatDetector(allow_unix=allow_unix)
-        for block in table.blocks():
-            detector.add(block.columns[place])
-        form = detector.date_form
+        if form.is_unclear:  # A later row may show the order of day and month.
+            detector = DateFormatDetector(allow_unix=allow_unix)
+            for block in table.blocks():
+                detector.add(block.columns[place])
+            form = detector.date_form
         clock_names = [] if form.has_time else list_clock_columns(table)
         clock = LogClock(place, form, next(map(table.names.index, clock_names), None))
         steps_s = np.diff(clock.read(first))

@@ -37,6 +37,12 @@ without a value reports a failure.
 INTERVAL_ROWS: Final = 1000
 """Number of latest rows from which the usual interval is measured, as for a forecast."""
 
+RECENT_ROWS: Final = 50
+MIN_REPEATS: Final = 3
+"""An interval that recurs this often in the latest rows is usual too. The logger may have been
+slowed down, or be too new for its daily habit to show.
+"""
+
 
 @dataclass(slots=True)
 class NewestRow:
@@ -119,11 +125,22 @@ class NewestRow:
         known_s = np.unique(known_s[known_s <= last_s]).astype(np.int64)
         n_recent = int((known_s >= last_s - (REFERENCE_DAYS + 1) * DAY_S).sum())
         self.times_s = known_s[-max(n_recent, INTERVAL_ROWS) :]
-        interval_s = measure_interval(self.times_s[-INTERVAL_ROWS:])
-        if interval_s is not None:
-            silence = measure_usual_silence(self.times_s)
-            age_s = compute_stale_age(interval_s, silence.limit_s if silence else None)
+        age_s = _measure_stale_age(self.times_s)
+        if age_s is not None:
             self.stale_at = convert_to_unix_time(last_s, clock.read_zone(block, rows[-1])) + age_s
+
+
+def _measure_stale_age(times_s: Integers) -> float | None:
+    """Return the age at which the last of some ascending times is stale, unless it is alone."""
+    interval_s = measure_interval(times_s[-INTERVAL_ROWS:])
+    if interval_s is None:
+        return None
+    silence = measure_usual_silence(times_s)
+    if silence is not None:
+        return compute_stale_age(interval_s, silence.limit_s)
+    longest_s = np.sort(np.diff(times_s[-RECENT_ROWS:]))[-MIN_REPEATS:]
+    recurring_s = longest_s[0] if len(longest_s) == MIN_REPEATS else 0
+    return compute_stale_age(max(interval_s, int(recurring_s)), None)
 
 
 def find_newest_row(task: Task, reader: PredictionInput) -> NewestRow:

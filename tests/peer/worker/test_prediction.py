@@ -183,11 +183,11 @@ def test_last_complete_row_of_file_is_predicted(make_task, make_file):
     )
     model = serve(task, statistics)
     file = make_file("temp,gas\n1,2\n30,\n4", "log.csv")
-    assert predict_last_row(model, file, {}, is_growing=True).now.answer == pytest.approx(
+    assert predict_last_row(model, file, {}, is_growing=True).row.now.answer == pytest.approx(
         60, abs=0.01
     )
     assert predict_last_row(
         model, make_file("temp,gas\n30,1\n4,", "now.csv"), {}, is_growing=False
-    ).now.answer == pytest.approx(8, abs=0.01)
+    ).row.now.answer == pytest.approx(8, abs=0.01)
     with pytest.raises(DataError):
         predict_last_row(model, make_file("temp,gas\n", "empty.csv"), {}, is_growing=False)

@@ -11,7 +11,7 @@ from peer.daemon.serving_warning import add_serving_warning
 from peer.learning.errors import DataError
 from peer.learning.models import fit
 from peer.relay.home_assistant import build_discovery_messages
-from peer.relay.prediction_publisher import _format_prediction
+from peer.relay.prediction_messages import format_prediction
 from peer.worker.dataset_split import DatasetSplit
 from peer.worker.jobs import fit_local_model
 from peer.worker.prediction import RowPredictor
@@ -33,7 +33,7 @@ def test_other_targets_are_published_when_the_first_has_no_model():
     predictor = RowPredictor(task)
     shared = predictor.fit_models(statistics, None)
     query = PredictRow({"a": 200, "b": 400, "c": 300})
-    payload = _format_prediction(predictor.run(query, Serving(), shared))
+    payload = format_prediction(predictor.run(query, Serving(), shared))
     assert payload["answer"] is None
     assert {name: each["answer"] for name, each in payload["targets"].items()} == {
         "ill": "yes",

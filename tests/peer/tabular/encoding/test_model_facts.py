@@ -63,7 +63,8 @@ def test_note_names_the_treatment(make_file, n_rare, kind, options, treatment, e
 
 def test_missing_category_is_described_like_an_unlisted_one(make_file):
     model, conventions = train(make_file, 7)
-    prediction, [note] = predict(model, conventions, "")
+    prediction, [note, lack] = predict(model, conventions, "")
+    assert "no input" in lack
     assert AVERAGE in note
     assert prediction == pytest.approx(70, rel=0.1)
 

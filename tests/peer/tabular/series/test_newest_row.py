@@ -6,7 +6,7 @@ import pytest
 
 from peer.tabular.io.tokenizer import Block
 from peer.tabular.loader import PredictionInput, open_to_predict
-from peer.tabular.series.newest_row import NewestRow, find_newest_row
+from peer.tabular.series.newest_row import MIN_REPEATS, NewestRow, find_newest_row
 from tests.peer.tabular.device_logs import SCHEDULES, START, make_log
 
 
@@ -88,8 +88,25 @@ def replay(open_log, rows):
 @pytest.mark.slow
 @pytest.mark.parametrize("schedule", SCHEDULES)
 def test_sound_sensor_keeps_its_prediction_once_its_habit_shows(open_log, schedule):
-    rows = make_log(0, "level", schedule).rows
-    settled_at = (START + timedelta(days=3)).replace(tzinfo=UTC).timestamp()
-    for at, following, stale_at in replay(open_log, rows):
-        if at >= settled_at:
-            assert (following or at) < stale_at < at + 86_400
+    n_withdrawals = 0
+    for at, following, stale_at in replay(open_log, make_log(0, "level", schedule).rows):
+        if stale_at is not None and following is not None:
+            n_withdrawals += stale_at < following
+            assert stale_at < at + 86_400
+    assert n_withdrawals <= MIN_REPEATS
+
+
+@pytest.mark.parametrize(("n_pauses", "age_min"), [(2, 15), (3, 90)])
+def test_pause_is_usual_only_if_it_recurs(open_log, n_pauses, age_min):
+    minutes = [*range(200), *range(229, 229 + 30 * n_pauses, 30)]
+    text = "time,temp\n" + "".join(f"{format_time(k)},{k % 7}\n" for k in minutes)
+    expected = datetime.fromisoformat(format_time(minutes[-1] + age_min))
+    assert find_newest_row(*open_log(text)).stale_at == expected.timestamp()
+
+
+@pytest.mark.parametrize(("header", "form"), [("at", "%m/%d/%Y %H:%M"), ("d,t", "%d.%m.%Y,%H:%M")])
+def test_later_rows_settle_the_order_of_day_and_month(open_log, header, form):
+    times = [START + timedelta(minutes=5 * k) for k in range(14 * 288)]
+    rows = [f"{time.strftime(form)},{time.minute}\n" for time in times]
+    newest = find_newest_row(*open_log(f"{header},temp\n" + "".join(rows)))
+    assert newest.stale_at == times[-1].timestamp() + 900

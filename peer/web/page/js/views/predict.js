@@ -72,7 +72,8 @@ function renderForm(schema) {
 		lastText = "";
 	const show = (...parts) => {
 		answer.replaceChildren(...parts.filter(Boolean));
-		const output = (answer.querySelector("tbody") ?? answer.firstChild).innerText;
+		const warning = answer.querySelector(".trouble")?.innerText ?? "",
+			output = `${(answer.querySelector("tbody") ?? answer.firstChild).innerText} ${warning}`.trim();
 		if (lastText && output !== lastText) announce(output);
 		lastText = output;
 	};
