@@ -437,6 +437,8 @@ class _TaskPublisher:
             "prediction", {self._topic("prediction"): payload}
         ):
             self._newest = version
+            allowed_at = time.monotonic() + self.card["grant"]["every_s"]
+            self._read_again = max(self._read_again, allowed_at)
 
     async def _renew_latest_prediction(self) -> bool:
         """Predict again if the data or the model has changed. Return False if that must wait."""
@@ -452,9 +454,7 @@ class _TaskPublisher:
             return False
         result = await self._owner.run_job(self._task, PredictNewest(source, mapping, is_growing))
         ended = time.monotonic()
-        self._read_again = ended + max(
-            (ended - began) / MAX_READ_TIME_FRACTION, self.card["grant"]["every_s"]
-        )
+        self._read_again = ended + (ended - began) / MAX_READ_TIME_FRACTION
         self._basis = basis
         self._latest.update(result, time.time())
         return True

@@ -10,7 +10,7 @@ from peer.worker.requests import FollowLog
 from tests.peer.relay.mosquitto import Mosquitto
 
 from .device import run_device, until
-from .faults import FAULTS
+from .faults import FAULTS, judge
 
 pytestmark = pytest.mark.slow
 
@@ -55,6 +55,20 @@ def test_withdrawal_waits_for_the_grant(device):
     assert str(answer) in device.heard["newest/prediction"].decode()
     device.type_in("resume")
     until(lambda: device.read_retained("newest")["answer"] is None)
+    device.pump.recover()
+
+
+def test_withdrawal_keeps_the_granted_interval(device):
+    device.type_in("grant", "newest", "--every", "4s")
+    device.pump.recover()
+    until(lambda: judge(device.pump, device.read_retained("newest")["answer"]).is_right)
+    FAULTS["blank-row"](device.pump)
+    until(lambda: device.read_retained("newest")["answer"] is None)
+    lines = device.control.get("/sent?last=500")["lines"]
+    lines = [line for line in lines if line["part"] == "prediction" and "newest" in line["who"]]
+    times = sorted(line["at"] for line in lines)
+    assert times[-1] - times[-2] >= 4
+    device.type_in("grant", "newest", "--every", "0s")
     device.pump.recover()
 
 
