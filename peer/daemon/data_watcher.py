@@ -117,6 +117,8 @@ class DataFileWatcher:
                 log = self.observe(table.source)
                 self._read_states[task] = _ReadState(table.source, log, stamps[1:])
                 self._text_bytes[task] = log.text_bytes
+            else:
+                self._read_states.pop(task, None)
             self._began[task] = self._clock()
             return task in self._changing
 

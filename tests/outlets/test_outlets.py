@@ -4,6 +4,8 @@ An answer must be right, be withheld, or carry the problem where its reader sees
 vertical tasks meet the same faults in the two files named `test_missing_inputs.py`.
 """
 
+import re
+
 import pytest
 
 from .device import run_device, until
@@ -66,6 +68,17 @@ def test_restart_without_the_log_withdraws_what_the_broker_holds(device):
     during = list_violations(device, "missing-file")
     device.pump.recover()
     assert (during, list_violations(device, None)) == ({}, {})
+
+
+def test_wait_succeeds_without_a_source(device):
+    config = device.home.path / "config.toml"
+    settings = config.read_text()
+    config.write_text(re.sub(r"(?m)^source = .*\n", "", settings))
+    device.type_in("reload")
+    assert "No data file" in device.type_in("task", "wait", "newest").err
+    config.write_text(settings)
+    device.type_in("reload")
+    device.type_in("task", "wait", "newest")
 
 
 def test_wait_succeeds_on_an_unusable_source_after_the_end(device):
