@@ -135,9 +135,10 @@ class ServedRecorder:
         not notice a repair.
         """
         newest = self._newest
-        if not newest.may_share or newest.has_ended(self._now):
+        if not newest.sharing.is_allowed or newest.sharing.has_ended(self._now):
             return False
-        return newest.file_problem is not None and get_cause(newest.file_problem) != NO_SOURCE
+        problem = newest.rows.file_problem
+        return problem is not None and get_cause(problem) != NO_SOURCE
 
     def _find_own_rows(self, origin: Origin) -> OwnRows:
         served = self._served
