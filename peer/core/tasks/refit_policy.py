@@ -89,13 +89,14 @@ class RefitPolicy:
         is_corrected = detector.keeps_first_rows(loaded) or not has_lost_rows
         change = RowChange(has_lost_rows or is_rescaled, not is_corrected, detector.training_rows)
         records += detector.remember(loaded)
+        if self.earlier_model.is_served:
+            at_once = replace(change, may_roll=False)
+            records += self.earlier_model.wait.on_rows_loaded(loaded, at_once, now)
         return records + self._arrange_refit(loaded, change, now)
 
     def _arrange_refit(self, loaded: Arrays, change: RowChange, now: float) -> list[Record]:
         if self.earlier_model.is_served:
-            # This revision has exchanged nothing, so only the earlier model holds the old rows.
-            change = replace(change, may_roll=False)
-            return [*self.earlier_model.wait.on_rows_loaded(loaded, change, now)]
+            return []  # This revision has exchanged nothing, and a lone epoch would desert it.
         if self.removal_wait is not None:
             return [*self.removal_wait.on_rows_loaded(loaded, change, now)]
         if change.has_lost_rows and not change.may_roll:
@@ -144,6 +145,7 @@ class GossipRunRefit(RefitPolicy):
     """Has gossip-trained weights begin a new run."""
 
     _weights: WeightsPart
+    removal_wait: RemovalWait
 
     def __init__(
         self,
@@ -168,8 +170,8 @@ class GossipRunRefit(RefitPolicy):
             # No other device has these weights, so no run needs to be agreed on.
             weights.begin_run(weights.state.run.number)
             records.append(weights.state.make_run_record())
-            change = replace(change, has_lost_rows=self.earlier_model.is_served)
-        return records + super()._arrange_refit(loaded, change, now)
+            change = replace(change, has_lost_rows=False)
+        return [*records, *self.removal_wait.on_rows_loaded(loaded, change, now)]
 
     def end_waits(self, now: float) -> list[Record]:
         weights = self._weights

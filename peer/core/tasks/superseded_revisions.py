@@ -12,6 +12,7 @@ from protocol.membership.identity import PeerId
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 
 from ..events import TaskId
+from ..gossip.state.served_weights import ServedPhase
 from ..persisted_records import EraseTask, HoldState, StoredRecord
 from ..protocol_extension import NodeContext
 from .contributor_wait import WaitState, changes_only_description, mark_contributions
@@ -29,9 +30,16 @@ def hand_over_waits(old: Participation, new: Participation) -> list[HoldState]:
         records += new.refit.earlier_model.wait.take_over(removal)
     state = old.contributor_wait.state
     records += old.contributor_wait.change(WaitState())
-    if old.gossip_weights is not None or not changes_only_description(old.task, new.task):
+    weights = new.gossip_weights
+    if weights is not None:
+        # Carried weights have a wait of their own, which must not take silence for a departure.
+        if weights.served.deadline is None or new.task.amends is not None:
+            return records
+        if old.would_contribute:
+            state = WaitState(old.task_id)
+    elif not changes_only_description(old.task, new.task):
         return records
-    if state.deadline is None and old.statistics.stored and old.would_contribute:
+    elif state.deadline is None and old.statistics.stored and old.would_contribute:
         deadline = new.task.created + DEFAULT_WAIT_FOR_ABSENT_S
         state = WaitState(old.task_id, deadline, mark_contributions(old.statistics.stored))
     return records + new.contributor_wait.change(state)
@@ -50,7 +58,8 @@ def review_contributor_wait(
     if has_expired or is_paused or has_refused or revision.decision is OwnerDecision.LEFT:
         return wait.change(WaitState())
     if wait.state.deadline is None:
-        return wait.change(WaitState()) if statistics.has_own_card else []
+        has_joined = statistics.has_own_card or revision.is_announced(now)
+        return wait.change(WaitState()) if has_joined else []
     # Nobody can join a task that has ended, and its model is kept for good.
     is_overdue = now >= wait.state.deadline and not revision.sharing.has_ended(now)
     contributors = map(PeerId, wait.state.marks)
@@ -73,20 +82,27 @@ def has_departed(context: NodeContext, task: TaskId, peer: PeerId) -> bool:
 
 def review_earlier_model(
     context: NodeContext, revision: Participation, now: float
-) -> list[HoldState]:
+) -> list[StoredRecord]:
     """Tell a newest revision whether an earlier open one answers for it, and advance its wait after
     a deletion of rows. Return the records to persist.
     """
     earlier_model = revision.refit.earlier_model
     served = find_serving_revision(list_live_revisions(context, revision.task_id))
     is_earlier = served.task_id != revision.task_id and not served.task.has_private_sums
-    earlier_model.note_serving(is_served=is_earlier and revision.statistics.number == 0)
+    weights = revision.gossip_weights
+    is_carried = weights is not None and weights.served.phase is ServedPhase.EARLIER_REVISION
+    is_unshared = revision.statistics.number == 0
+    earlier_model.note_serving(is_served=is_unshared and (is_earlier or is_carried))
     if not earlier_model.is_served or revision.sharing.has_ended(now):
         return []
-    records = earlier_model.wait.advance(now)
+    records: list[StoredRecord] = [*earlier_model.wait.advance(now)]
     if earlier_model.is_given_up:
         # A lone epoch renews the local scaling, and keeps a secure revision from answering instead.
         revision.epochs.request(now)
+    if earlier_model.is_given_up and weights is not None and is_carried:
+        weights.served.schedule_takeover(0)
+        weights.served.note_withdrawal()
+        records += weights.stop_waiting()
     return records
 
 

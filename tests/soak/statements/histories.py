@@ -53,6 +53,7 @@ class History:
         self.has_ended = False
         self.has_lost_rows = False
         """True once rows were really deleted or edited."""
+        self.was_deleted_in_revision = False
         self._may_delete = False
         self._had_joint_model = set()
         self._known = {
@@ -61,6 +62,10 @@ class History:
         }
 
     # The state of the devices
+
+    @property
+    def is_revised(self):
+        return self.author.resolve(self.network.id) != self.network.id
 
     def list_members(self):
         return [each for each in self.network.devices if each not in self.checker.withdrawn]
@@ -89,8 +94,7 @@ class History:
     def note_ended_waits(self):
         """Excuse the absent devices if a wait that is bound to end had a reason to begin."""
         task = self.network.task
-        is_revised = self.author.resolve(self.network.id) != self.network.id
-        if self.has_lost_rows or is_revised or task.is_stepwise or task.has_private_sums:
+        if self.has_lost_rows or self.is_revised or task.is_stepwise or task.has_private_sums:
             self.excuse(self.list_absent(), Loss.WAIT_ENDED)
         self._may_delete |= self.has_lost_rows
 
@@ -206,8 +210,7 @@ def stall_export(history):
 
 
 def note_changed_statistics(history):
-    is_revised = history.author.resolve(history.network.id) != history.network.id
-    if is_revised and name_path(history.network.task) == ("open", False, True):
+    if history.is_revised and name_path(history.network.task) == ("open", False, True):
         history.excuse(history.list_absent(), Loss.DELETION)
 
 
@@ -254,6 +257,7 @@ def delete_rows(history):
     if DELETED_GROUP in groups:
         groups.remove(DELETED_GROUP)
         history.checker.deleted.add(DELETED_GROUP)
+        history.was_deleted_in_revision = history.is_revised
         history.has_lost_rows = True
         note_changed_statistics(history)
         history.network.rewrite(history.author)
@@ -292,9 +296,15 @@ def pass_deadline(history):
         history.note_ended_waits()
     history.network.skip_days(DEFAULT_WAIT_FOR_ABSENT_S / 86_400 + 0.1)
     history.watch()
-    if not history.has_ended:
-        for device in history.list_present():
-            assert "earlier-rows" not in history.list_causes(device), "A wait outlasts its deadline"
+    if history.has_ended:
+        return
+    for device in history.list_present():
+        assert "earlier-rows" not in history.list_causes(device), "A wait outlasts its deadline"
+    network = history.network
+    is_alone = history.list_present() == [history.author]
+    if history.was_deleted_in_revision and is_alone and not network.task.has_private_sums:
+        error = network.predict(history.author)[DELETED_GROUP]
+        assert error >= 1.0, "Deleted rows outlast their deadline"
 
 
 def name_events(*events):

@@ -26,12 +26,14 @@ def find_wait(network, device, cause):
     [
         *product(["stored", "k-means"], ["deadline", "command", "acceptance"]),
         ("robust", "deadline"),
+        ("weights", "command"),
     ],
 )
 def test_deleted_rows_stay_in_the_earlier_model_for_a_stated_time(kind, end):
     network = converge(kind)
     author, other, _ = network.devices
     revision = network.revise(network.devices, about="Another purpose")
+    network.run(70.0)  # Silence for a minute is no departure.
     delete_group(network)
     network.skip_days(2.9)
     network.run(10.0)
