@@ -33,6 +33,7 @@ class Loss(Enum):
     DEPARTURE = "A departure or a pause begins a fit, or ends a wait, without the absent devices."
     WAIT_ENDED = "A wait for absent devices has ended, at its deadline or by `task start`."
     AVERAGED = "Averaged statistics and `robust` rounds lack a device until it returns."
+    APPROXIMATED = "Trained weights without stored statistics can lose a sleeper to changed rows."
     REVISED = "Any other revision than that of stored statistics or a run lacks absent devices."
     DELETION = "Changed statistics end the wait after a new description, since rows may be gone."
     RELEASE_RULE = "A secure sum returns a paused device's rows only when the release rule allows."
@@ -86,6 +87,10 @@ class History:
     def excuse(self, devices, loss):
         for device in devices:
             self.excused |= dict.fromkeys(self.network.groups[device], loss)
+
+    def note_changed_rows(self):
+        if name_path(self.network.task) == ("open", True, False):
+            self.excuse(self.list_absent(), Loss.APPROXIMATED)
 
     def note_departure(self):
         self.excuse(self.list_absent(), Loss.DEPARTURE)
@@ -223,6 +228,7 @@ def add_rows(history):
     device = history.other
     if device in history.list_present() and not history.has_ended:
         history.network.groups[device].append(ADDED_GROUP)
+        history.note_changed_rows()
         history.network.rewrite(device)
         history.watch(device)
 
@@ -259,6 +265,7 @@ def delete_rows(history):
         history.checker.deleted.add(DELETED_GROUP)
         history.was_deleted_in_revision = history.is_revised
         history.has_lost_rows = True
+        history.note_changed_rows()
         note_changed_statistics(history)
         history.network.rewrite(history.author)
         history.watch(history.author)
