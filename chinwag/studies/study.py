@@ -5,9 +5,10 @@ from __future__ import annotations
 import copy
 import os
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import wraps
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -28,13 +29,14 @@ from peer.client.output_files import OutputWriter
 from peer.expressions.errors import StudyError
 from peer.expressions.query_text import format_query
 from peer.home.config import Home
+from peer.learning.errors import DataError
 from peer.local_api.api_client import Control, ControlError, Exit
 from peer.reports.study_report import render_report
 from peer.text.formatting import escape_unprintable
 from peer.text.shell_quoting import adapt_commands, append_next_step
 from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES
 
-from .study_frames import infer_site_columns, read_site
+from .study_frames import SiteFileError, infer_site_columns, read_site
 from .study_results import PlanResults, RegressionResult, StudyResult
 
 __all__ = ["Study", "StudyError"]
@@ -42,6 +44,20 @@ __all__ = ["Study", "StudyError"]
 Names = str | Sequence[str]
 T = TypeVar("T")
 Result = TypeVar("Result", bound=StudyResult)
+
+
+def _accept_event_value(method: Callable[..., T]) -> Callable[..., T]:
+    """Let the keyword `event` name a value, as `--event` does, if the event's column is given by
+    position.
+    """
+
+    @wraps(method)
+    def ask(study: Study, *arguments: Any, **options: Any) -> T:
+        if len(arguments) >= 2 and "event" in options:
+            options["event_value"] = options.pop("event")
+        return method(study, *arguments, **options)
+
+    return ask
 
 
 class Study:
@@ -121,13 +137,16 @@ class Study:
         if len(sites) > MAX_DEVICES:
             terms.setdefault("max_sites", MAX_SITES)
         options = _convert({"name": "local", **terms}, StudyOptions)
-        columns = infer_site_columns(sites, options.columns, options.unit)
-        card = build_card(options, columns, bytes(32), bytes(32), bytes(16))
+        try:
+            columns = infer_site_columns(sites, options.columns, options.unit)
+            card = build_card(options, columns, bytes(32), bytes(32), bytes(16))
+            site_frames = [read_site(card, site, number) for number, site in enumerate(sites, 1)]
+        except DataError as error:
+            raise SiteFileError(error.sentence, error.next) from None
         random_bytes = (
             os.urandom if random_state is None else np.random.default_rng(random_state).bytes
         )
         study = cls.__new__(cls)
-        site_frames = [read_site(card, site, number) for number, site in enumerate(sites, 1)]
         backend = LocalStudy(card, site_frames, random_bytes)
         if len({name.casefold() for name in names}) == len(sites):
             with convert_wire_errors("name of a site"):
@@ -270,6 +289,7 @@ class Study:
         """
         return self._ask(StudyResult, "balance", columns, by, weights=weights, **options)
 
+    @_accept_event_value
     def km(
         self,
         time: str,
@@ -283,9 +303,12 @@ class Study:
         """Estimate survival curves, or their values at the times `at`, and compare them with a
         log-rank test.
 
-        `event` is a two-valued column or a condition such as "status == 'dead'". `entry` names the
-        time of delayed entry. `competing` names one or more values of the event's column that rule
-        the event out. The result is then the Aalen-Johansen estimate of the cumulative incidence.
+        `event` is a two-valued column or a condition such as "status == 'dead'". After a positional
+        column, the keyword names the value that counts: `km("days", "status", event="dead")`.
+
+        `entry` names the time of delayed entry. `competing` names one or more values of the event's
+        column that rule the event out. The result is then the Aalen-Johansen estimate of the
+        cumulative incidence.
         """
         competing = options.pop("competing", None)
         if competing is not None:
@@ -294,6 +317,7 @@ class Study:
             StudyResult, "km", (time, event), by, bins=bins, times=np.atleast_1d(at), **options
         )
 
+    @_accept_event_value
     def cox(
         self, time: str, event: str, formula: str, baseline: str = "stratified", **options: Any
     ) -> RegressionResult:
@@ -301,9 +325,9 @@ class Study:
         `baseline` is "common".
 
         It takes `weights`, `cov_type`, `cluster`, `tests`, `by` and `pooling` like `glm`, and
-        `entry` like `km`. Weights imply robust errors. `strata` names further stratifying columns.
-        `ph_test` is True, or the time scale "km", "identity" or "log", for a test of proportional
-        hazards.
+        `event` and `entry` like `km`. Weights imply robust errors. `strata` names further
+        stratifying columns. `ph_test` is True, or the time scale "km", "identity" or "log", for a
+        test of proportional hazards.
         """
         if isinstance(options.get("ph_test"), bool):
             options["ph_test"] = "auto" if options["ph_test"] else None
@@ -357,8 +381,9 @@ class Study:
     ) -> Result:
         for name in options.keys() & {"tests", "strata"}:
             options[name] = _to_list(options[name])
-        if options.get("event") is not None:
-            options["event"] = str(options["event"])
+        event = options.pop("event_value", options.get("event"))
+        if event is not None:
+            options["event"] = str(event)
         where = [*self._filters, *_to_list(options.pop("where", ()))]
         fields = {"kind": kind, "columns": _to_list(columns), "by": _to_list(by), "where": where}
         request = _convert(fields | options, QuestionRequest)

@@ -25,6 +25,10 @@ from ..caller_warnings import warn_caller
 from ..dataframe_encoding import build_memory_source, is_category_column
 
 
+class SiteFileError(DataError, StudyError):
+    """A rehearsal cannot read a site's file. Earlier releases raised only the first base class."""
+
+
 def infer_site_columns(
     sites: Sequence[Any], names: Sequence[str], person: str | None
 ) -> list[StudyColumn]:

@@ -42,6 +42,7 @@ from ..tabular.private_reading import check_private_source
 from ..tabular.profiling.column_inference import describe_columns, holds_dates
 from ..tabular.profiling.column_types import CATEGORICAL_TYPES, DATE, NUMERIC_TYPES
 from ..tabular.profiling.dataset_profile import profile_source
+from ..text.reading_doubt import ReadingDoubt
 
 PERSON: Final = ""
 """The key of the privacy unit's identifiers in a frame. It is not a valid column name, so no query
@@ -51,13 +52,15 @@ can refer to it.
 
 class StudyRows(NamedTuple):
     """A device's rows in a study. `units` holds the mapping entries for the units that were
-    converted without being declared.
+    converted without being declared, and `settled` those that the file itself has proved.
     """
 
     frame: Frame
     notes: list[str]
     units: dict[str, str]
     unconfirmed_units: list[UnconfirmedUnit]
+    doubts: list[ReadingDoubt]
+    settled: dict[str, str]
 
 
 def infer_columns(
@@ -101,19 +104,33 @@ def infer_columns(
 def read_frame(
     card: StudyCard, source: SourceLike, mapping: Mapping[str, str]
 ) -> tuple[Frame, list[str]]:
-    """Load the columns of a study, and return them with notes for the owner. Raises DataError."""
-    rows = read_study_rows(card, source, mapping)
-    return rows.frame, rows.notes
+    """Load the columns of a rehearsed study, and return them with all that a script would be told.
+    Raises DataError.
+    """
+    rows = read_study_rows(card, source, mapping, settles=True)
+    units = [unit.describe("study") for unit in rows.unconfirmed_units]
+    return rows.frame, [*rows.notes, *units, *(doubt.statement for doubt in rows.doubts)]
 
 
-def read_study_rows(card: StudyCard, source: SourceLike, mapping: Mapping[str, str]) -> StudyRows:
+def read_study_rows(
+    card: StudyCard, source: SourceLike, mapping: Mapping[str, str], *, settles: bool = False
+) -> StudyRows:
     """Load the columns of a study with the owner's `mapping` (see
     `tabular/mapping/column_names.py`). Raises DataError.
+
+    With `settles`, the doubts that the file itself answers are added to the mapping. This happens
+    only when an owner accepts, so that rows never change their values under a stored mapping.
     """
     source = Source.parse(source)
     if card.epsilon is not None:
         check_private_source(source)
     rows = process_table(source, lambda table: _read_columns(card, table, mapping))
+    proven = [doubt for doubt in rows.doubts if doubt.proof]
+    if settles and proven:
+        settled = {key: value for doubt in proven for key, value in doubt.if_yes.items()}
+        rows = read_study_rows(card, source, {**mapping, **settled})
+        notes = [*rows.notes, *(doubt.proof for doubt in proven)]
+        return rows._replace(notes=notes, settled=settled)
     for column in card.columns:
         if card.epsilon is not None and column.is_numeric and not column.is_date:
             values = rows.frame.values[column.name]
@@ -127,7 +144,7 @@ def _read_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> 
     request = _request_columns(card, table, mapping)
     _check_mapping(card, resolve_mapping(request.names, table.names, mapping), request.names, table)
     mapped = map_table(request, table, mapping)
-    frame, notes = read_typed_columns(mapped, card.columns)
+    frame, notes, doubts = read_typed_columns(mapped, card.columns)
     if card.person:
         identifiers = read_typed_columns(mapped, [StudyColumn(card.person, False)])[0].values[
             card.person
@@ -136,7 +153,7 @@ def _read_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> 
     units = {name + UNIT_KEY_SUFFIX: given.name for name, (given, _) in mapped.conversions.items()}
     undeclared = {key: unit for key, unit in units.items() if key not in mapped.mapping}
     unconfirmed = list_unconfirmed_units(request, mapped.table, mapped.mapping, mapped.locations)
-    return StudyRows(frame, mapped.describe() + notes, undeclared, unconfirmed)
+    return StudyRows(frame, mapped.describe() + notes, undeclared, unconfirmed, doubts, {})
 
 
 def _request_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> ColumnRequest:

@@ -28,6 +28,8 @@ from .queries.query_builder import Asked, build_discovery, build_question
 from .queries.query_execution import answer_question
 from .queries.query_results import Answer
 from .queries.request_schemas import QuestionRequest
+from .spellings import list_binary_columns
+from .third_codes import describe_third_codes
 from .titles import format_title
 
 
@@ -58,6 +60,8 @@ class LocalStudy:
         self.card, self.frames, self.spent = card, frames, 0.0
         self.sites = [Site(bytes([role]) * 32, f"site {role + 1}") for role in range(len(frames))]
         self._random_bytes = random_bytes
+        # The first site stands for the analyst.
+        self._binary_columns = [] if card.epsilon else list_binary_columns(frames[0])
         self._answers: dict[tuple[Query, float | None], Answer] = {}
         self.schema = read_schema(
             card.columns, self.answer(build_discovery(bytes(32), card, card.columns))
@@ -134,9 +138,12 @@ class LocalStudy:
                 )
             self.spent += share
             secret = self._random_bytes(32)
-            self._answers[key] = run_locally(
+            answer = run_locally(
                 [self._run_member(question, role, secret) for role in range(len(self.frames))]
             )[0]
+            used = [each for each in question.columns if each.name in question.query.column_names]
+            answer.warnings += describe_third_codes(used, self._binary_columns)
+            self._answers[key] = answer
         return self._answers[key]
 
     def _run_member(self, question: Question, role: int, secret: bytes) -> Algorithm[Answer]:

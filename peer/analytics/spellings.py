@@ -36,6 +36,20 @@ def count_labels(frame: Frame) -> dict[str, dict[str, int]]:
     return counted
 
 
+def list_binary_columns(frame: Frame) -> list[str]:
+    """Return the columns other than dates in which the rows have exactly two values."""
+    names = []
+    for name, column in frame.schema.items():
+        if column.is_numeric:
+            values = frame.values[name]
+            n_values = len(np.unique(values[~np.isnan(values)]))
+        else:
+            n_values = len(set(map(category_key, frame.labels[name])))
+        if n_values == 2 and not column.is_date:
+            names.append(name)
+    return names
+
+
 def select_spellings(
     columns: Sequence[StudyColumn], counts: Mapping[str, Mapping[str, int]], min_cell: int
 ) -> dict[str, list[str]]:

@@ -27,6 +27,8 @@ HEADERS: Final = {
     "odds_ratio": "odds ratio",
     "q": "Q",
     "rate_ratio": "rate ratio",
+    "median_high": "upper 95%",
+    "median_low": "lower 95%",
     "ratio_high": "upper 95%",
     "ratio_low": "lower 95%",
     "risk_ratio": "risk ratio",

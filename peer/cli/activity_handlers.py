@@ -290,7 +290,7 @@ class StudyHandler(ActivityHandler):
             f"by {activity.author}",
             activity.state,
             progress,
-            [study.why],
+            [study.why, *(study.warnings or ())],
             [study.next],
         )
         return format_block(self._out, block)

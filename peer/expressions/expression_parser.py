@@ -353,6 +353,9 @@ class ExpressionParser:
         if scanner.sees(DATE) and not scanner.sees_name():
             days = int(scanner.read_constant(StudyColumn("date", True, unit=DATE_UNIT)))
             return describe_constant(EPOCH + timedelta(days=days))
+        if function := scanner.take_call("min|max|pmin|pmax"):
+            example = f"{function}(days(start, a), days(start, b))"
+            raise StudyError(f"{function}() takes numbers, not dates. Write {example} instead.")
         name = scanner.read_name()
         return self.scope.columns.get(name, StudyColumn(name, False))
 

@@ -116,6 +116,8 @@ class Scanner:
         if name:
             return name if name in self._names else name[1:-1]
         name = self.read(rf"`[^`]+`|{IDENTIFIER}", "a column name").strip("`")
+        if self.rest.startswith("(") and name in re.findall(r"[\w.]+", KNOWN_FUNCTIONS):
+            raise StudyError(f"Only a column can stand here, not {name}().")
         if self.rest.startswith("("):
             raise StudyError(
                 f"The function {name} is not available here. Use {KNOWN_FUNCTIONS}, or in a formula also C, I, poly and ns."

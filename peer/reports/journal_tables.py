@@ -434,15 +434,20 @@ def _format_medians(answer: Answer, labels: Labels) -> str:
     grouping = answer.columns[: answer.keys - 1]
     medians = {}
     for series in answer.plot.series if answer.plot is not None else ():
-        key = f"median[{series.name}]" if series.name else "median"
-        medians[series.name] = answer.statistics.get(key)
-    reached = [value for value in medians.values() if isinstance(value, int | float)]
+        suffix = f"[{series.name}]" if series.name else ""
+        names = ("median", "median_low", "median_high")
+        medians[series.name] = [answer.statistics.get(name + suffix) for name in names]
+    reached = [value for value, _, _ in medians.values() if isinstance(value, int | float)]
     if not reached:
         return ""
     decimals = choose_decimals([value / 10 for value in reached])
     parts = []
-    for group, value in medians.items():
-        text = "not reached" if value is None else format_fixed(value, decimals)
+    for group, cells in medians.items():
+        text, low, high = (
+            "not reached" if cell is None else format_fixed(cell, decimals) for cell in cells
+        )
+        if cells[1] is not None:
+            text += f" [95% CI {low} to {high}]"
         if len(grouping) == 1:
             group = labels.name_level(grouping[0], group)
         parts.append(f"{text} ({group})" if group else text)

@@ -211,7 +211,7 @@ class StudyRequest(OwnerRequest):
         self._require_spellings()
         mapping = self.get_mapping(source)
         card = self.card.encode()
-        file = StudyFile(source, mapping)
+        file = StudyFile(source, mapping, settles=True)
         report = await self.daemon.read_file(RegisterStudyFile(card, self.id, file))
         spellings = self._studies.members[self.id].log.record.spellings
         preview = await self.daemon.read_file(PreviewStudy(card, file, spellings))
@@ -224,12 +224,13 @@ class StudyRequest(OwnerRequest):
         until = standing.statement.terms.until
         enrolment = Enrolment(
             source,
-            mapping,
+            mapping | report.settled,
             report.origin,
             report.label,
             dataset=report.dataset,
             until=until,
             standing=standing.id,
+            settles=True,
         )
         disclosure = StudyReporter(
             self._studies, self.id, Seconds(self.daemon.clock.now())

@@ -20,6 +20,7 @@ from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES, Question, 
 from ..analytics.display import format_display
 from ..analytics.queries.query_results import Answer
 from ..analytics.study_api_client import SUCCESSOR_ADVICE
+from ..analytics.third_codes import describe_third_codes
 from ..analytics.titles import format_title
 from ..consent.short_forms import ShortForm, build_question_form, build_study_form
 from ..consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
@@ -244,6 +245,7 @@ class StudyReporter:
             held_forms=[self._build_question_form(number) for number in held],
             updates=msgspec.convert(card.update_policy, UpdatePolicy),
             notes=[],
+            warnings=describe_third_codes(columns, record.binary_columns),
             optional_warning=OPTIONAL_WARNING if may_waive else None,
             devices=self._list_devices(),
             unreadable=self._list_unreadable(),
@@ -267,6 +269,9 @@ class StudyReporter:
         entry = self.log.entries[number]
         attempt = self.member.state.attempt
         answer = self.get_answer(number) if with_answer else None
+        if answer is not None:
+            used = [each for each in question.columns if each.name in question.query.column_names]
+            answer.warnings += describe_third_codes(used, self.log.record.binary_columns)
         error = entry.error
         if with_answer and entry.answer and answer is None:
             error = "The answer that the analyst sent cannot be read."

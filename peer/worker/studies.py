@@ -26,7 +26,6 @@ from ..analytics.dataset_snapshots import (
     decode_frame,
     encode_frame,
     infer_columns,
-    read_frame,
     read_study_rows,
 )
 from ..analytics.disclosure.local_suppression import create_suppressor, explain_local_rule
@@ -34,6 +33,7 @@ from ..analytics.queries.query_execution import answer_question
 from ..analytics.spellings import (
     count_labels,
     has_doubtful_labels,
+    list_binary_columns,
     list_unmatched,
     select_spellings,
 )
@@ -64,6 +64,7 @@ from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from ..learning.secagg.table_cell_hashes import Cells
 from ..tabular.io.file_validation import source_label
 from ..tabular.mapping.unit_conversion import UnitMismatch
+from ..text.unmatched_labels import format_unmatched
 from .algorithm_steps import advance_algorithm
 from .dataset_registration import describe_shared_budget, load_saved_mapping, register_source
 from .dataset_snapshots import get_store
@@ -155,21 +156,30 @@ def _preview(job: PreviewStudy, home: str) -> StudyPreviewed | UnitsUnknown:
     before accepting.
     """
     card = decode(StudyCard, job.card)
-    source = restore_header(home, job.file.source)
+    source = _find_source(job.file, home)
     try:
-        frame, notes, _, unconfirmed = read_study_rows(card, source, job.file.mapping)
+        rows = read_study_rows(card, source, job.file.mapping, settles=job.file.settles)
     except UnitMismatch as error:
         questions = [question.to_dict() for question in error.questions]
         return UnitsUnknown(questions, error.sentence, error.next)
-    counts = count_labels(frame)
+    counts = count_labels(rows.frame)
     unmatched = list_unmatched(card.columns, counts, job.spellings)
     # Under noise, a label must not decide whether standing consent accepts, because the analyst
     # would see the delay.
     is_doubtful = card.epsilon is None and has_doubtful_labels(
         card.columns, counts, job.spellings, card.min_cell
     )
-    units = [unit.to_dict() for unit in unconfirmed]
-    return StudyPreviewed(len(frame), notes, unmatched, is_doubtful, units)
+    units = [unit.to_dict() for unit in rows.unconfirmed_units]
+    return StudyPreviewed(
+        rows=len(rows.frame),
+        notes=rows.notes,
+        unmatched=unmatched,
+        has_doubtful_labels=is_doubtful,
+        unconfirmed_units=units,
+        doubts=rows.doubts,
+        binary_columns=[] if card.epsilon else list_binary_columns(rows.frame),
+        standing_notes=[*rows.notes, *format_unmatched(unmatched), *(u["note"] for u in units)],
+    )
 
 
 def _read_dataset(card: StudyCard, file: StudyFile, folder: Path, home: str) -> StudyFileRegistered:
@@ -177,7 +187,9 @@ def _read_dataset(card: StudyCard, file: StudyFile, folder: Path, home: str) -> 
     enrolment and its owner need to know.
     """
     source = _find_source(file, home)
-    frame, notes, units, _ = read_study_rows(card, source, file.mapping)
+    rows = read_study_rows(card, source, file.mapping, settles=file.settles)
+    frame = rows.frame
+    notes = rows.notes
     dataset = register_source(
         Path(home), source, update_sketch=False, compare_all_rows=card.epsilon is not None
     )
@@ -197,7 +209,9 @@ def _read_dataset(card: StudyCard, file: StudyFile, folder: Path, home: str) -> 
         dataset=dataset.id,
         label=source_label(source),
         spellings=spellings,
-        units=units,
+        units=rows.units,
+        doubts=rows.doubts,
+        settled=rows.settled,
     )
 
 
@@ -245,7 +259,7 @@ def _open_view(
     study: bytes, card: StudyCard, file: StudyFile, view: str | None, home: str
 ) -> tuple[Frame, str]:
     def read(located: ReadSettings) -> tuple[Frame, Cells]:
-        frame, _ = read_frame(card, located["source"], located["map"])
+        frame = read_study_rows(card, located["source"], located["map"]).frame
         columns: dict[str, NDArray[Any]] = {
             f"{c.name}\0{c.unit}" if c.unit else c.name: frame.values[c.name]
             for c in card.columns

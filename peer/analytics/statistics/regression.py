@@ -27,6 +27,11 @@ from .order_statistics import compute_moments, sum_reals
 from .robust_covariance import describe_errors, estimate_sandwich, list_cluster_notes
 from .tail_probabilities import Z_95, compute_t_p, tabulate_coefficients
 
+MAX_DISPERSION: Final = 1.5
+"""The deviance per degree of freedom above which a Poisson model's errors are over a fifth too
+small.
+"""
+
 MODELS: Final = {
     "gaussian": ("gaussian", "Linear", None),
     "binomial": ("binomial", "Logistic", "odds_ratio"),
@@ -201,6 +206,8 @@ def _answer_fixed_effects(model: Model, query: Query, suppressor: Suppressor) ->
         method, model.names, beta, covariance, ratio, has_tests=True, **statistics
     )
     answer.notes += list_cluster_notes(design.frame, query, clusters, suppressor.min_cell)
+    if query.family == "poisson" and query.cov_type is None and query.weights is None:
+        answer.notes += _describe_overdispersion(-2 * fit.log_likelihood, df)
     if query.effect == "risk_difference":
         answer.notes.append("Each coefficient is a risk difference.")
 
@@ -214,6 +221,15 @@ def _answer_fixed_effects(model: Model, query: Query, suppressor: Suppressor) ->
 
     yield from add_joint_tests(answer, query, design, None if query.cov_type else compare)
     return answer
+
+
+def _describe_overdispersion(deviance: float, df: int) -> list[str]:
+    if df <= 0 or deviance <= MAX_DISPERSION * df:
+        return []
+    return [
+        f"The deviance is {deviance / df:.1f} times its degrees of freedom, so the counts vary more than a Poisson model assumes, "
+        "and the intervals are too narrow. Robust errors correct them: --cov-type HC0."
+    ]
 
 
 def _answer_mixed_effects(model: Model, query: Query, suppressor: Suppressor) -> Algorithm[Answer]:

@@ -288,6 +288,8 @@ def _find_median(table: LifeTable, survival: Floats, is_exact: bool) -> float:
     """Return the time at which a curve reaches one half. As in R, it is the middle of a step that
     lies at exactly one half.
     """
+    if not (survival <= 0.5 + ROUNDING_ERROR).any():
+        return np.nan
     if not is_exact:
         interval = int((survival <= 0.5 + ROUNDING_ERROR).argmax())
         before = survival[interval - 1] if interval else 1.0
@@ -297,6 +299,21 @@ def _find_median(table: LifeTable, survival: Floats, is_exact: bool) -> float:
     if not passed.size:
         return float(reached[0])
     return float(reached[0] + passed[0]) / 2
+
+
+def _estimate_median(
+    table: LifeTable, suffix: str, is_exact: bool, has_intervals: bool
+) -> dict[str, float]:
+    """Return the statistics of a curve's median, with `suffix` after their names.
+
+    As in R, the limits of the interval are the times at which those of the curve reach one half
+    (Brookmeyer and Crowley). A limit that is not reached is NaN.
+    """
+    survival, low, high = _estimate_curve(table)
+    curves = {"median": survival}
+    if has_intervals:
+        curves |= {"median_low": np.where(survival > 0, low, 0.0), "median_high": high}
+    return {name + suffix: _find_median(table, curve, is_exact) for name, curve in curves.items()}
 
 
 def tabulate_curves(
@@ -315,7 +332,7 @@ def tabulate_curves(
     is_incidence = query.competing is not None
     rows: list[list[Any]] = []
     series = []
-    medians = {}
+    medians: dict[str, float] = {}
     for group, table in zip(groups, tables, strict=True):
         times, at_risk, events, *_ = table
         estimates, *bounds = _estimate_curve(table)
@@ -330,9 +347,8 @@ def tabulate_curves(
         limits = [(start, start), *map(tuple, band)] if has_intervals else []
         series.append(Series(", ".join(group), points, band=limits))
         if not is_incidence and (estimates <= 0.5 + ROUNDING_ERROR).any():
-            medians[f"median[{', '.join(group)}]" if group else "median"] = _find_median(
-                table, estimates, is_exact
-            )
+            suffix = f"[{', '.join(group)}]" if group else ""
+            medians |= _estimate_median(table, suffix, is_exact, has_intervals)
     columns = ["at_risk", "events", quantity, *(["ci_low", "ci_high"] if has_intervals else [])]
     answer = build_answer(method, [*list_group_names(query), "time"], columns, rows, **medians)
     if not is_exact:

@@ -17,6 +17,7 @@ from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, align_columns, format_time, get_output
 from ...terminal.short_form import format_request
 from ...text.formatting import plural
+from ...text.unmatched_labels import format_unmatched
 from ..consent.own_columns import name_own_columns
 from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
 from ..datasets.options import (
@@ -39,8 +40,9 @@ from .display import (
     timeout_option,
     wait_for_answer,
 )
+from .doubts import ask_about_doubts
 from .plans import PLAN_COMMANDS, PLAN_FILE, apply_plan_terms
-from .spellings import advise_recoding, ask_for_meanings, format_unmatched, suggest_mapping
+from .spellings import advise_recoding, ask_for_meanings, suggest_mapping
 
 if TYPE_CHECKING:
     from ...web.routes.studies import StudyCheck
@@ -216,7 +218,11 @@ def new(
         if no_contribute:
             result = routes.STUDY.call(control, study_id)
         else:
-            result = routes.ACCEPT_STUDY.call(control, study_id, body={"source": body["source"]})
+            file = {"source": body["source"]}
+            if out.is_terminal and not is_sure:
+                check = routes.CHECK_STUDY.call(control, study_id, body=file)
+                file["map"] = ask_about_doubts(out, check.doubts or ())
+            result = routes.ACCEPT_STUDY.call(control, study_id, body=file)
             n_rows = result.rows
     except ControlError as error:
         raise ControlError(
@@ -284,13 +290,16 @@ def accept(
     if check.unconfirmed_units and out.is_terminal and not is_sure:
         entries |= ask_for_units(out, check.unconfirmed_units, offer.analyst)
         check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
+    if check.doubts and out.is_terminal and not is_sure:
+        entries |= ask_about_doubts(out, check.doubts)
+        check = routes.CHECK_STUDY.call(control, offer.id, body={"source": source, "map": entries})
     if check.error:
         raise ControlError(check.error, check.next or None, Exit.SCHEMA)
     out.print_info(*check.notes)
     for unit in check.unconfirmed_units or ():
         out.note(unit.note)
     unmatched = check.unmatched
-    for line in format_unmatched(unmatched):
+    for line in format_unmatched([unwrap_response(entry) for entry in unmatched]):
         out.note(line)
     is_frozen = (
         offer.state == "running"
@@ -409,6 +418,8 @@ def status(name: str | None) -> None:
         "",
         f"State: {summary.state}. {format_budget(summary)}",
         *align_columns(devices),
+        *summary.notes,
+        *_format_warnings(out, summary),
     ]
     out.print_result(unwrap_response(summary), *lines, *filter(None, [summary.why]))
     out.next(summary.next)
@@ -549,10 +560,16 @@ def _form_cohort(
         f"{verb} {summary.name} with {', '.join(entry.devices)}"
         + (f": {rows:,} rows." if rows else "."),
     )
-    out.print_info(*format_columns(summary), format_budget(summary))
+    out.print_info(
+        *format_columns(summary), format_budget(summary), *_format_warnings(out, summary)
+    )
     if entry.outdated or entry.absent:
         out.note(summary.why or f"Not included: {', '.join(entry.absent)}.")
     out.next(summary.next)
+
+
+def _format_warnings(out: CommandOutput, summary: StudySummary) -> list[str]:
+    return [f"{out.bad('Warning')}: {warning}" for warning in summary.warnings or ()]
 
 
 def _format_request(

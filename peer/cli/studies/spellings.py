@@ -12,22 +12,9 @@ from typing import TYPE_CHECKING
 import click
 
 from ...terminal.output import CommandOutput
-from ...text.formatting import plural
 
 if TYPE_CHECKING:
     from ...web.routes.datasets import UnmatchedValue
-
-
-def format_unmatched(unmatched: Sequence[UnmatchedValue]) -> list[str]:
-    """Return one line per column that compares this file's differing values with the study's."""
-    lines = []
-    for column in dict.fromkeys(entry.column for entry in unmatched):
-        entries = [entry for entry in unmatched if entry.column == column]
-        own = ", ".join(f"{entry.value} ({plural(entry.rows, 'row')})" for entry in entries)
-        lines.append(
-            f"{column}: this file has {own}, but the study has {', '.join(entries[0].choices)}."
-        )
-    return lines
 
 
 def ask_for_meanings(out: CommandOutput, unmatched: Sequence[UnmatchedValue]) -> dict[str, str]:

@@ -75,6 +75,11 @@ def accept(
     return merge_persists(actions)
 
 
+def keep_binary_columns(member: Member, now: Seconds, names: list[str]) -> list[Action]:
+    member.log.record.binary_columns = names
+    return member.log.persist()
+
+
 def leave(member: Member, now: Seconds) -> list[Action]:
     member.log.record.decision = "left"
     return member.reset_dataset(now)
@@ -219,6 +224,7 @@ def _require_queued(member: Member, number: int) -> None:
 
 COMMANDS: Final[Mapping[str, Callable[..., list[Action]]]] = {
     "accept": accept,
+    "keep_binary_columns": keep_binary_columns,
     "leave": leave,
     "review": review,
     "ask": ask,

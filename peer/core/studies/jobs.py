@@ -9,16 +9,21 @@ from typing import Any
 
 from msgspec import Struct
 
+from ...text.reading_doubt import ReadingDoubt
 from ..jobs import AlgorithmJob, Job, JobDone, JobResult
 
 
 class StudyFile(Struct, frozen=True):
-    """The file that a study reads. An enrolment also knows the ids of its dataset and budget."""
+    """The file that a study reads. An enrolment also knows the ids of its dataset and budget.
+
+    With `settles`, an acceptance completes the mapping with what the file proves.
+    """
 
     source: str
     mapping: Mapping[str, str]
     dataset: str = ""
     origin: str = ""
+    settles: bool = False
 
 
 class StudyColumnsInferred(JobResult, frozen=True):
@@ -43,6 +48,10 @@ class StudyPreviewed(JobResult, frozen=True):
     unmatched: Sequence[Mapping[str, Any]]
     has_doubtful_labels: bool
     unconfirmed_units: Sequence[Mapping[str, str]]
+    doubts: list[ReadingDoubt]
+    binary_columns: list[str]
+    standing_notes: list[str]
+    """The `notes`, followed by sentences on the unmatched labels and the unconfirmed units."""
 
 
 class UnitsUnknown(JobResult, frozen=True):
@@ -71,6 +80,8 @@ class StudyFileRegistered(JobResult, frozen=True):
     label: str
     spellings: dict[str, list[str]]
     units: dict[str, str]
+    doubts: list[ReadingDoubt]
+    settled: dict[str, str]
 
 
 class RegisterStudyFile(Job[StudyFileRegistered], frozen=True):

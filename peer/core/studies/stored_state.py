@@ -45,6 +45,10 @@ class Enrolment(msgspec.Struct, frozen=True):
     """The number of rows, if the owner accepted after a warning that they are too few for the
     per-site rule.
     """
+    settles: bool = False
+    """True if accepting again may complete the mapping with what the file proves. A study that was
+    first accepted with release 0.13 or an earlier one keeps its reading instead.
+    """
 
     @property
     def grant(self) -> Grant:
@@ -75,6 +79,8 @@ class StudyRecord(msgspec.Struct):
     versions: dict[bytes, tuple[bytes, ...]] = {}
     decisions: dict[bytes, str] = {}
     spellings: dict[str, list[str]] = {}
+    binary_columns: list[str] = []
+    """On the analyst's device, the columns that have two values in its own file."""
     upgraded: set[bytes] = set()
     """The devices that advertised the capability `studies-2` when they last reported to this
     analyst.

@@ -27,7 +27,9 @@ from ..io.date_parsing import (
     MAX_PERIOD_CHARACTERS,
     MONTH_FIRST,
     NAT,
+    SERIAL,
     TIME_ONLY,
+    UNIX_TIME,
     YEAR_FIRST,
     parse_date_cells,
     parse_period,
@@ -68,6 +70,12 @@ YEAR_2001_S: Final = range(11_323 * DAY_S, 11_688 * DAY_S)
 ORDER_KEY_SUFFIX: Final = ": training order"
 """Suffix of the mapping key that tells the reader of new rows how the training rows wrote dates."""
 
+LATEST_YEAR_KEY_SUFFIX: Final = ": latest year"
+"""Suffix of the mapping key that states the latest year for which two digits can stand."""
+
+LAST_SHORT_YEAR: Final = 2068
+"""The latest such year by default, as in POSIX."""
+
 ORDER_NAMES: Final = {DAY_FIRST: "day first", MONTH_FIRST: "month first", YEAR_FIRST: "year first"}
 
 
@@ -99,6 +107,8 @@ class DateFormat:
     """A new row's date that fits only with day and month exchanged. If there is one, all such
     dates are read that way, as they would be alone.
     """
+    latest_year: int = LAST_SHORT_YEAR
+    """A two-digit year that would be later than this belongs to the century before."""
 
     def __setstate__(self, state: Any) -> None:
         if isinstance(state, list):
@@ -162,11 +172,29 @@ class DateFormat:
             exchanged = readings[MONTH_FIRST if self.day_first else DAY_FIRST]
             seconds = np.where(seconds == NAT, exchanged, seconds)
         parsed: NDArray[np.datetime64] = seconds.view("datetime64[s]")
+        if self.latest_year < LAST_SHORT_YEAR:
+            late = find_short_years(cells, parsed, after=self.latest_year)
+            months = parsed[late].astype("datetime64[M]")
+            parsed[late] = months - np.timedelta64(100, "Y") + (parsed[late] - months)
         return parsed
 
     def format_day(self, cell: str) -> str:
         """Return the day that a cell denotes, in ISO format."""
         return str(self.parse([cell])[0])[:10]
+
+
+def find_short_years(cells: Sequence[str], dates: NDArray[np.datetime64], after: int) -> list[int]:
+    """Return the indices of the cells whose year has two digits and was read as later than
+    `after`.
+    """
+    years = dates.astype("datetime64[Y]")
+    indices = []
+    for index in np.flatnonzero(years > np.datetime64(str(after))).tolist():
+        cell = unwrap_cell(cells[index])
+        is_number = SERIAL.fullmatch(cell) or UNIX_TIME.fullmatch(cell)
+        if str(years[index]) not in cell and not is_number:
+            indices.append(index)
+    return indices
 
 
 def find_stated_order(overrides: Mapping[str, str]) -> int | None:
@@ -353,6 +381,15 @@ class DateFormatDetector:
         are_dates = self.invalid.count <= MAX_INVALID_FRACTION * self._count
         has_both = self._match_counts[[DAY_FIRST, MONTH_FIRST]].all()
         return bool(are_dates and has_both and self.form is None)
+
+    @property
+    def proven_order(self) -> int | None:
+        """The order of the dates if cells rule out the opposite one, and otherwise None."""
+        form = self.form
+        if form is None or not form.has_date or form.is_unclear or form.decisive_cell:
+            return None
+        n_opposite = self._match_counts[form.alternative.order]
+        return form.order if self._match_counts[form.order] > n_opposite else None
 
     @property
     def day_counts(self) -> DayCounts:

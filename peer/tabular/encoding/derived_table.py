@@ -96,7 +96,9 @@ def derive_table(
     `is_shared` has the same meaning as in `map_table`. Unless `keeps_all_columns`, the cells of
     unmapped columns may be blank. Raises DataError.
     """
-    sources, notes = read_typed_columns(mapped, definitions.columns)
+    sources, notes, doubts = read_typed_columns(mapped, definitions.columns)
+    if not mapped.is_new:
+        notes += [doubt.describe(mapped.request.command.format) for doubt in doubts]
     for column in definitions.columns:
         if is_shared and not column.is_numeric and not mapped.is_absent(column.name):
             notes += _check_spellings(

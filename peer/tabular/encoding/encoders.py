@@ -9,6 +9,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -18,6 +19,7 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import DATE_PARTS, Column
 
 from ...learning.encoded_dataset import InputConventions
+from ...learning.errors import DataError
 from ...learning.fitted_models import Model
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import MISSING, remove_controls
@@ -31,7 +33,13 @@ from ..dates.date_coverage import (
     list_confirmed_days,
     list_missing_days,
 )
-from ..dates.date_formats import ORDER_KEY_SUFFIX, DateFormat, find_stated_order
+from ..dates.date_formats import (
+    LAST_SHORT_YEAR,
+    LATEST_YEAR_KEY_SUFFIX,
+    ORDER_KEY_SUFFIX,
+    DateFormat,
+    find_stated_order,
+)
 from ..dates.time_zones import (
     MAX_SUMMER_SHIFT_S,
     UTC,
@@ -481,8 +489,13 @@ def compute_date_feature(
 
 def resolve_day_order(form: DateFormat, overrides: Mapping[str, str]) -> DateFormat:
     """Return the date format with the order that a user's example in `overrides` shows, such as
-    {"03/04/2026": "2026-04-03"}.
+    {"03/04/2026": "2026-04-03"}, and with the latest year that they state. Raises DataError.
     """
+    year = overrides.get(LATEST_YEAR_KEY_SUFFIX.removeprefix(":"))
+    if year:
+        if not (year.isdecimal() and 2000 <= int(year) <= LAST_SHORT_YEAR):
+            raise DataError(f"The latest year must be from 2000 to {LAST_SHORT_YEAR}, not {year}.")
+        form = replace(form, latest_year=int(year))
     order = find_stated_order(overrides)
     return form if order is None else form.with_order(order)
 

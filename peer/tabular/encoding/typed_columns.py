@@ -6,6 +6,9 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Sequence
+from datetime import date
+from itertools import compress
+from typing import NamedTuple
 
 import numpy as np
 
@@ -13,30 +16,42 @@ from protocol.studies.queries import MAX_LABEL_CHARS, NUMBER, StudyColumn
 
 from ...expressions.local_table import OTHER, Floats, Frame
 from ...text.cell_text import MISSING, canonicalize_label, category_key
+from ...text.reading_doubt import ReadingDoubt
 from ..dates.date_columns import parse_dates
+from ..dates.date_doubts import find_century_doubts, find_order_doubts
 from ..io.label_text import compute_digest_suffix
 from ..io.table import quote_cell
 from ..mapping.column_request import request_study_column
 from ..mapping.mapped_table import MappedTable, Recoder
+from .encoders import select_overrides
+from .label_doubts import MINUS, find_case_doubts, find_minus_doubts
 
 
-def read_typed_columns(
-    mapped: MappedTable, columns: Sequence[StudyColumn]
-) -> tuple[Frame, list[str]]:
-    """Read columns as numbers, days or category codes, and return them with notes for the owner.
-    Raises DataError.
+class TypedColumns(NamedTuple):
+    """The columns of a table, with the notes and the questions for its owner."""
+
+    frame: Frame
+    notes: list[str]
+    doubts: list[ReadingDoubt]
+
+
+def read_typed_columns(mapped: MappedTable, columns: Sequence[StudyColumn]) -> TypedColumns:
+    """Read columns as numbers, days or category codes. A doubt changes nothing until the mapping
+    answers it. Raises DataError.
     """
     values, distinct = _scan_table(mapped, columns)
     labels = {}
     notes = []
+    doubts = []
     for column in columns:
         name = column.name
         if name not in distinct:
             notes += _discard_huge_numbers(name, values[name])
             continue
         indices = values[name].astype(np.int64)
+        counts = np.bincount(indices, minlength=len(distinct[name]))
+        overrides = select_overrides(mapped.mapping, name)
         if column.is_date:
-            counts = np.bincount(indices, minlength=len(distinct[name]))
             command = mapped.request.command.prefix
             codes, remarks = parse_dates(
                 name,
@@ -47,16 +62,28 @@ def read_typed_columns(
                 counts=counts,
                 is_new=mapped.is_new,
             )
+            doubts += find_century_doubts(name, distinct[name], overrides, date.today().year)
+            if not (mapped.is_noisy or mapped.is_new):
+                doubts += find_order_doubts(name, distinct[name], overrides, mapped.table)
         else:
             has_decimal_comma = mapped.table.has_decimal_comma
             recoder = Recoder(mapped.list_meanings(request_study_column(column)), has_decimal_comma)
+            cells = list(map(recoder.recode, distinct[name]))
             codes, labels[name] = encode_labels(
-                list(map(recoder.recode, distinct[name])), has_decimal_comma=has_decimal_comma
+                cells,
+                has_decimal_comma=has_decimal_comma,
+                keeps_minus=overrides.get(MINUS) == MINUS,
             )
+            if MINUS not in overrides:
+                listed = column.levels or ()
+                doubts += find_minus_doubts(name, cells, listed, is_noisy=mapped.is_noisy)
+            rows = dict(compress(zip(distinct[name], counts, strict=True), ~np.isnan(codes)))
+            doubts += find_case_doubts(name, rows, overrides)
             remarks = _describe_unlisted(mapped, column, labels[name])
         values[name] = codes[indices]
         notes += remarks
-    return Frame({column.name: column for column in columns}, values, labels), notes
+    frame = Frame({column.name: column for column in columns}, values, labels)
+    return TypedColumns(frame, notes, doubts)
 
 
 def _scan_table(
@@ -114,7 +141,7 @@ def _describe_unlisted(
 
 
 def encode_labels(
-    cells: Sequence[str], *, has_decimal_comma: bool = False
+    cells: Sequence[str], *, has_decimal_comma: bool = False, keeps_minus: bool = False
 ) -> tuple[Floats, list[str]]:
     """Label-encode a column of text. Return each value's category index (NaN if missing) and the
     list of categories.
@@ -123,7 +150,7 @@ def encode_labels(
     codes = {}
     for cell in dict.fromkeys(cells):
         is_code = cell.startswith("0") and cell.isdecimal()
-        if cell.lower() in MISSING:
+        if cell.lower() in MISSING and not (keeps_minus and cell == MINUS):
             label = ""
         else:
             label = clean_label(cell if is_code else canonicalize_label(cell, has_decimal_comma))

@@ -175,13 +175,15 @@ class TableBody:
         """Return True if a full row has codes, such as S123, in place of numbers, but only in
         columns that mix the two. It is then neither metadata nor a description of the columns.
         """
-        labels = compare_kinds(cells, self.kinds)[1]
+        values, labels = compare_kinds(cells, self.kinds)
         if len(cells) != self.width or not labels or _is_enumeration(labels):
             return False
         others = [row for row in self._later_rows if row != cells]
+        has_other_evidence = bool(values or self.count_recurring(cells))
         for cell, kind, column in zip(cells, self.kinds, zip(*others, strict=True), strict=False):
             codes = compare_kinds(column, [kind] * len(column))[1]
             is_alike = _looks_like_code(cell) and any(map(_looks_like_code, codes))
+            is_alike = is_alike and (has_other_evidence or _fits_codes(cell, codes))
             if cell in labels and cell not in codes and not is_alike:
                 return False
         return bool(others)
@@ -242,6 +244,16 @@ def _is_enumeration(cells: Sequence[str]) -> bool:
         return False
     numbers = [int(found[0]) for cell in cells if (found := re.search(r"\d{1,9}", cell))]
     return bool(numbers) and numbers == list(range(numbers[0], numbers[0] + len(cells)))
+
+
+def _fits_codes(cell: str, codes: Sequence[str]) -> bool:
+    """Return True if a code has the letters of another, or if the others vary as identifiers do.
+
+    The instrument tag FT101 thus does not fit the error codes E01 and E02.
+    """
+    letters = {re.sub(r"\d", "", code) for code in codes}
+    are_identifiers = len(letters) > 1 and 2 * len(set(codes)) > len(codes)
+    return are_identifiers or re.sub(r"\d", "", cell) in letters
 
 
 def _looks_like_code(cell: str) -> bool:

@@ -47,6 +47,7 @@ from ...home.config import UpdatePolicy, load_config
 from ...home.dataset_mappings import describe_saved_mapping
 from ...local_api.api_client import ControlError, Exit, match_tasks
 from ...reports.plots import render_svg
+from ...text.reading_doubt import ReadingDoubt
 from ...text.user_messages import UserMessage, add_hint, describe_message, get_error_message
 from ..auth import NotFound
 from ..requests import RequestModel
@@ -54,6 +55,7 @@ from ..responses import ResponseModel
 from ..responses.base import MessageDetails
 from ..routing import ApiRoute, json_route, parse_query, submit_command
 from ..static import HEADERS
+from ..study_file_reviews import FileReviews, describe_doubts
 from ..study_reports import StudyReporter, describe_answer, describe_columns, describe_size
 from . import study_plans
 from . import study_schemas as schemas
@@ -108,6 +110,7 @@ class StudyCheck(ResponseModel, frozen=True):
     unmatched: list[UnmatchedValue]
     units: list[UnitQuestion] | UnsetType = UNSET
     unconfirmed_units: list[UnconfirmedUnit] | UnsetType = UNSET
+    doubts: list[ReadingDoubt] | UnsetType = UNSET
     error: str | UnsetType = UNSET
     next: str | UnsetType = UNSET
 
@@ -181,6 +184,11 @@ def _warn_of_few_rows(card: StudyCard, n_rows: int) -> list[str]:
     ]
 
 
+def _may_settle(study: StudyReporter) -> bool:
+    enrolment = study.log.record.enrolment
+    return enrolment is None or enrolment.settles
+
+
 async def _require_quorum(study: StudyReporter) -> None:
     """Raise ControlError if too few devices have accepted a study.
 
@@ -213,19 +221,20 @@ class StudyApi:
     def __init__(self, daemon: Daemon, acceptor: StandingAcceptor) -> None:
         self._daemon = daemon
         self._acceptor = acceptor
+        self._reviews = FileReviews(daemon)
 
     # Studies
 
     async def list_studies(self, request: Request) -> schemas.StudyList:
         """List the federated analytics studies that this device knows."""
         reporters = [self._make_reporter(study) for study in self._studies.members]
-        return schemas.StudyList(studies=[self._describe(study) for study in reporters])
+        return schemas.StudyList(studies=await asyncio.gather(*map(self._describe, reporters)))
 
     async def describe(self, request: Request) -> schemas.StudySummary:
         """Return an analytics study's terms, participants and privacy budget, and the reason for
         any delay.
         """
-        return self._describe(self.find_study(request))
+        return await self._describe(self.find_study(request))
 
     async def create(self, request: Request, params: schemas.NewStudy) -> schemas.StudyProposal:
         """Create an analytics study that this device will query, and invite the other devices. This
@@ -259,6 +268,9 @@ class StudyApi:
             await submit_command(
                 self._daemon, ExtensionCommand(Studies.name, "create", {"card": signed})
             )
+            # An analyst who contributes no rows is warned of a third code too.
+            file = StudyFile(job.source, {}, settles=True)
+            await self._reviews.read(self._make_reporter(card_id(signed)), file)
         if card.epsilon is None and any(
             not column.is_numeric and column.levels is None for column in card.columns
         ):
@@ -290,7 +302,8 @@ class StudyApi:
         source = self._choose_source(params.source)
         mapping = self._complete_mapping(study, source, params.map)
         spellings = study.log.record.spellings if study.analyst is None else {}
-        job = PreviewStudy(study.log.card.encode(), StudyFile(source, mapping), spellings)
+        file = StudyFile(source, mapping, settles=_may_settle(study))
+        job = PreviewStudy(study.log.card.encode(), file, spellings)
         report = await self._daemon.read_file(job)
         if isinstance(report, UnitsUnknown):
             return {
@@ -313,6 +326,7 @@ class StudyApi:
             "map": mapping,
             "unmatched": report.unmatched,
             "unconfirmed_units": report.unconfirmed_units,
+            "doubts": msgspec.to_builtins(report.doubts),
         }
 
     async def accept(
@@ -323,19 +337,19 @@ class StudyApi:
         log = study.log
         source = self._choose_source(params.source)
         mapping = self._complete_mapping(study, source, params.map)
-        report = await self._daemon.read_file(
-            RegisterStudyFile(log.card.encode(), log.id, StudyFile(source, mapping))
-        )
+        file = StudyFile(source, mapping, settles=_may_settle(study))
+        report = await self._daemon.read_file(RegisterStudyFile(log.card.encode(), log.id, file))
         warnings = _warn_of_few_rows(log.card, report.rows)
         few_rows = report.rows if warnings else 0
         enrolment = Enrolment(
             source,
-            mapping,
+            mapping | report.settled,
             report.origin,
             report.label,
             params.review,
             report.dataset,
             few_rows=few_rows,
+            settles=file.settles,
         )
         self._daemon.datasets.remember_mapping(
             source, params.map | mapping | report.units, list_study_columns(log.card)
@@ -356,6 +370,7 @@ class StudyApi:
             spellings=spellings,
         )
         notes = [*describe_saved_mapping(mapping, params.map), *report.notes, *warnings]
+        notes += describe_doubts(study, report.doubts)
         problem = study.member.find_budget_problem(study.member.get_unspent())
         if problem:
             statement = f"The dataset's budget does not cover the whole study. {problem}"
@@ -551,11 +566,11 @@ class StudyApi:
             lambda: self._daemon.status()["relays"],
         )
 
-    def _describe(self, study: StudyReporter) -> schemas.StudySummary:
+    async def _describe(self, study: StudyReporter) -> schemas.StudySummary:
         """Describe a study, with the reason why standing consent has not accepted it if its analyst
         has such consent.
         """
-        summary = study.describe()
+        summary = await self._reviews.describe(study)
         reason = self._acceptor.reasons.get(study.log.id)
         if reason is not None and summary.decision == "offered" and summary.why is None:
             why = f"Your standing consent does not cover this study. {reason}"

@@ -177,6 +177,8 @@ class StudySummary(StudyProposal, frozen=True):
     source: str | None
     is_reviewed: bool
     has_plan: bool
+    warnings: list[str]
+    """The open doubts about this device's file, and the analyst's about other sites' codes."""
     optional_warning: str | None
     devices: list[StudyDevice]
     unreadable: list[str]

@@ -6,6 +6,7 @@ import { createCheckbox, createSelect, renderCheckbox, renderField, renderFold, 
 import { findBestDataset, renderDatasetChoice } from "./dataset-choice.js";
 import { h } from "./dom.js";
 import { pluralize } from "./format.js";
+import { createDoubtQuestions } from "./reading-doubts.js";
 import { renderAnswerButtons } from "./request-card.js";
 import { offerStandingConsent } from "./standing-consent.js";
 import { findDatasetOf, state } from "./state.js";
@@ -17,7 +18,10 @@ export const acceptanceNotes = new Map();
 
 const chosenDatasets = new Map(); // The id of the dataset that the owner chose, by study.
 
-export const renderAcceptanceNotes = (study) => renderParagraphs(acceptanceNotes.get(study.id) ?? [], "soft");
+export function renderAcceptanceNotes(study) {
+	const notes = new Set([...(acceptanceNotes.get(study.id) ?? []), ...study.notes]);
+	return [...renderParagraphs(study.warnings, "trouble"), ...renderParagraphs([...notes].filter((note) => !study.warnings.includes(note)), "soft")];
+}
 
 /** Return the dataset that a study reads, or would read if the owner accepted it now. */
 export function getStudyDataset(study) {
@@ -35,10 +39,11 @@ function readMapping(selects) {
  * Create the comparison of the file's categories with the study's.
  *
  * `update(request)` reads the file and lists the values that differ. It resolves to true if a value or note was not shown before.
- * It rejects while a unit needs confirming, after adding that question to `units`. Units that only one side states go to `unconfirmed`.
+ * It rejects while a unit needs confirming, after adding that question to `units`. Units that only one side states go to `unconfirmed`,
+ * and doubts about the reading to `doubts`.
  * `read` returns the owner's answers as mapping entries.
  */
-function createSpellingCheck(study, path, units, unconfirmed) {
+function createSpellingCheck(study, path, units, unconfirmed, doubts) {
 	const element = h("div", { class: "stack" });
 	let selects = new Map();
 	let shownNotes = [];
@@ -68,7 +73,8 @@ function createSpellingCheck(study, path, units, unconfirmed) {
 		const result = await post(`${path}/check`, request);
 		if (number !== latest) return false;
 		const hasNewUnits = unconfirmed.show(result.unconfirmed_units);
-		if (!result.units) return show(result) || hasNewUnits;
+		const hasNewDoubts = doubts.show(result.doubts);
+		if (!result.units) return show(result) || hasNewUnits || hasNewDoubts;
 		units.show(result.units);
 		throw new Error(describeUnitQuestions(result.units));
 	}
@@ -88,7 +94,8 @@ export function renderAcceptForm(study, path) {
 	const optional = createCheckbox(null, study.decision === "optional");
 	const units = createUnitQuestions(`study-${study.id}`, checkFile);
 	const unconfirmed = createUnitQuestions(`study-${study.id}-unconfirmed`, changeUnit, createUnconfirmedUnit);
-	const spellings = createSpellingCheck(study, path, units, unconfirmed);
+	const doubts = createDoubtQuestions(`study-${study.id}`, checkFile);
+	const spellings = createSpellingCheck(study, path, units, unconfirmed, doubts);
 	const options = [["", "Choose a column"], ...dataset.columns.map((name) => [name, name]), [ABSENT, "not in my table"]];
 	const countMatches = (name) => dataset.columns.filter((local) => local.toLowerCase() === name.toLowerCase()).length;
 	const missing = study.form.columns.filter((name) => !dataset.columns.includes(name) && countMatches(name) !== 1);
@@ -97,11 +104,12 @@ export function renderAcceptForm(study, path) {
 
 	function readFileChoices() {
 		const overrides = dataset.is_default && state.data ? getCellOverrides(study.columns) : {};
-		return { source: dataset.source, map: { ...overrides, ...readMapping(columns), ...unconfirmed.read(), ...units.read() } };
+		return { source: dataset.source, map: { ...overrides, ...readMapping(columns), ...unconfirmed.read(), ...units.read(), ...doubts.read() } };
 	}
 
 	function changeColumn() {
 		unconfirmed.clear();
+		doubts.clear();
 		changeUnit();
 	}
 
@@ -135,6 +143,7 @@ export function renderAcceptForm(study, path) {
 		[...columns].map(([name, select]) => renderField(`Your column for ${name}`, select)),
 		unconfirmed.element,
 		units.element,
+		doubts.element,
 		spellings.element,
 		renderCheckbox(review, "Hold each question until I approve it"),
 		study.optional_warning && renderFold("More options", ...optionalChoice),

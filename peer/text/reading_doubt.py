@@ -1,0 +1,29 @@
+"""A question to an owner about the reading of a column, with the mapping for either answer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from msgspec import Struct
+
+from .user_messages import UserMessage, add_hint
+
+
+class ReadingDoubt(Struct, frozen=True):
+    """A reading of a column that may be wrong.
+
+    The mapping entries `if_yes` correct the reading, and `if_no` confirm it. Either ends the doubt.
+    If the file itself shows that the answer to the `question` is yes, `proof` says so.
+    """
+
+    column: str
+    statement: str
+    question: str
+    if_yes: dict[str, str]
+    if_no: dict[str, str]
+    proof: str = ""
+
+    def describe(self, format_command: Callable[[Mapping[str, str]], str]) -> UserMessage:
+        """Return a note with the command for either answer."""
+        commands = f"If so: {format_command(self.if_yes)}   If not: {format_command(self.if_no)}"
+        return add_hint(self.statement, f"{self.question} {commands}")
