@@ -183,7 +183,7 @@ class TableBody:
         for cell, kind, column in zip(cells, self.kinds, zip(*others, strict=True), strict=False):
             codes = compare_kinds(column, [kind] * len(column))[1]
             is_alike = _looks_like_code(cell) and any(map(_looks_like_code, codes))
-            is_alike = is_alike and (has_other_evidence or _fits_codes(cell, codes))
+            is_alike = is_alike and (has_other_evidence or _fits_codes(labels, codes))
             if cell in labels and cell not in codes and not is_alike:
                 return False
         return bool(others)
@@ -246,14 +246,16 @@ def _is_enumeration(cells: Sequence[str]) -> bool:
     return bool(numbers) and numbers == list(range(numbers[0], numbers[0] + len(cells)))
 
 
-def _fits_codes(cell: str, codes: Sequence[str]) -> bool:
-    """Return True if a code has the letters of another, or if the others vary as identifiers do.
+def _fits_codes(labels: Sequence[str], codes: Sequence[str]) -> bool:
+    """Return True if a row's `labels` may be further `codes` of a column.
 
-    The instrument tag FT101 thus does not fit the error codes E01 and E02.
+    They may be if they have the same letters, if the codes vary as identifiers do, or if they share
+    one letter, as the faults F102,F7 do. The instrument tags FT101,TT204 thus do not fit E01.
     """
+    own = {re.sub(r"\d", "", label) for label in labels}
     letters = {re.sub(r"\d", "", code) for code in codes}
     are_identifiers = len(letters) > 1 and 2 * len(set(codes)) > len(codes)
-    return are_identifiers or re.sub(r"\d", "", cell) in letters
+    return are_identifiers or bool(own & letters) or [len(each) for each in own] == [1]
 
 
 def _looks_like_code(cell: str) -> bool:

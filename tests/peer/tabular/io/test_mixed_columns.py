@@ -63,7 +63,16 @@ def test_record_with_a_code_is_no_header(make_file):
 
 @pytest.mark.parametrize(
     ("first", "n_rows"),
-    [("m2,m3", 30), ("ug/m3,ug/m3", 30), ("float64,int64", 30), ("F102,F7", 31)],
+    [
+        ("m2,m3", 30),
+        ("ug/m3,ug/m3", 30),
+        ("float64,int64", 30),
+        ("F102,F7", 31),
+        ("E102,E7", 31),
+        ("FT101,TT204", 30),
+        ("T101,P204", 30),
+        ("TT101,TT204", 30),
+    ],
 )
 def test_error_codes_do_not_turn_units_or_types_into_a_record(make_file, first, n_rows):
     lines = [f"{k}.5,{100 + k}" for k in range(30)]
