@@ -141,8 +141,8 @@ class LocalStudy:
             answer = run_locally(
                 [self._run_member(question, role, secret) for role in range(len(self.frames))]
             )[0]
-            used = [each for each in question.columns if each.name in question.query.column_names]
-            answer.warnings += describe_third_codes(used, self._binary_columns)
+            used = question.query.column_names.intersection(self._binary_columns)
+            answer.warnings += describe_third_codes(question.columns, used)
             self._answers[key] = answer
         return self._answers[key]
 

@@ -21,6 +21,9 @@ if TYPE_CHECKING:
 MAX_LISTED: Final = 12
 """Number of differing values shown per column, most frequent first."""
 
+MIN_CODE_SHARE: Final = 0.05
+"""A rarer second value is often the start of a tail, which has further values at other sites."""
+
 
 def count_labels(frame: Frame) -> dict[str, dict[str, int]]:
     """Return the number of rows with each label, most frequent first, for each categorical
@@ -37,15 +40,15 @@ def count_labels(frame: Frame) -> dict[str, dict[str, int]]:
 
 
 def list_binary_columns(frame: Frame) -> list[str]:
-    """Return the columns other than dates in which the rows have exactly two values."""
+    """Return the columns other than dates that have exactly two values, both frequent."""
     names = []
     for name, column in frame.schema.items():
-        if column.is_numeric:
-            values = frame.values[name]
-            n_values = len(np.unique(values[~np.isnan(values)]))
-        else:
-            n_values = len(set(map(category_key, frame.labels[name])))
-        if n_values == 2 and not column.is_date:
+        values = frame.values[name][~np.isnan(frame.values[name])]
+        if not column.is_numeric:
+            keys = np.array([category_key(label) for label in frame.labels[name]])
+            values = keys[values.astype(np.int64)]
+        _, counts = np.unique(values, return_counts=True)
+        if len(counts) == 2 and counts.min() >= MIN_CODE_SHARE * len(frame) and not column.is_date:
             names.append(name)
     return names
 

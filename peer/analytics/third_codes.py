@@ -11,19 +11,18 @@ from typing import Final
 
 from protocol.studies.queries import StudyColumn
 
-from ..text.formatting import format_list
-
-MAX_LISTED_LEVELS: Final = 6
+MAX_CODES: Final = 6
+"""The levels of three notations. A column with more is a count, or really differs by site."""
 
 
 def describe_third_codes(columns: Iterable[StudyColumn], binary: Collection[str]) -> list[str]:
-    """Return a warning for each of the analyst's `binary` columns that has more than two levels."""
+    """Return a warning for each of the analyst's `binary` columns that has a few more levels."""
     warnings = []
     for column in columns:
         levels = column.levels or ()
-        if column.name in binary and len(levels) > 2:
+        if column.name in binary and 2 < len(levels) <= MAX_CODES:
             warnings.append(
                 f"{column.name} has two values in the analyst's file, but {len(levels)} in the study: "
-                f"{format_list(levels, MAX_LISTED_LEVELS)}. Check that every site uses the same codes."
+                f"{', '.join(levels)}. Check that every site uses the same codes."
             )
     return warnings

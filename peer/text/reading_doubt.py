@@ -16,7 +16,6 @@ class ReadingDoubt(Struct, frozen=True):
     If the file itself shows that the answer to the `question` is yes, `proof` says so.
     """
 
-    column: str
     statement: str
     question: str
     if_yes: dict[str, str]

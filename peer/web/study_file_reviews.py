@@ -33,10 +33,7 @@ READ_WAIT_S: Final = 3.0
 
 def describe_doubts(study: StudyReporter, doubts: Sequence[ReadingDoubt]) -> list[str]:
     """Return a note on each doubt about the enrolled file, with the commands that settle it."""
-    enrolment = study.log.record.enrolment
-    if enrolment is None:
-        return []
-    command = f"chinwag study accept {study.reference}" + " --review" * enrolment.is_reviewed
+    command = f"chinwag study accept {study.reference}" + " --review" * study.describe().is_reviewed
 
     def format_command(entries: Mapping[str, str]) -> str:
         options = [f"--map {shlex.quote(f'{key}={value}')}" for key, value in entries.items()]

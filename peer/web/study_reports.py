@@ -270,8 +270,8 @@ class StudyReporter:
         attempt = self.member.state.attempt
         answer = self.get_answer(number) if with_answer else None
         if answer is not None:
-            used = [each for each in question.columns if each.name in question.query.column_names]
-            answer.warnings += describe_third_codes(used, self.log.record.binary_columns)
+            used = question.query.column_names.intersection(self.log.record.binary_columns)
+            answer.warnings += describe_third_codes(question.columns, used)
         error = entry.error
         if with_answer and entry.answer and answer is None:
             error = "The answer that the analyst sent cannot be read."

@@ -80,7 +80,7 @@ class StudyRecord(msgspec.Struct):
     decisions: dict[bytes, str] = {}
     spellings: dict[str, list[str]] = {}
     binary_columns: list[str] = []
-    """On the analyst's device, the columns that have two values in its own file."""
+    """On the analyst's device, the columns that have two frequent values in its own file."""
     upgraded: set[bytes] = set()
     """The devices that advertised the capability `studies-2` when they last reported to this
     analyst.

@@ -40,9 +40,7 @@ def find_century_doubts(
     statement = f"{name}: {cells[late[0]]} was read as {str(dates[late[0]])[:10]}."
     question = f"Are the dates after {this_year} a century earlier?"
     key = name + LATEST_YEAR_KEY_SUFFIX
-    return [
-        ReadingDoubt(name, statement, question, {key: str(this_year)}, {key: str(LAST_SHORT_YEAR)})
-    ]
+    return [ReadingDoubt(statement, question, {key: str(this_year)}, {key: str(LAST_SHORT_YEAR)})]
 
 
 def find_order_doubts(
@@ -71,7 +69,7 @@ def find_order_doubts(
     key = f"{name}:{cell}"
     statement = f"{name}: {cell} was read as {read}, although {witness} has another order."
     proof = f"{name}: {cell} is read as {meant}, in the order of {witness}."
-    return [ReadingDoubt(name, statement, f"Is it {meant}?", {key: meant}, {key: read}, proof)]
+    return [ReadingDoubt(statement, f"Is it {meant}?", {key: meant}, {key: read}, proof)]
 
 
 def _list_proven_orders(table: Table, separator: str) -> dict[int, str]:

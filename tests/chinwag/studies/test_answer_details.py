@@ -1,0 +1,76 @@
+"""Intervals of medians, the note on overdispersion, third codes, and slips in Python calls."""
+
+import numpy as np
+import pandas as pd
+import pytest
+from statsmodels.duration.survfunc import SurvfuncRight
+
+from chinwag import Study, StudyError
+from peer.learning.errors import DataError
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def rows():
+    rng = np.random.default_rng(0)
+    start = pd.Timestamp("2020-01-01")
+    columns = {
+        "days": rng.exponential(200, 300).round(3),
+        "status": rng.choice(["relapse", "well"], 300, p=[0.7, 0.3]),
+        "male": np.where(np.arange(300) % 2, 1, 2 * (np.arange(300) >= 200)),
+        "even": rng.poisson(3, 300),
+        "spread": rng.negative_binomial(1, 0.25, 300),
+        "entry": start,
+        "relapse": start + pd.to_timedelta(rng.integers(1, 400, 300), "D"),
+        "end": start + pd.to_timedelta(rng.integers(1, 400, 300), "D"),
+    }
+    return pd.DataFrame(columns)
+
+
+@pytest.fixture(scope="module")
+def study(rows):
+    return Study.local([rows[:100], rows[100:200], rows[200:]], exact_times=True)
+
+
+def test_interval_of_the_median_equals_statsmodels(study, rows):
+    statistics = study.km("days", "status", event="relapse").answer.statistics
+    curve = SurvfuncRight(rows.days, rows.status == "relapse")
+    found = [statistics[name] for name in ("median", "median_low", "median_high")]
+    assert found == pytest.approx([curve.quantile(0.5), *curve.quantile_ci(0.5, method="cloglog")])
+
+
+def test_event_keyword_names_the_column_unless_that_is_positional(study):
+    named = study.km(time="days", event="status == 'relapse'").answer.statistics
+    assert study.km("days", "status", event="relapse").answer.statistics == named
+    fit = study.cox("days", "status", "even", event="relapse").answer.table
+    assert fit == study.cox("days", "status == 'relapse'", "even").answer.table
+
+
+@pytest.mark.parametrize(
+    ("outcome", "options", "is_noted"),
+    [("spread", {}, True), ("even", {}, False), ("spread", {"cov_type": "HC0"}, False)],
+)
+def test_overdispersion_has_a_note(study, outcome, options, is_noted):
+    notes = study.glm(f"{outcome} ~ days", family="poisson", **options).answer.notes
+    assert any("--cov-type HC0" in note for note in notes) == is_noted
+
+
+def test_only_answers_that_read_a_third_code_warn_of_it(study):
+    assert not study.mean("days").answer.warnings
+    for result in (study.mean("male"), study.where("male == 1").mean("days")):
+        [warning] = result.answer.warnings
+        assert warning.startswith("male ")
+
+
+def test_minimum_of_dates_is_refused_with_an_expression_that_works(study, rows):
+    with pytest.raises(StudyError, match=r"Write min\(days\(start, a\), days\(start, b\)\)"):
+        study.mean("days(entry, min(relapse, end))")
+    mean = study.mean("min(days(entry, relapse), days(entry, end))").to_frame()["mean"].iloc[0]
+    assert mean == pytest.approx((rows[["relapse", "end"]].min(axis=1) - rows.entry).dt.days.mean())
+
+
+def test_unreadable_file_raises_a_study_error_that_is_still_a_data_error(tmp_path):
+    with pytest.raises(StudyError) as raised:
+        Study.local([tmp_path / "absent.csv"] * 3)
+    assert isinstance(raised.value, DataError)

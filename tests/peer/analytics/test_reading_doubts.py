@@ -1,0 +1,171 @@
+"""What a study's file settles by itself, what its owner is asked, and the analyst's third codes."""
+
+from datetime import date
+
+import numpy as np
+import pytest
+
+from peer.analytics.dataset_snapshots import read_study_rows
+from peer.analytics.queries.query_builder import build_card
+from peer.analytics.queries.request_schemas import StudyOptions
+from peer.analytics.spellings import count_labels, list_binary_columns
+from peer.analytics.third_codes import describe_third_codes
+from peer.learning.errors import DataError
+from peer.tabular.dates.date_doubts import find_century_doubts
+from protocol.studies.queries import DATE_UNIT, StudyColumn
+
+LABEL = [StudyColumn("x", False)]
+DATES = [StudyColumn(name, True, unit=DATE_UNIT) for name in ("x", "y")]
+
+
+@pytest.fixture
+def read(tmp_path):
+    """Provide a function that reads the columns x and y, each of which repeats some cells."""
+
+    def read_cells(columns, x, y=("1",), mapping=None, settles=True, **terms):
+        path = tmp_path / "site.csv"
+        lines = [f"{x[k % len(x)]},{y[k % len(y)]},{k * k}" for k in range(60)]
+        path.write_text("\n".join(["x,y,z", *lines, ""]))
+        options = StudyOptions(name="trial", **terms)
+        card = build_card(options, columns, bytes(32), bytes(32), bytes(16))
+        return read_study_rows(card, str(path), mapping or {}, settles=settles)
+
+    return read_cells
+
+
+def list_days(rows, name, count):
+    return rows.frame.values[name][:count].astype("datetime64[D]").astype(str).tolist()
+
+
+@pytest.mark.parametrize(
+    ("cell", "is_doubted"),
+    [("14/03/38", True), ("14/03/37", False), ("14/03/2052", False), ("14/03/69", False)],
+)
+def test_two_digit_year_is_doubted_only_over_ten_years_ahead(cell, is_doubted):
+    assert bool(find_century_doubts("x", [cell], {}, this_year=2027)) == is_doubted
+
+
+def test_either_answer_settles_the_century(read):
+    cells = ["14/03/68", "29/02/04", "15/06/2060"]
+    [doubt] = read(DATES[:1], cells).doubts
+    assert doubt.if_yes == {"x: latest year": str(date.today().year)}
+    for mapping, first in ((doubt.if_yes, "1968-03-14"), (doubt.if_no, "2068-03-14")):
+        rows = read(DATES[:1], cells, mapping=mapping)
+        assert not rows.doubts
+        assert list_days(rows, "x", 2) == [first, "2004-02-29"]
+
+
+@pytest.mark.parametrize("year", ["27", "1999", "2069", "soon"])
+def test_impossible_latest_year_is_refused(read, year):
+    with pytest.raises(DataError, match="latest year"):
+        read(DATES[:1], ["14/03/68"], mapping={"x: latest year": year})
+
+
+def test_order_of_one_column_settles_another_only_at_acceptance(read):
+    cells = ["01/20/2021", "03/25/2021"], ["02/01/2021", "05/01/2021"]
+    rows = read(DATES, *cells)
+    assert list_days(rows, "y", 2) == ["2021-02-01", "2021-05-01"]
+    assert not rows.doubts
+    stored = read(DATES, *cells, mapping=rows.settled, settles=False)
+    assert list_days(stored, "y", 2) == ["2021-02-01", "2021-05-01"]
+
+    earlier = read(DATES, *cells, settles=False)
+    assert list_days(earlier, "y", 2) == ["2021-01-02", "2021-01-05"]
+    [doubt] = earlier.doubts
+    confirmed = read(DATES, *cells, mapping=doubt.if_no)
+    assert list_days(confirmed, "y", 2) == ["2021-01-02", "2021-01-05"]
+    assert not confirmed.doubts
+
+
+@pytest.mark.parametrize(
+    ("x", "y", "day"),
+    [
+        (["01/20/2021"], ["02.01.2021", "05.01.2021"], "2021-01-02"),
+        (["01/20/2021"], ["02/01/2021", "25/01/2021"], "2021-01-02"),
+        (["2021-01-20"], ["02-01-2021", "05-01-2021"], "2021-01-02"),
+    ],
+    ids=["another separator", "its own proof", "ISO dates"],
+)
+def test_order_is_not_taken_from_other_notations_or_against_a_proof(read, x, y, day):
+    rows = read(DATES, x, y)
+    assert list_days(rows, "y", 1) == [day]
+    assert not rows.settled
+
+
+def test_minus_is_a_label_beside_plus_only_from_an_acceptance_on(read):
+    assert count_labels(read(LABEL, ["-", "+"]).frame) == {"x": {"-": 30, "+": 30}}
+    earlier = read(LABEL, ["-", "+"], settles=False)
+    assert count_labels(earlier.frame) == {"x": {"+": 30}}
+    [doubt] = earlier.doubts
+    declined = read(LABEL, ["-", "+"], mapping=doubt.if_no)
+    assert count_labels(declined.frame) == {"x": {"+": 30}}
+    assert not declined.doubts
+
+
+@pytest.mark.parametrize(
+    ("cells", "is_doubted"),
+    [(["-"], True), (["-", "yes"], True), (["-", "yes", "no"], False), (["-", "A+", "B+"], False)],
+)
+def test_minus_without_plus_stays_missing(read, cells, is_doubted):
+    rows = read(LABEL, cells)
+    assert np.isnan(rows.frame.values["x"][0])
+    assert bool(rows.doubts) == is_doubted
+
+
+def test_under_noise_no_row_changes_how_a_minus_is_read(read):
+    rows = read(LABEL, ["-", "+"], epsilon=1.0, categories={"x": ["+", "++"]})
+    assert np.isnan(rows.frame.values["x"][0])
+    assert len(rows.doubts) == 1
+    declared = read(LABEL, ["-"], epsilon=1.0, categories={"x": ["-", "+"]})
+    assert count_labels(declared.frame) == {"x": {"-": 60}}
+
+
+@pytest.mark.parametrize(
+    ("cells", "is_doubted"),
+    [
+        (["AA", "Aa", "aa"], True),
+        (["B/B", "B/b"], True),
+        (["mM", "MM", "uM"], True),
+        (["AaBb", "aabb"], True),
+        (["Yes", "yes", "YES"], False),
+        (["New York", "NEW YORK", "new york"], False),
+        (["AA", "AG", "GG"], False),
+        (["yES", *["yes"] * 29], False),
+    ],
+)
+def test_case_is_doubted_only_where_it_may_have_a_meaning(read, cells, is_doubted):
+    assert bool(read(LABEL, cells).doubts) == is_doubted
+
+
+def test_either_answer_settles_genotypes(read):
+    cells = ["AA", "Aa", "aa"]
+    [doubt] = read(LABEL, cells).doubts
+    apart = read(LABEL, cells, mapping=doubt.if_yes)
+    assert count_labels(apart.frame) == {"x": {"AA (UU)": 20, "Aa (UL)": 20, "aa (LL)": 20}}
+    merged = read(LABEL, cells, mapping=doubt.if_no)
+    assert count_labels(merged.frame) == {"x": {"AA": 60}}
+    assert not apart.doubts
+    assert not merged.doubts
+
+
+@pytest.mark.parametrize(
+    ("cells", "is_numeric", "is_binary"),
+    [
+        (["0", "1"], True, True),
+        (["F", "f", "M", "NA"], False, True),
+        (["1", *["0"] * 19], True, True),
+        (["1", *["0"] * 29], True, False),
+        (["0", "1", "2"], True, False),
+        (["NA"], False, False),
+    ],
+)
+def test_binary_column_has_two_frequent_values(read, cells, is_numeric, is_binary):
+    frame = read([StudyColumn("x", is_numeric)], cells).frame
+    assert list_binary_columns(frame) == ["x"] * is_binary
+
+
+@pytest.mark.parametrize(("n_levels", "n_warnings"), [(2, 0), (3, 1), (6, 1), (7, 0)])
+def test_third_code_is_a_few_more_levels_of_a_binary_column(n_levels, n_warnings):
+    levels = tuple(map(str, range(n_levels)))
+    columns = [StudyColumn(name, True, levels=levels) for name in ("x", "y")]
+    assert len(describe_third_codes(columns, ["x"])) == n_warnings
