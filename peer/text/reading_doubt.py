@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from typing import Final
 
 from msgspec import Struct
 
 from .user_messages import UserMessage, add_hint
+
+DOUBTFUL_READING: Final = "doubtful-reading"
+"""The cause of the note on a doubt, by which a task's status selects it."""
 
 
 class ReadingDoubt(Struct, frozen=True):
@@ -25,4 +29,4 @@ class ReadingDoubt(Struct, frozen=True):
     def describe(self, format_command: Callable[[Mapping[str, str]], str]) -> UserMessage:
         """Return a note with the command for either answer."""
         commands = f"If so: {format_command(self.if_yes)}   If not: {format_command(self.if_no)}"
-        return add_hint(self.statement, f"{self.question} {commands}")
+        return add_hint(self.statement, f"{self.question} {commands}", cause=DOUBTFUL_READING)

@@ -12,6 +12,7 @@ from ...learning.suspect_cells import (
     LEGACY_READING,
 )
 from ...status.task_messages import MessageFields, add_messages, make_doubt, make_message
+from ...text.reading_doubt import DOUBTFUL_READING
 from ...text.user_messages import UserMessage, get_cause, join_messages
 from .participation import Participation
 from .score_tracker import ALARM_STANDARD_ERRORS, compute_noise_margin
@@ -75,7 +76,7 @@ def list_file_messages(participation: Participation) -> list[MessageFields]:
             messages.append(make_doubt("notice", text, "lines", note))
         elif note.cause == CONTRADICTING_ROWS:
             messages.append(make_doubt("warning", note, "rows", note.column or "", note.row))
-        elif note.cause == LEGACY_READING:
+        elif note.cause in (LEGACY_READING, DOUBTFUL_READING):
             messages.append(make_message("warning", note))
     return messages
 

@@ -6,6 +6,8 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Final
 
+from protocol.studies.queries import StudyColumn
+
 from ...text.cell_text import MISSING, category_key
 from ...text.formatting import format_list
 from ...text.reading_doubt import ReadingDoubt
@@ -24,23 +26,23 @@ MIN_SPELLING_ROWS: Final = 5
 
 
 def find_minus_doubts(
-    name: str, labels: Collection[str], listed: Collection[str], *, is_noisy: bool
+    column: StudyColumn, labels: Collection[str], *, is_noisy: bool
 ) -> list[ReadingDoubt]:
     """Return a doubt if a minus sign that counts as missing may be a negative result. It may be
     one beside a plus sign, and in a column with at most one other category.
 
-    `labels` holds the column's recoded cells, and `listed` the categories of the card. In a noisy
-    table only the card is a proof, because no row may change how another is read.
+    `labels` holds the column's recoded cells. In a noisy table only the categories of the card are
+    a proof, because no row may change how another is read.
     """
     has_plus = any(map(POSITIVE_RESULT.fullmatch, labels))
     lacks_opposite = len(set(map(category_key, labels)) - MISSING) <= 1
     proof = ""
-    if MINUS in listed or (has_plus and MINUS in labels and not is_noisy):
-        proof = f"{name}: - is read as a category, and not as a missing value."
+    if MINUS in (column.levels or ()) or (has_plus and MINUS in labels and not is_noisy):
+        proof = f"{column.name}: - is read as a category, and not as a missing value."
     elif MINUS not in labels or not (has_plus or lacks_opposite):
         return []
-    key = f"{name}:{MINUS}"
-    statement = f"{name}: - counts as missing, but it may be a negative result."
+    key = f"{column.name}:{MINUS}"
+    statement = f"{column.name}: - counts as missing, but it may be a negative result."
     return [ReadingDoubt(statement, "Is it a category?", {key: MINUS}, {key: ABSENT}, proof)]
 
 

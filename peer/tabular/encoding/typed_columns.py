@@ -75,8 +75,7 @@ def read_typed_columns(mapped: MappedTable, columns: Sequence[StudyColumn]) -> T
                 keeps_minus=overrides.get(MINUS) == MINUS,
             )
             if MINUS not in overrides:
-                listed = column.levels or ()
-                doubts += find_minus_doubts(name, cells, listed, is_noisy=mapped.is_noisy)
+                doubts += find_minus_doubts(column, cells, is_noisy=mapped.is_noisy)
             rows = dict(compress(zip(distinct[name], counts, strict=True), ~np.isnan(codes)))
             doubts += find_case_doubts(name, rows, overrides)
             remarks = _describe_unlisted(mapped, column, labels[name])

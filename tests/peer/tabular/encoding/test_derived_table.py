@@ -30,6 +30,8 @@ from peer.tabular.new_task_request import propose_card
 from peer.tabular.preview import preview
 from peer.tabular.profiling.column_inference import infer_definitions
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
+from peer.text.reading_doubt import DOUBTFUL_READING
+from peer.text.user_messages import get_cause
 from protocol.cards.task_drafts import replace_task
 from protocol.cards.tasks import Task
 from protocol.studies.queries import ARITY, Comparison, Definition, Node
@@ -352,3 +354,14 @@ def test_any_expression_on_a_card_is_evaluated_or_refused(task, source, nodes, i
     assert describe(bytes(32), task)["definition_lines"]
     with suppress(DataError):
         assert not np.isinf(read_rows(task, source, {}).X).any()
+
+
+def test_task_keeps_its_reading_of_a_doubtful_source_until_it_is_mapped(tmp_path):
+    patients = make_patients(0).assign(born="14/03/68", seen="2020-06-01")
+    source = save(patients, tmp_path / "site.csv")
+    task = draft(source, ["years = age(born, seen)"], [], "died")
+    place = [column.name for column in task.columns].index("years")
+    for mapping, is_doubted in (({}, True), ({"born: latest year": "2027"}, False)):
+        rows = read_rows(task, source, mapping)
+        assert (rows.X[:, place] < 0).all() == is_doubted
+        assert (DOUBTFUL_READING in map(get_cause, rows.notes)) == is_doubted
