@@ -321,20 +321,32 @@ def _repeat(frame: Any, noise: float) -> Any:
 
 
 def _train(
-    group: str, name: str, frames: Sequence[Any], test: Any, *, sites_differ: bool = False
+    group: str,
+    name: str,
+    frames: Sequence[Any],
+    test: Any,
+    *,
+    sites_differ: bool = False,
+    categories: Sequence[str] = (),
 ) -> JoiningTrial:
-    """Train the default task on the files of the sites, adding the secure sums in this process."""
+    """Train the default task on the files of the sites, adding the secure sums in this process.
+
+    The author keeps the columns `categories` at the prompt.
+    """
     labels = pd.concat([*frames, test])["y"]
     classes = () if pd.api.types.is_numeric_dtype(labels) else sorted(set(labels))
     with tempfile.TemporaryDirectory() as folder:
         paths = [f"{folder}/{k}.csv" for k in range(len(frames) + 1)]
         for path, frame in zip(paths, [*frames, test], strict=True):
             frame.to_csv(path, index=False)
-        profile = profile_source(paths[0], "y", {} if classes else {"y": "number"})
+        kinds = dict.fromkeys(categories, "category") | ({} if classes else {"y": "number"})
+        profile = profile_source(paths[0], "y", kinds)
         texts = [column.name for column in profile.columns if column.texts and column.name != "y"]
         more_texts = _list_frequent_texts(frames, texts) if sites_differ else None
         card = propose_card(
-            derive_card_fields(profile, more_classes=classes, more_texts=more_texts)
+            derive_card_fields(
+                profile, more_classes=classes, more_texts=more_texts, uncounted=categories
+            )
         )
         if sites_differ:
             for column in card["columns"]:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection
 from typing import Any
 
+from protocol.cards.task_revisions import list_categories
+from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId, format_short_id
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
@@ -15,13 +18,13 @@ from ..status.task_messages import MessageFields, add_messages, make_doubt, make
 from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, RemedyKind, Wait, WaitCause, choose_wait
 from ..status.wording import Subject, describe_block, describe_task_wait, describe_wait
 from ..text.formatting import format_duration, join_names
-from ..text.user_messages import UserMessage
+from ..text.user_messages import UserMessage, add_hint
 from .connections import ConnectionManager
 from .events import Seconds, TaskId
 from .exchange_coordinator import ExchangeCoordinator
 from .forwarding.coordinator import Forwarding
 from .forwarding.missing_links import LinkDiagnosis
-from .gossip.state.stored_statistics import StoredStatistics
+from .gossip.state.stored_statistics import StoredStatistics, uses_stored_statistics
 from .overlay.member_fields import NeighbourFields
 from .overlay.partial_view import View
 from .protocol_extension import NodeContext
@@ -101,6 +104,7 @@ class StatusReporter:
             scales = list_scale_messages(p, self._view)
             ignored = list_ignored_columns(p, self._gate.get_restrictions(p.task_id))
             task_status |= add_messages(task_status, [*scales, *list_file_messages(p), *ignored])
+            task_status |= add_messages(task_status, list_storage_messages(p.task))
             task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
             record = ServedRecorder(self._exchanges.secagg, p, task_status, now).build()
             task_status |= describe_record(p, record)
@@ -447,6 +451,20 @@ def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId,
     if not is_known or len(contributors) > MAX_LISTED_CONTRIBUTORS:
         return {}
     return {peer: stored.get(peer) for peer in (me, *contributors)}
+
+
+def list_storage_messages(task: Task) -> list[MessageFields]:
+    """Return a warning if a task with categories cannot store its statistics, as its card asks."""
+    categories = list_categories(task)
+    if not categories or not task.stores_statistics or uses_stored_statistics(task):
+        return []
+    name = max(categories, key=lambda column: len(categories[column]))
+    statement = (
+        f"With the {len(categories[name])} values of {name}, the statistics are too large to be stored, "
+        "so the model can lose the rows of a device while it is off."
+    )
+    command = shlex.join(["chinwag", "task", "revise", task.name, "--drop", name])
+    return [make_message("warning", add_hint(statement, f"The author can drop it: {command}"))]
 
 
 def describe_unreadable_files(

@@ -6,11 +6,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 from protocol.cards.tasks import DEFAULT_MAX_ROWS
 from protocol.model_registry import KINDS
 
+from ..text.user_messages import add_hint
 from .profiling.dataset_profile import CardFields, DataReport
 
 ENCODING_FIELDS: Final = ("is_category", "source", "texts", "is_other", "part")
@@ -37,7 +39,9 @@ def propose_card(fields: CardFields, *, units: Mapping[str, str] | None = None) 
     # Columns with a single category may be removed again when the task is planned, so they do not
     # affect the others.
     n_features = sum(
-        not column.is_other or len(column.texts or ()) > 1 for column in fields.columns
+        not column.is_other or len(column.texts or ()) > 1
+        for column in fields.columns
+        if column.origin not in fields.uncounted
     )
     kind = KINDS[fields.model]
     # Trees need only one more bin.
@@ -60,6 +64,18 @@ def propose_card(fields: CardFields, *, units: Mapping[str, str] | None = None) 
         columns.append(entry)
     target = {"name": fields.target.name, "classes": list(fields.target.classes)}
     return {"columns": columns, "target": target, "model": fields.model, "alpha": fields.alpha}
+
+
+def warn_of_lost_gaps(fields: CardFields, profile: DataReport) -> list[str]:
+    """Return a warning if only its columns of many values make a task too wide to allow blanks."""
+    names = profile.list_many_valued()
+    if propose_card(fields) == propose_card(replace(fields, uncounted=names)):
+        return []
+    statement = (
+        f"With the many values of {', '.join(names)}, the task may allow blanks only where this "
+        "file has some. Other rows with blanks are then left out."
+    )
+    return [add_hint(statement, "To allow them everywhere, add --gaps.")]
 
 
 def with_secure_aggregation(

@@ -34,7 +34,7 @@ from .mapping.column_mapping import ColumnMismatch, locate_columns, resolve_task
 from .mapping.column_request import request_task_columns
 from .mapping.target_columns import find_first_target_task
 from .mapping.unit_conversion import UnitMismatch
-from .new_task_request import propose_card, with_secure_aggregation
+from .new_task_request import propose_card, warn_of_lost_gaps, with_secure_aggregation
 from .profiling.column_inference import infer_definitions
 from .profiling.dataset_profile import DataReport, derive_card_fields, profile_source
 from .profiling.ignored_columns import describe_ignored_columns
@@ -90,7 +90,9 @@ def inspect_source(
     card, obstacle = None, _describe_empty_target(profile)
     try:
         if chosen is not None and obstacle is None:
-            card = propose_card(derive_card_fields(profile, min_classes=1))
+            fields = derive_card_fields(profile, min_classes=1)
+            card = propose_card(fields)
+            profile = replace(profile, notes=(*profile.notes, *warn_of_lost_gaps(fields, profile)))
     except DataError as error:
         obstacle = error.sentence
     if card and KINDS[card["model"]].is_summed:

@@ -37,5 +37,10 @@ def propose_categories(job: ProposeCategories, home: str) -> CategoriesProposed:
     if job.with_preview and extended != task:
         rows = preview(extended, source, job.mapping, None) | {"unmatched": []}
     return CategoriesProposed(
-        proposal.classes, proposal.categories, proposal.doubtful, proposal.rare, rows
+        proposal.classes,
+        proposal.categories,
+        proposal.doubtful,
+        proposal.rare,
+        rows,
+        proposal.omitted,
     )

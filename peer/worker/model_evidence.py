@@ -67,7 +67,7 @@ def tune_as_network(task: Task) -> Task:
 
 
 def _compare(task: Task, source: str, mapping: Mapping[str, str]) -> str | None:
-    rows = read_related_rows(task, _thin_source(source), mapping)
+    rows = read_related_rows(task, thin_source(source), mapping)
     rows = sample_rows(rows, MAX_ROWS)
     is_test = np.isin(assign_blocks(rows), TEST_BLOCKS)
     if len(rows) < MIN_ROWS or not is_test.any():
@@ -85,7 +85,7 @@ def _fit_alone(task: Task, rows: Rows) -> Model:
     return fit(task, statistics, weights)
 
 
-def _thin_source(source: str) -> SourceLike:
+def thin_source(source: str) -> SourceLike:
     """Return the source, or the first rows of each of its blocks if it is large."""
     stamp = stat_source(source)
     if stamp is None or stamp[1] <= MAX_SOURCE_BYTES:

@@ -186,6 +186,7 @@ class CategoriesProposed(JobResult, frozen=True):
     doubtful: list[str] = field(default_factory=list)
     rare: list[str] = field(default_factory=list)
     preview: Mapping[str, Any] | None = None
+    omitted: list[str] = field(default_factory=list)
 
 
 class ProposeCategories(Job[CategoriesProposed], frozen=True):

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -105,6 +105,10 @@ def check(
     source = resolve_source(select_sheet(out, file, sheet) or file)
     recodes = list_recodes(load_saved_mapping(out.home, source)) | dict(meanings)
     profile = load_profile(out, source, target, dict(kinds), recodes)
+    if target and any(column.tree_categories for column in profile.columns):
+        from ..tasks.column_question import advise_columns
+
+        profile = replace(profile, notes=(*profile.notes, *advise_columns(out, profile, recodes)))
     lines = format_profile(out, profile) + describe_saved_mapping(recodes, dict(meanings))
     row_count = _count_usable_rows(out.home, name, source) if name is not None else None
     if row_count is not None:

@@ -186,6 +186,10 @@ def format_proposal(card: Task, proposal: ProposedValues) -> list[str]:
             f"This device has missing values in {incomplete}. It will add a missing-value indicator to the card, where every member "
             "sees it (task accept --no-propose declines)."
         )
+    if omitted := ", ".join(proposal.omitted):
+        lines.append(
+            f"The card has no room for this device's further values of {omitted}, so they count as other."
+        )
     if doubtful := ", ".join(proposal.doubtful):
         lines.append(
             f"These labels may be other names for the card's classes: {doubtful}. If they are new classes, accept with --propose."

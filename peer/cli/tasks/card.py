@@ -30,16 +30,18 @@ from ...drafting.network_view import NetworkView
 from ...drafting.options import DraftError, TaskOptions, normalize_settings, parse_clusters
 from ...drafting.private_schema import UndeclaredValues
 from ...drafting.rules import FLAGS, apply_rules
-from ...drafting.task_request import NewTarget, NewTask
+from ...drafting.task_request import NewColumn, NewTarget, NewTask
 from ...home.config import Home, load_default_privacy
 from ...home.default_updates import load_default_updates
 from ...home.own_devices import owns_all_devices
 from ...local_api.api_client import Control, ControlError, Exit
-from ...tabular.new_task_request import propose_card, with_secure_aggregation
+from ...tabular.new_task_request import propose_card, warn_of_lost_gaps, with_secure_aggregation
+from ...tabular.profiling.column_types import CATEGORY
 from ...terminal.output import CommandOutput
 from ...text.formatting import join_names
 from ..models.forecast_answer import format_kind_advice
 from ..root_command import is_given
+from .column_question import ask_for_columns
 from .evaluation_options import get_evaluation_fields
 from .forecast_options import check_forecast_options, infer_forecast_schema
 from .model_question import ask_for_network
@@ -107,6 +109,8 @@ def draft_card(
     if options.model is None or table.definitions is not None:
         out.print_info(*table.profile.notes)
     out.print_info(*table.fields.notes)
+    if options.has_gaps is None:
+        warnings += warn_of_lost_gaps(table.fields, table.profile)
 
     network = _fetch_network(out, control)
     extra_targets = tuple(
@@ -145,6 +149,16 @@ def draft_card(
             proposed = neural.schema
             options = neural.options
             draft = neural.draft
+    if options.is_interactive and (
+        kept := ask_for_columns(out, draft.task, table, options, network)
+    ):
+        kinds = (*chosen.kinds, *((column, CATEGORY) for column in kept))
+        table = infer_schema(out, source, replace(chosen, kinds=kinds))
+        with _convert_draft_errors(out):
+            widened = propose_card(table.fields, units=dict(chosen.units))
+            columns = msgspec.convert(widened["columns"], tuple[NewColumn, ...])
+            proposed = msgspec.structs.replace(proposed, columns=columns)
+            draft = build(proposed, options)
     if options.is_interactive and _ask_to_wait(out, draft.task, options, network):
         options = replace(
             options, expected=tuple(member.id for member in network.members if member.is_current)

@@ -91,8 +91,11 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
     leaking = _list_leaking_columns(definitions, target, chosen)
     chosen = replace(chosen, drop=(*chosen.drop, *leaking))
     dropped = _list_dropped_columns(chosen)
+    # At a prompt, a column of many values changes neither the model nor the allowance for blanks.
+    uncounted = profile.list_many_valued() if out.is_terminal and not chosen.is_sure else ()
+    classes = split_values(chosen.classes)
     fields = _derive_fields(
-        profile, target, chosen.model, split_values(chosen.classes), chosen, min_classes=1
+        profile, target, chosen.model, classes, chosen, min_classes=1, uncounted=uncounted
     )
     if leaking:
         note = f"Left out, because they would give away the target: {', '.join(leaking)}. To use one anyway, add --keep COLUMN."
@@ -233,6 +236,7 @@ def _derive_fields(
     classes: Sequence[str],
     chosen: NewOptions,
     min_classes: int,
+    uncounted: Sequence[str] = (),
 ) -> CardFields:
     is_boosted = model is not None and KINDS[model].is_boosted
     return derive_card_fields(
@@ -249,6 +253,7 @@ def _derive_fields(
         keep_single_categories=bool(chosen.propose) or not chosen.is_sure or is_boosted,
         parts=group_values(chosen.parts),
         is_noisy=chosen.epsilon is not None,
+        uncounted=uncounted,
     )
 
 

@@ -9,8 +9,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from protocol.cards.task_notices import NOTICES, TaskNotice, open_notice
-from protocol.cards.task_revisions import accepts_classes, extend_task
+from protocol.cards.task_notices import NOTICES, ProposedCategories, TaskNotice, open_notice
+from protocol.cards.task_revisions import accepts_classes, extend_task, list_categories
 from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId
 from protocol.signed_envelopes import MAX_BODY_BYTES
@@ -156,3 +156,25 @@ def merge_proposals(task_id: bytes, task: Task, notices: Mapping[PeerId, TaskNot
             return amend_task(task_id, task, proposals)
         proposals = proposals[: len(proposals) // 2]
     return task
+
+
+def find_excess_proposal(
+    task_id: bytes, task: Task, notices: Mapping[PeerId, TaskNotice], me: PeerId
+) -> ProposedCategories | None:
+    """Return the largest of this device's proposed categories if it must withdraw some, else None.
+
+    Simultaneous proposals may not fit together. `merge_proposals` then drops whole notices, with
+    their classes and with all later proposals. The device with the greater id yields, so that the
+    devices never all withdraw. One whose classes were dropped yields in any case.
+    """
+    own = notices.get(me)
+    if own is None or not own.categories:
+        return None
+    merged = merge_proposals(task_id, task, notices)
+    lacks_classes = not set(own.classes or ()).issubset(merged.target.classes)
+    rivals = [notice for signer, notice in notices.items() if signer <= me or lacks_classes]
+    with suppress(WireError):
+        amend_task(task_id, task, rivals)
+        return None
+    features = [each for each in own.categories if each.source in list_categories(task)]
+    return max(features, key=lambda each: len(each.texts), default=None)

@@ -14,7 +14,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+import msgspec
+
 from protocol.cards.task_drafts import NO_TARGET, draft_task
+from protocol.cards.task_notices import MAX_NOTICE_BYTES
 from protocol.cards.task_revisions import (
     accepts_classes,
     extend_task,
@@ -22,10 +25,13 @@ from protocol.cards.task_revisions import (
     list_extra_classes,
 )
 from protocol.cards.tasks import Column, Task
+from protocol.signed_envelopes import MAX_BODY_BYTES
+from protocol.tensors import BadManifest
 from protocol.wire import WireError
 
 from ...learning.embeddings import find_embedding, parse_embedding
 from ...learning.errors import DataError
+from ...learning.local_statistics import layout
 from ...text.cell_text import MISSING, parse_float
 from ..encoding.encoders import select_overrides
 from ..io.label_text import find_spelling
@@ -39,6 +45,9 @@ from .mapped_table import MappedTable
 MIN_SIMILARITY: Final = 0.8
 """Similarity ratio from which a value may be a misspelling: one wrong letter in five."""
 
+RESERVED_BYTES: Final = 640
+"""Room in a notice or a card for its signature and for the fields that are set later."""
+
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
@@ -47,13 +56,14 @@ class Proposal:
 
     `doubtful` lists unknown labels that are not proposed, because they may be other spellings of
     existing classes. `rare` lists the proposed classes that so few rows have that the name could
-    identify a person.
+    identify a person. `omitted` names the columns for whose values the card has no room.
     """
 
     classes: list[str] = field(default_factory=list)
     categories: dict[str, list[str]] = field(default_factory=dict)
     doubtful: list[str] = field(default_factory=list)
     rare: list[str] = field(default_factory=list, compare=False)
+    omitted: list[str] = field(default_factory=list)
 
 
 def find_proposal(
@@ -107,21 +117,36 @@ def find_proposal(
     counts = _count_values(task, source, mapping, known) if known else {}
     added |= {name: _list_unknown(counts[name], known[name], MIN_CATEGORY_ROWS) for name in counts}
     # The classes of further targets are proposed like categories, under the target's name.
-    proposal = Proposal(
-        added.pop(target, []),
-        {name: values for name, values in added.items() if values},
-        doubtful,
-        rare,
-    )
+    new_classes = added.pop(target, [])
+    categories = {name: values for name, values in added.items() if values}
+    omitted = []
+    for name in sorted(categories, key=lambda name: -len(added[name])):
+        if name in known and not _has_room(task, new_classes, categories):
+            del categories[name]
+            omitted.append(name)
+    proposal = Proposal(new_classes, categories, doubtful, rare, omitted)
     if proposal.classes or proposal.categories:
         try:
             extended = extend_task(task, proposal.classes, proposal.categories)
             read_rows_to_join(extended, source, mapping)
         except WireError as error:
             raise DataError(
-                f"{task.name} has no room for this device's categories ({error})."
+                f"{task.name} has no room for this device's classes ({error})."
             ) from None
     return proposal
+
+
+def _has_room(task: Task, classes: Sequence[str], categories: Mapping[str, Sequence[str]]) -> bool:
+    """Return True if a proposal fits one notice, and leaves the card and its arrays valid."""
+    try:
+        extended = extend_task(task, classes, categories)
+        for part in extended.parts:
+            layout(extended, part)
+    except (WireError, BadManifest):
+        return False
+    notice_bytes = len(msgspec.msgpack.encode([classes, categories])) + RESERVED_BYTES
+    card_bytes = len(extended.encode()) + RESERVED_BYTES
+    return notice_bytes <= MAX_NOTICE_BYTES and card_bytes <= MAX_BODY_BYTES
 
 
 def _count_labels(

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from ...learning.encoded_dataset import MAX_VALUE, NumberConvention
-from ...learning.measurement_units import looks_like_unit
+from ...learning.measurement_units import looks_like_unit, lookup_unit
 from ...text.cell_text import MISSING, unwrap_cell
 from ...text.formatting import plural
 from ...text.user_messages import UserMessage
@@ -63,6 +63,9 @@ CODE_NAME: Final = re.compile(
     r"room|house|seat|bed|ward|class|code|num|(\b|_)(no|nr|apt)(\b|_)", re.IGNORECASE
 )
 """Pattern for columns in which a letter after an integer is part of a code, as in room 12b."""
+
+DOTTED_CODE: Final = re.compile(r"\d+\.[A-Z]{2,}")
+"""Pattern for codes such as 1.SP, whose point separates no decimals."""
 
 FIRST_CELLS: Final = 1000
 """Number of leading cells used to determine a column's notation and whether it is text."""
@@ -413,6 +416,13 @@ class FormatDetector:
         )
 
     @property
+    def has_dotted_codes(self) -> bool:
+        """True if the cells are codes such as 1.SP, judging by the first few."""
+        cells = self.decimal_cells["."]
+        are_all = cells.count == self.units.total() > 0 and lookup_unit(self.unit) is None
+        return are_all and all(map(DOTTED_CODE.fullmatch, cells.texts))
+
+    @property
     def is_number(self) -> bool:
         """True if nearly all non-missing cells are numbers with the same unit."""
         if self.is_declared_number:
@@ -533,7 +543,7 @@ class FormatDetector:
                 and mark not in self.stated_marks
             ):
                 inferred_example = f"{digits}={taken}"
-        codes = self._select_codes(file, notes)
+        codes = self._select_codes(file, [] if self.has_dotted_codes else notes)
         outliers = self._find_outliers(file, 1000.0 if thousands else 1.0)
         for value in outliers:
             text = f"{value:.15g}"
@@ -554,6 +564,7 @@ class FormatDetector:
             *(f"{code:.12g}" for code in codes),
         }
         is_code = (self.is_code or self.has_code_suffix) and not self.decimals
+        is_code = is_code or self.has_dotted_codes
         words = frozenset((inferred - self.kept_words) | declared)
         form = ColumnFormat(
             has_comma, True, is_code, thousands, self.unit, sentinels, self.overrides

@@ -79,6 +79,11 @@ EARLY_S: Final = 6 * 3600
 events occur only at night.
 """
 
+MIN_RECURRING_SHARE: Final = 1 / 3
+"""Share of a column's different values that must recur for it not to be called free text. Even a
+column of towns has many that occur once.
+"""
+
 MAX_NAMES: Final = 12
 """Maximum number of column names listed in a message."""
 
@@ -121,6 +126,8 @@ class ColumnReport:
     """The first and last date without placeholders, such as "2026-03-01 to 2026-03-14"."""
     has_placeholders: bool = False
     """True if some dates, such as 2999-12-31, seem to stand for missing values."""
+    n_frequent: int = 0
+    """For a column with `tree_categories`, the number of all its frequent values."""
 
     @property
     def is_usable(self) -> bool:
@@ -432,6 +439,7 @@ class ColumnProfiler:
             texts = ()
         missing = self.dates.n_missing if self.column_type == DATE else self.missing
         for_trees = self._list_tree_categories()
+        listed = count_frequent_categories(self.category_counts, self.n_empty) if for_trees else {}
         report = ColumnReport(
             self.name,
             self.kind,
@@ -445,6 +453,7 @@ class ColumnProfiler:
             (),
             bars,
             for_trees,
+            n_frequent=len(listed),
         )
         if self.column_type != DATE or self.date_form is None:
             return report
@@ -577,6 +586,9 @@ class ColumnProfiler:
             )
         if self.column_type == IDENTIFIER:
             return ("nearly all values are unique", "")
+        n_recurring = sum(rows > 1 for rows in self.distinct.values())
+        if n_recurring >= MIN_RECURRING_SHARE * len(self.distinct):
+            return ("too many values", CATEGORY)
         return ("free text", CATEGORY)
 
 

@@ -50,7 +50,9 @@ from .column_profile import (
 from .column_types import (
     CATEGORICAL_TYPES,
     CATEGORY,
+    MAX_INFERRED_CATEGORIES,
     NUMBER,
+    ROWS_PER_CATEGORY,
     TEXT,
     accepts_encoded_features,
     make_date_columns,
@@ -92,13 +94,19 @@ class DataReport:
     units: dict[str, str] = field(default_factory=dict)
     """Units of the numeric columns, where the file states them."""
 
+    def list_many_valued(self) -> tuple[str, ...]:
+        """Return the columns that are categories by declaration, despite their many values."""
+        limit = min(MAX_INFERRED_CATEGORIES, self.rows / ROWS_PER_CATEGORY)
+        return tuple(c.name for c in self.columns if c.holds == CATEGORY and c.distinct > limit)
+
 
 @dataclass(frozen=True, slots=True)
 class CardFields:
     """The features, target and model proposed for a new task from a data file, without any counts
     or measurements.
 
-    `notes` are for the task's author.
+    `notes` are for the task's author. The table's columns `uncounted` do not count towards the
+    width from which the defaults change.
     """
 
     columns: tuple[Column, ...]
@@ -106,6 +114,7 @@ class CardFields:
     model: str
     alpha: float
     notes: tuple[str, ...] = ()
+    uncounted: Collection[str] = ()
 
 
 def profile_source(
@@ -314,6 +323,7 @@ def derive_card_fields(
     parts: Mapping[str, Collection[str]] | None = None,
     keep_single_categories: bool = False,
     is_noisy: bool = False,
+    uncounted: Collection[str] = (),
 ) -> CardFields:
     """Derive a new task's features, target and model from the profile of a data file. Raises
     DataError if no valid task can be built.
@@ -322,6 +332,7 @@ def derive_card_fields(
     `parts` selects the features, such as weekday, of each date column. `keep_single_categories`
     includes columns with only one frequent local category, to which other devices may add more.
     A task that `is_noisy` skips every undeclared label, so its file may have any number of them.
+    `CardFields` explains `uncounted`.
     """
     name = source_label(report.source)
     chosen = model or report.suggested
@@ -392,15 +403,15 @@ def derive_card_fields(
             for c in found
             if c.uncovered_parts and c.name not in (parts or {})
         ]
+    counted = [c for c in columns if c.origin not in uncounted]
     if (
         model is None
-        and len(columns) > MAX_PAIRWISE_FEATURES
-        and any(c.source is not None for c in columns)
+        and len(counted) > MAX_PAIRWISE_FEATURES
+        and any(c.source is not None for c in counted)
     ):
+        statement = f"Categories and dates expand to {len(columns)} columns: {WIDE_TABLE_MODELS[chosen]} is proposed, because it sends less data."
+        notes.append(add_hint(statement, f"To keep {chosen}, add --model {chosen}."))
         chosen = WIDE_TABLE_MODELS[chosen]
-        notes.append(
-            f"Categories and dates expand to {len(columns)} columns: {chosen} is proposed, because it sends less data."
-        )
     if keep_single_categories and accepts_encoded_features(KINDS[chosen]):
         columns += _build_single_category_features(found, columns, {c.name for c in report.columns})
     try:
@@ -408,7 +419,9 @@ def derive_card_fields(
             target = _build_target(report, chosen, more_classes, min_classes)
         else:
             target = Target("", ())
-        return CardFields(tuple(columns), target, chosen, KINDS[chosen].alpha, tuple(notes))
+        return CardFields(
+            tuple(columns), target, chosen, KINDS[chosen].alpha, tuple(notes), uncounted
+        )
     except WireError as error:
         raise DataError(
             f"A name in {name} is not valid on a task card ({error}); rename it in the file."

@@ -251,10 +251,12 @@ class ProposedValues(ResponseModel, frozen=True):
     """The local classes and categories that this device could propose for a task.
 
     `doubtful` lists labels that may be other names for existing classes. If there are any, nothing
-    is proposed. `rare` lists the proposed classes with fewer than five rows.
+    is proposed. `rare` lists the proposed classes with fewer than five rows. `omitted` names the
+    columns for whose values the card has no room.
     """
 
     classes: list[str]
     categories: dict[str, list[str]]
     doubtful: list[str]
     rare: tuple[str, ...] = ()
+    omitted: tuple[str, ...] = ()

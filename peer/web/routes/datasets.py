@@ -87,6 +87,8 @@ class FoundColumn(ResponseModel, frozen=True):
     date_range: str
     """The first and last date without placeholders, or an empty string for other columns."""
     has_placeholders: bool
+    n_frequent: int
+    """For a column with `tree_categories`, the number of all its frequent values."""
     is_derived: bool | UnsetType = UNSET
     is_leaking: bool | UnsetType = UNSET
     """With definitions, whether the column would give away the target."""
