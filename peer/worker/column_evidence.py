@@ -64,8 +64,9 @@ def find_telling_columns(
     leave_out: Collection[str] = (),
     definitions: TaskDefinitions | None = None,
 ) -> list[TellingColumn]:
-    """Return the columns of many values that clearly help to predict a profile's target, best
-    first. A log has none, and the column of the subjects is not tested.
+    """Return the columns of many values that clearly help to predict a profile's target.
+
+    A log has none, and the column of the subjects is not tested.
     """
     many_valued = {column.name for column in profile.columns if column.tree_categories}
     candidates = {
@@ -85,8 +86,7 @@ def find_telling_columns(
             probe = _draft_probe(profile, skipped, definitions)
             rows = read_related_rows(probe, thin_source(profile.source), mapping)
             gains = _measure_gains(probe, sample_rows(rows, MAX_ROWS), candidates)
-            best = sorted(gains, key=gains.__getitem__, reverse=True)
-            return [TellingColumn(name, candidates[name], gains[name]) for name in best]
+            return [TellingColumn(name, candidates[name], gain) for name, gain in gains.items()]
     return []
 
 
@@ -99,8 +99,7 @@ def _draft_probe(
     columns = tuple(replace(column, is_gappy=not column.texts) for column in fields.columns)
     used = [fields.target.name, *(column.origin for column in columns)]
     definitions = select_task_definitions(definitions, used, has_population=True)
-    model = "logistic" if profile.classes else "linear-sgd"
-    return draft_task(columns, fields.target, model, definitions=definitions)
+    return draft_task(columns, fields.target, profile.suggested or "", definitions=definitions)
 
 
 def _measure_gains(probe: Task, rows: Rows, names: Collection[str]) -> dict[str, float]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 
@@ -25,12 +25,6 @@ if TYPE_CHECKING:
     from ...tabular.profiling.dataset_profile import DataReport
     from ...worker.column_evidence import TellingColumn
     from .schema import TableSchema
-
-DISCLOSURE: Final = (
-    "Every member will see these values. Answer no if they are names of people, which Chinwag "
-    "cannot tell from the column's header."
-)
-ADDITIONS: Final = "Other devices add their own frequent values, unasked under standing consent."
 
 
 def advise_columns(
@@ -67,9 +61,16 @@ def ask_for_columns(
             out.print_info("", note)
             continue
         values = ", ".join(value or "(missing)" for value in column.values)
-        out.print_info("", statement, f"  {values}", DISCLOSURE)
+        out.print_info(
+            "",
+            statement,
+            f"  {values}",
+            "Every member will see these values. Answer no if they are names of people: Chinwag judges that only by the column's header.",
+        )
         if is_extensible:
-            out.print_info(ADDITIONS)
+            out.print_info(
+                "Other devices add their own frequent values, unasked under standing consent."
+            )
         if click.confirm(f"Keep {column.name} as a category?", default=False, err=True):
             kept.append(column.name)
             task = widened
@@ -99,9 +100,8 @@ def _add_values(task: Task, name: str, count: int) -> Task | None:
     its statistics too large to be stored.
     """
     values = [str(number) for number in range(min(count, MAX_TEXTS))]
-    taken = [column.name for column in task.columns]
     try:
-        columns = (*task.columns, *make_one_hot_columns(name, values, taken))
+        columns = (*task.columns, *make_one_hot_columns(name, values, ()))
         widened = replace_task(task, columns=columns)
     except WireError:
         return None

@@ -93,9 +93,14 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
     dropped = _list_dropped_columns(chosen)
     # At a prompt, a column of many values changes neither the model nor the allowance for blanks.
     uncounted = profile.list_many_valued() if out.is_terminal and not chosen.is_sure else ()
-    classes = split_values(chosen.classes)
     fields = _derive_fields(
-        profile, target, chosen.model, classes, chosen, min_classes=1, uncounted=uncounted
+        profile,
+        target,
+        chosen.model,
+        split_values(chosen.classes),
+        chosen,
+        min_classes=1,
+        uncounted=uncounted,
     )
     if leaking:
         note = f"Left out, because they would give away the target: {', '.join(leaking)}. To use one anyway, add --keep COLUMN."
