@@ -2,9 +2,9 @@
 
     python -m benchmarks.many_values
 
-The tables are those of Rdatasets with 1,000 to 60,000 rows and such a column. Each is dealt to three
-sites of at most 800 rows, and a hash picks its target. The first site is the author, and its `auto`
-model is scored on other rows, in points. A table without an offer gains nothing and is not trained.
+The tables are those of Rdatasets with 1,000 to 60,000 rows and such a column. Each is dealt to
+three sites of at most 800 rows, and a hash picks its target. The first site is the author, whose
+`auto` model is scored on other rows. A table without an offer gains nothing and is not trained.
 """
 
 from __future__ import annotations

@@ -25,6 +25,7 @@ from ..learning.errors import DataError
 from ..learning.holdout import N_FOLDS
 from ..learning.stats.sufficient_statistics import Floats
 from ..learning.trees.extra_trees import grow_trees
+from ..learning.trees.privacy_limits import find_tree_alternative
 from ..learning.variants.local_trees import MIN_SPLIT_ROWS, assign_blocks, sample_rows
 from ..tabular.io.table import read_table
 from ..tabular.profiling.dataset_profile import DataReport, derive_card_fields
@@ -94,12 +95,12 @@ def _draft_probe(
     profile: DataReport, leave_out: Collection[str], definitions: TaskDefinitions | None
 ) -> Task:
     """Return a task that reads the columns which boosted trees would use, and allows blanks."""
-    trees = "boosted-classifier" if profile.classes else "boosted-regressor"
-    fields = derive_card_fields(profile, trees, leave_out=leave_out)
+    model = profile.suggested or "ridge"
+    fields = derive_card_fields(profile, find_tree_alternative(model), leave_out=leave_out)
     columns = tuple(replace(column, is_gappy=not column.texts) for column in fields.columns)
     used = [fields.target.name, *(column.origin for column in columns)]
     definitions = select_task_definitions(definitions, used, has_population=True)
-    return draft_task(columns, fields.target, profile.suggested or "", definitions=definitions)
+    return draft_task(columns, fields.target, model, definitions=definitions)
 
 
 def _measure_gains(probe: Task, rows: Rows, names: Collection[str]) -> dict[str, float]:

@@ -31,9 +31,13 @@ def advise_columns(
     out: CommandOutput, profile: DataReport, mapping: Mapping[str, str]
 ) -> list[str]:
     """Return a note on each telling column, with the option that keeps it."""
-    condition = "To keep it, and show its frequent values to every member"
     return [
-        offer_kind(column.describe(profile.target or ""), condition, column.name, CATEGORY)
+        offer_kind(
+            column.describe(profile.target or ""),
+            "To keep it, and show its values to every member",
+            column.name,
+            CATEGORY,
+        )
         for column in _test_columns(out, profile, mapping)
     ]
 
@@ -47,8 +51,7 @@ def ask_for_columns(
     has_test = can_have_trees(task) and task.epsilon is None and not task.extra_targets
     if not has_test or KINDS[task.model].is_boosted or options.is_split_by_time:
         return []
-    is_extensible = options.propose is not False
-    n_devices = 1 + len(network.members) * is_extensible
+    n_devices = 1 if options.propose is False else 1 + len(network.members)
     kept = []
     for column in _test_columns(
         out, table.profile, table.mapping, table.dropped, table.definitions
@@ -67,7 +70,7 @@ def ask_for_columns(
             f"  {values}",
             "Every member will see these values. Answer no if they are names of people: Chinwag judges that only by the column's header.",
         )
-        if is_extensible:
+        if options.propose is not False:
             out.print_info(
                 "Other devices add their own frequent values, unasked under standing consent."
             )
@@ -90,9 +93,8 @@ def _test_columns(
     dataset = DatasetRegistry(out.home).find(profile.source)
     if dataset is not None and dataset.split_time:
         return []
-    if dataset is not None and dataset.split_by:
-        dropped = [*dropped, dataset.split_by]
-    return find_telling_columns(profile, mapping, dropped, definitions)
+    split_by = [dataset.split_by] if dataset is not None and dataset.split_by else []
+    return find_telling_columns(profile, mapping, [*dropped, *split_by], definitions)
 
 
 def _add_values(task: Task, name: str, count: int) -> Task | None:

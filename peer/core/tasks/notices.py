@@ -158,10 +158,10 @@ def merge_proposals(task_id: bytes, task: Task, notices: Mapping[PeerId, TaskNot
     return task
 
 
-def find_excess_proposal(
+def reduce_own_proposal(
     task_id: bytes, task: Task, notices: Mapping[PeerId, TaskNotice], me: PeerId
-) -> ProposedCategories | None:
-    """Return the largest of this device's proposed categories if it must withdraw some, else None.
+) -> tuple[ProposedCategories, ...] | None:
+    """Return this device's proposed categories without the longest list, or None if all may stay.
 
     Simultaneous proposals may not fit together. `merge_proposals` then drops whole notices, with
     their classes and with all later proposals. The device with the greater id yields, so that the
@@ -177,4 +177,5 @@ def find_excess_proposal(
         amend_task(task_id, task, rivals)
         return None
     features = [each for each in own.categories if each.source in list_categories(task)]
-    return max(features, key=lambda each: len(each.texts), default=None)
+    longest = max(features, key=lambda each: len(each.texts), default=None)
+    return tuple(each for each in own.categories if each is not longest) if features else None

@@ -144,9 +144,9 @@ def _has_room(task: Task, classes: Sequence[str], categories: Mapping[str, Seque
             layout(extended, part)
     except (WireError, BadManifest):
         return False
-    notice_bytes = len(msgspec.msgpack.encode([classes, categories])) + RESERVED_BYTES
-    card_bytes = len(extended.encode()) + RESERVED_BYTES
-    return notice_bytes <= MAX_NOTICE_BYTES and card_bytes <= MAX_BODY_BYTES
+    notice = msgspec.msgpack.encode([classes, categories])
+    spare_bytes = min(MAX_NOTICE_BYTES - len(notice), MAX_BODY_BYTES - len(extended.encode()))
+    return spare_bytes >= RESERVED_BYTES
 
 
 def _count_labels(
