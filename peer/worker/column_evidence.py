@@ -28,6 +28,7 @@ from ..learning.trees.extra_trees import grow_trees
 from ..learning.trees.privacy_limits import find_tree_alternative
 from ..learning.variants.local_trees import MIN_SPLIT_ROWS, assign_blocks, sample_rows
 from ..tabular.io.table import read_table
+from ..tabular.mapping.column_names import UNIT_KEY_SUFFIX
 from ..tabular.profiling.dataset_profile import DataReport, derive_card_fields
 from ..tabular.profiling.high_cardinality_categories import MAX_TREE_CATEGORIES
 from ..tabular.train_test_split_keys import find_subject_column, find_time_axis
@@ -84,7 +85,7 @@ def find_telling_columns(
         candidates.pop(find_subject_column(table, profile.target) or "", None)
         if candidates and find_time_axis(table, profile.target) is None:
             skipped = many_valued.difference(candidates).union(leave_out)
-            probe = _draft_probe(profile, skipped, definitions)
+            probe = _draft_probe(profile, mapping, skipped, definitions)
             rows = read_related_rows(probe, thin_source(profile.source), mapping)
             gains = _measure_gains(probe, sample_rows(rows, MAX_ROWS), candidates)
             return [TellingColumn(name, candidates[name], gain) for name, gain in gains.items()]
@@ -92,12 +93,22 @@ def find_telling_columns(
 
 
 def _draft_probe(
-    profile: DataReport, leave_out: Collection[str], definitions: TaskDefinitions | None
+    profile: DataReport,
+    mapping: Mapping[str, str],
+    leave_out: Collection[str],
+    definitions: TaskDefinitions | None,
 ) -> Task:
     """Return a task that reads the columns which boosted trees would use, and allows blanks."""
     model = profile.suggested or "ridge"
     fields = derive_card_fields(profile, find_tree_alternative(model), leave_out=leave_out)
-    columns = tuple(replace(column, is_gappy=not column.texts) for column in fields.columns)
+    columns = tuple(
+        replace(
+            column,
+            is_gappy=not column.texts,
+            unit=mapping.get(column.name + UNIT_KEY_SUFFIX, column.unit),
+        )
+        for column in fields.columns
+    )
     used = [fields.target.name, *(column.origin for column in columns)]
     definitions = select_task_definitions(definitions, used, has_population=True)
     return draft_task(columns, fields.target, model, definitions=definitions)

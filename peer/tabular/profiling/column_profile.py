@@ -29,6 +29,7 @@ from ..io.number_formats import ColumnFormat
 from ..io.table import Table, quote_cell
 from ..io.tokenizer import Block
 from ..mapping.class_label_mapping import class_key
+from .column_format_detector import MAX_INVALID_FRACTION
 from .column_types import (
     CATEGORICAL_TYPES,
     CATEGORY,
@@ -578,6 +579,12 @@ class ColumnProfiler:
             return f"fewer than two categories with at least {MIN_CATEGORY_ROWS} rows", ""
         if self.is_code:
             return "numeric codes such as 01067", NUMBER
+        n_recurring = sum(rows > 1 for rows in self.distinct.values())
+        if (
+            n_recurring >= MIN_RECURRING_SHARE * len(self.distinct)
+            and self.numbers <= MAX_INVALID_FRACTION * self.n_invalid
+        ):
+            return ("too many values", CATEGORY)
         if self.numbers:
             texts = "one text" if self.n_invalid == 1 else f"{self.n_invalid:,} texts"
             return (
@@ -586,9 +593,6 @@ class ColumnProfiler:
             )
         if self.column_type == IDENTIFIER:
             return ("nearly all values are unique", "")
-        n_recurring = sum(rows > 1 for rows in self.distinct.values())
-        if n_recurring >= MIN_RECURRING_SHARE * len(self.distinct):
-            return ("too many values", CATEGORY)
         return ("free text", CATEGORY)
 
 

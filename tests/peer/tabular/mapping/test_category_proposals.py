@@ -95,3 +95,17 @@ def test_one_owner_may_have_equally_many_other_classes(propose, classes, labels,
 def test_table_that_does_not_fit_proposes_nothing(propose):
     with pytest.raises(DataError, match="age"):
         propose(labels="no maybe", age="old")
+
+
+@pytest.mark.parametrize(
+    ("n_values", "stem", "has_room"),
+    [(254, "w", True), (255, "w", False), (100, "w" * 55, True), (120, "w" * 55, False)],
+    ids=["a full card", "too many", "a full notice", "too long"],
+)
+def test_categories_without_room_are_omitted_but_classes_are_not(propose, n_values, stem, has_room):
+    found = propose([f"{stem}{k}" for k in range(n_values)] * 5, labels="no yes dead")
+    assert found.classes == ["dead"]
+    assert (list(found.categories), found.omitted) == (
+        ["ward"] * has_room,
+        ["ward"] * (not has_room),
+    )
