@@ -10,6 +10,8 @@ from peer.tabular.profiling.column_inference import infer_definitions
 from peer.tabular.profiling.dataset_profile import profile_source
 from peer.worker.column_evidence import find_telling_columns
 
+pytestmark = pytest.mark.slow
+
 WORDS = ["".join(letters) for letters in product("bdfgklmnprst", "aeiou", ("ra", "lo"))]
 
 
