@@ -175,13 +175,15 @@ class TableBody:
         """Return True if a full row has codes, such as S123, in place of numbers, but only in
         columns that mix the two. It is then neither metadata nor a description of the columns.
         """
-        labels = compare_kinds(cells, self.kinds)[1]
+        values, labels = compare_kinds(cells, self.kinds)
         if len(cells) != self.width or not labels or _is_enumeration(labels):
             return False
         others = [row for row in self._later_rows if row != cells]
+        has_other_evidence = bool(values or self.count_recurring(cells))
         for cell, kind, column in zip(cells, self.kinds, zip(*others, strict=True), strict=False):
             codes = compare_kinds(column, [kind] * len(column))[1]
             is_alike = _looks_like_code(cell) and any(map(_looks_like_code, codes))
+            is_alike = is_alike and (has_other_evidence or _fits_codes(labels, codes))
             if cell in labels and cell not in codes and not is_alike:
                 return False
         return bool(others)
@@ -242,6 +244,18 @@ def _is_enumeration(cells: Sequence[str]) -> bool:
         return False
     numbers = [int(found[0]) for cell in cells if (found := re.search(r"\d{1,9}", cell))]
     return bool(numbers) and numbers == list(range(numbers[0], numbers[0] + len(cells)))
+
+
+def _fits_codes(labels: Sequence[str], codes: Sequence[str]) -> bool:
+    """Return True if a row's `labels` may be further `codes` of a column.
+
+    They may be if they have the same letters, if the codes vary as identifiers do, or if they share
+    one letter, as the faults F102,F7 do. The instrument tags FT101,TT204 thus do not fit E01.
+    """
+    own = {re.sub(r"\d", "", label) for label in labels}
+    letters = {re.sub(r"\d", "", code) for code in codes}
+    are_identifiers = len(letters) > 1 and 2 * len(set(codes)) > len(codes)
+    return are_identifiers or bool(own & letters) or [len(each) for each in own] == [1]
 
 
 def _looks_like_code(cell: str) -> bool:

@@ -29,6 +29,7 @@ from ..io.number_formats import ColumnFormat
 from ..io.table import Table, quote_cell
 from ..io.tokenizer import Block
 from ..mapping.class_label_mapping import class_key
+from .column_format_detector import MAX_INVALID_FRACTION
 from .column_types import (
     CATEGORICAL_TYPES,
     CATEGORY,
@@ -79,6 +80,11 @@ EARLY_S: Final = 6 * 3600
 events occur only at night.
 """
 
+MIN_RECURRING_SHARE: Final = 1 / 3
+"""Share of a column's different values that must recur for it not to be called free text. Even a
+column of towns has many that occur once.
+"""
+
 MAX_NAMES: Final = 12
 """Maximum number of column names listed in a message."""
 
@@ -121,6 +127,8 @@ class ColumnReport:
     """The first and last date without placeholders, such as "2026-03-01 to 2026-03-14"."""
     has_placeholders: bool = False
     """True if some dates, such as 2999-12-31, seem to stand for missing values."""
+    n_frequent: int = 0
+    """For a column with `tree_categories`, the number of all its frequent values."""
 
     @property
     def is_usable(self) -> bool:
@@ -432,6 +440,7 @@ class ColumnProfiler:
             texts = ()
         missing = self.dates.n_missing if self.column_type == DATE else self.missing
         for_trees = self._list_tree_categories()
+        listed = count_frequent_categories(self.category_counts, self.n_empty) if for_trees else {}
         report = ColumnReport(
             self.name,
             self.kind,
@@ -445,6 +454,7 @@ class ColumnProfiler:
             (),
             bars,
             for_trees,
+            n_frequent=len(listed),
         )
         if self.column_type != DATE or self.date_form is None:
             return report
@@ -569,6 +579,12 @@ class ColumnProfiler:
             return f"fewer than two categories with at least {MIN_CATEGORY_ROWS} rows", ""
         if self.is_code:
             return "numeric codes such as 01067", NUMBER
+        n_recurring = sum(rows > 1 for rows in self.distinct.values())
+        if (
+            n_recurring >= MIN_RECURRING_SHARE * len(self.distinct)
+            and self.numbers <= MAX_INVALID_FRACTION * self.n_invalid
+        ):
+            return ("too many values", CATEGORY)
         if self.numbers:
             texts = "one text" if self.n_invalid == 1 else f"{self.n_invalid:,} texts"
             return (
