@@ -43,7 +43,14 @@ from ..protocol_extension import Extension, NodeContext
 from ..signed_document_sync import CardSync
 from .data_waits import is_file_unusable
 from .known_task import KnownTask
-from .notices import CLUSTER_BYTES, NoticeBoard, amend_task, assign_cluster, merge_proposals
+from .notices import (
+    CLUSTER_BYTES,
+    NoticeBoard,
+    amend_task,
+    assign_cluster,
+    merge_proposals,
+    reduce_own_proposal,
+)
 from .owner_decision import OwnerDecision
 from .participation import Participation
 from .superseded_revisions import (
@@ -519,7 +526,11 @@ class TaskLifecycle(Extension):
 
         Every device derives and signs the revision locally, so it is never sent.
         """
-        merged = merge_proposals(original.task_id, original.task, self._board.get(original.task_id))
+        notices = self._board.get(original.task_id)
+        kept = reduce_own_proposal(original.task_id, original.task, notices, self.context.me)
+        if kept is not None:
+            return self._announce(original, now, categories=kept or None)
+        merged = merge_proposals(original.task_id, original.task, notices)
         task = assign_cluster(
             original.task_id, merged, self._get_notice(original.task_id, self.context.me).cluster
         )

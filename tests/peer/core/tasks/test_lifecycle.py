@@ -92,6 +92,22 @@ def test_concurrent_proposals_converge_while_the_author_is_offline(group):
     assert [line.to for line in group.hosts[2].disk.sent if line.task == task] == [None]
 
 
+@pytest.mark.parametrize("classes", [["d"], []])
+@pytest.mark.parametrize("order", [(1, 2), (2, 1)])
+def test_proposals_that_do_not_fit_together_cost_no_class(group, order, classes):
+    task = group.create()
+    group.partition(1)
+    for k, added in zip(order, ([], classes), strict=True):
+        values = [f"{k}-{number}" for number in range(130)]
+        group.command(k, "propose", task, classes=added, categories={"ward": values})
+    group.partition()
+    group.run(5.0)
+    assert group.command(0, "propose", task, classes=["e"], categories={}) is None
+    cards = [group.show(k) for k in range(3)]
+    assert len({card["id"] for card in cards}) == 1
+    assert cards[0]["classes"] == [*"abc", *classes, "e"]
+
+
 def test_proposal_does_not_bring_back_a_device_that_left(group):
     task = group.create()
     group.hosts[0].feed(ev.AcceptTask(task))
