@@ -47,6 +47,15 @@ MAX_INFLIGHT: Final = 32
 _SILENT_LOG: Final = logging.Logger(__name__, logging.CRITICAL)
 
 
+class _MaskingWebSocket(_WebsocketWrapper):
+    """A WebSocket client that masks every frame, as RFC 6455 section 5.1 requires. paho sends Pong
+    and Close frames unmasked, and a strict server then ends the connection.
+    """
+
+    def _create_frame(self, opcode: int, data: bytearray, do_masking: int = 1) -> bytearray:
+        return super()._create_frame(opcode, data)
+
+
 class BrokerSocket(NamedTuple):
     """A connected socket, and the stream that carries MQTT on it: the socket itself or a
     WebSocket.
@@ -166,7 +175,7 @@ def _connect_blocking(settings: BrokerSettings) -> BrokerSocket:
     try:
         return BrokerSocket(
             sock,
-            _WebsocketWrapper(sock, f"[{host}]" if ":" in host else host, port, True, path, None),
+            _MaskingWebSocket(sock, f"[{host}]" if ":" in host else host, port, True, path, None),
         )
     except (WebsocketConnectionError, IndexError):
         sock.close()
