@@ -65,6 +65,7 @@ from ..links.transport import Transport
 from ..links.transport_backends import read_address
 from ..links.verification_words import derive_verification_words
 from ..local_api.api_client import ControlError, Exit
+from ..relay.running_clients import reconnect_from
 from ..worker.free_memory import release_free_memory
 from .broker_connections import BrokerConnections
 from .core_event_loop import Driver, MonotonicWallClock
@@ -402,7 +403,7 @@ class PeerRuntime:
         self._interfaces = choices
         if vanished:
             self._transport.drop_links_from(vanished)
-            self.brokers.reconnect_from(vanished)
+            reconnect_from(vanished)
         hosts = list_advertised_addresses(choices)
         if hosts != self._hosts:
             self._hosts = hosts

@@ -28,6 +28,7 @@ from ..home.mqtt_settings import BrokerSettings
 from ..links.connection_errors import describe_connection_error
 from ..text.user_messages import UserMessage, get_error_message
 from .mqtt_session import MAX_INFLIGHT, MqttSession, open_socket
+from .running_clients import running_clients
 from .send_window import SendWindow
 from .web_proxy import ProxyError
 
@@ -132,6 +133,7 @@ class MqttClient:
         backoff.
         """
         wait = FIRST_WAIT_S
+        running_clients.add(self)
         try:
             while True:
                 if await self.connect():
@@ -142,6 +144,7 @@ class MqttClient:
                 await asyncio.sleep(wait * (0.5 + secrets.randbelow(1000) / 2000))
                 wait = min(2 * wait, LONGEST_WAIT_S)
         finally:
+            running_clients.discard(self)
             self.is_connected = False
             await self.close()
 

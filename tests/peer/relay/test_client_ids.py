@@ -12,6 +12,7 @@ from peer.home.mqtt_settings import parse_broker_url
 from peer.relay import member_discovery, mqtt_client, prediction_publisher
 from peer.relay.broker_probe import probe_broker
 from peer.relay.mqtt_client import MqttClient, derive_client_id
+from peer.relay.running_clients import reconnect_from
 from protocol.membership.certificates import DAY_S
 
 from .mosquitto import Mosquitto
@@ -81,7 +82,7 @@ def test_id_follows_the_will_to_the_next_day(settings, tmp_path):
             await wait_until(lambda: one.members._sessions[0].will_keeper.done())
             one.members._wall = lambda: time.time() + DAY_S
             await wait_until(lambda: len(read_ids(tmp_path)) == 3)
-            one.members.reconnect_from({"127.0.0.1"})
+            reconnect_from({"127.0.0.1"})
             await wait_until(lambda: len(read_ids(tmp_path)) >= 4)
 
     asyncio.run(run_scenario())
@@ -112,7 +113,7 @@ def test_publisher_stays_online_until_it_stops(settings, tmp_path):
             await wait_until(lambda: messages)
             client.publish(AVAILABLE, b"offline", retain=True)
             await wait_until(lambda: messages == [b"online", b"offline", b"online"])
-            publishers.reconnect_from({"127.0.0.1"})
+            reconnect_from({"127.0.0.1"})
             await wait_until(lambda: len(messages) > 3 and messages[-1] == b"online")
             await publishers.stop()
         async with observe(settings, AVAILABLE) as (_, messages):
