@@ -417,18 +417,19 @@ def run(arguments: Sequence[str] | None = None, more: Mapping[str, str] | None =
         click.echo(error.format_message())  # A group without a subcommand is a request for help.
         return Exit.OK
     except click.UsageError as error:
-        return _report_error(convert_usage_error(error), settings)
+        return report_error(convert_usage_error(error), settings)
     except click.ClickException as error:
-        return _report_error(ControlError(error.format_message(), None, Exit.USAGE), settings)
+        return report_error(ControlError(error.format_message(), None, Exit.USAGE), settings)
     except Exception as error:
         failure = convert_expected_error(error)
         if failure is None:
             raise
-        return _report_error(failure, settings)
+        return report_error(failure, settings)
     return outcome if isinstance(outcome, int) else Exit.OK
 
 
-def _report_error(failure: ControlError, settings: GlobalOptions) -> int:
+def report_error(failure: ControlError, settings: GlobalOptions) -> int:
+    """Print an error, and return its exit code."""
     sentence = adapt_commands(redact_arguments(failure.sentence, settings.words))
     if failure.next:
         next = settings.add_home_option(redact_arguments(failure.next, settings.words))
@@ -447,7 +448,20 @@ def _report_error(failure: ControlError, settings: GlobalOptions) -> int:
             )
     except BrokenPipeError:
         return _handle_broken_pipe()
+    except OSError:
+        discard_unwritable_output()
     return failure.exit
+
+
+def discard_unwritable_output() -> None:
+    """Drop the output that a full disk refuses. Python would otherwise replace the exit code by
+    120.
+    """
+    for stream in (sys.stdout, sys.stderr):
+        try:
+            stream.flush()
+        except OSError:
+            os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
 def _handle_broken_pipe() -> int:

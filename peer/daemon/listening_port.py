@@ -40,7 +40,7 @@ async def listen(transport: Transport, port: int, home: Home) -> int:
         f"Port {port} cannot be used: {failure.strerror or failure}.",
         f"set another port (0: any free one) under [peer] in {home.config}",
         Exit.FAILED,
-    )
+    ) from failure
 
 
 def _is_port_configured(home: Home) -> bool:

@@ -10,7 +10,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
 STDIN: Final = 0
@@ -64,6 +64,17 @@ def watch_stdin(stop: Callable[[], None]) -> None:
 
     # A thread blocked in sys.stdin would prevent interpreter shutdown, so os.read is used.
     threading.Thread(target=wait, name="stdin", daemon=True).start()
+
+
+async def wait_for_stop(timeout_s: float) -> bool:
+    """Return True as soon as a signal or the end of standard input asks the process to stop, or
+    False after `timeout_s` seconds.
+    """
+    stopped = asyncio.Event()
+    with handle_signals(stopped.set, lambda: None), suppress(TimeoutError):
+        watch_stdin(stopped.set)
+        await asyncio.wait_for(stopped.wait(), timeout_s)
+    return stopped.is_set()
 
 
 def _has_terminal() -> bool:

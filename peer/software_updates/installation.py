@@ -12,7 +12,7 @@ import json
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, field
 from pathlib import Path
 from typing import Any, Final
@@ -28,7 +28,15 @@ updates never change.
 """
 
 LAUNCHED_VARIABLE: Final = "CHINWAG_LAUNCHED"
-"""Environment variable that is set for a daemon under the launcher."""
+"""Environment variable that is set for a daemon under the launcher, to the launcher's revision."""
+
+LAUNCHER_REVISION: Final = "2"
+"""Launchers before 0.14.0 have revision 1, and count `DEVICE_FAULT_EXIT` as a crash."""
+
+DEVICE_FAULT_EXIT: Final = 69
+"""Exit code with which the daemon reports a fault of the device to the launcher
+(EX_UNAVAILABLE).
+"""
 
 RESTART_EXIT: Final = 75
 """Exit code with which the daemon asks the launcher to switch versions (EX_TEMPFAIL)."""
@@ -178,16 +186,21 @@ class Installation:
         """Hold a named inter-process lock for the duration of the context. It is also released if
         the process dies.
 
-        Raises UpdateError if it cannot be acquired within `wait_s` seconds.
+        Raises UpdateError if its file is unusable, or if it cannot be acquired within `wait_s`
+        seconds.
         """
         import sqlite3
 
-        with closing(
-            sqlite3.connect(self.path / f"{name}.lock", timeout=wait_s, isolation_level=None)
-        ) as database:
+        file = self.path / f"{name}.lock"
+        with ExitStack() as stack:
             try:
+                database = sqlite3.connect(file, timeout=wait_s, isolation_level=None)
+                stack.callback(database.close)
                 database.execute("BEGIN EXCLUSIVE")
-            except sqlite3.OperationalError:
+            except sqlite3.OperationalError as error:
+                if error.sqlite_errorcode != sqlite3.SQLITE_BUSY:
+                    problem = f"{file} cannot be written: {error}."
+                    raise UpdateError(problem, "chinwag doctor") from error
                 raise UpdateError(
                     f"Another process is using the {name} in {self.path}.", "chinwag status"
                 ) from None

@@ -9,6 +9,8 @@ installation, so no release can break it.
 `chinwag start` becomes the launcher, so foreground, background and service starts share one
 mechanism. A release that adds a consent restriction must raise the store format, or a rollback
 would ignore the restriction.
+
+After a fault of the device, the launcher exits and leaves the next start to the service manager.
 """
 
 from __future__ import annotations
@@ -19,13 +21,17 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from ..home.database import StoreError
+from ..home.database import StoreError, translate_store_errors
+from .device_faults import has_room
 from .installation import (
     BASE_VARIABLE,
+    DEVICE_FAULT_EXIT,
     LAUNCHED_VARIABLE,
+    LAUNCHER_REVISION,
     RESTART_EXIT,
     Installation,
     UpdateError,
@@ -73,9 +79,13 @@ class Launcher:
             if code == RESTART_EXIT:
                 crashes.clear()
                 continue
+            if code == DEVICE_FAULT_EXIT:
+                return 1
             if (
                 python == sys.executable
                 or self._installation.load_selection().previous_format is None
+                # A full disk can end the daemon before it reports anything, as with SIGBUS.
+                or not has_room(self._installation.home)
             ):
                 return code if code > 0 else 128 - code
             crashes = [
@@ -92,7 +102,7 @@ class Launcher:
         environment = (
             os.environ
             | self._proxy.environment
-            | {LAUNCHED_VARIABLE: "1", BASE_VARIABLE: sys.executable}
+            | {LAUNCHED_VARIABLE: LAUNCHER_REVISION, BASE_VARIABLE: sys.executable}
         )
         # The pipe stops the daemon even if the launcher is killed. If the launcher's parent uses
         # the same method, its pipe is passed on.
@@ -119,12 +129,14 @@ class Launcher:
 def main(home: str, *arguments: str) -> int:
     installation = Installation(Path(home))
     try:
-        with installation.lock("launcher", wait_s=3.0):
+        with translate_store_errors(installation.home), installation.lock("launcher", wait_s=3.0):
             if arguments:
                 return Launcher(installation, arguments).run()
             switch_if_requested(installation)
     except (UpdateError, StoreError) as error:
-        print(error.sentence + (f" Next: {error.next}." if error.next else ""), file=sys.stderr)
+        remedy = f" Next: {error.next}." if error.next else ""
+        with suppress(OSError):  # The log may be on the full disk.
+            print(error.sentence + remedy, file=sys.stderr)
         return 1
     return 0
 

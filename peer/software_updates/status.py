@@ -4,6 +4,7 @@ installer.
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 from protocol.software_releases import Release, VerifiedRelease
@@ -19,6 +20,9 @@ from .platforms import PYTHON, detect_extras, detect_platform
 
 PROBLEM_STATES = ("expired", "unsupported", "lacks-extras", "failed")
 """The states that need the owner's attention."""
+
+POSTPONEMENT_S = 3600.0
+"""Seconds after which a probation that lacked room is repeated. Each attempt stops the daemon."""
 
 
 def describe_disabled() -> dict[str, Any]:
@@ -121,7 +125,10 @@ def _classify_release(cache: ReleaseCache, release: VerifiedRelease) -> tuple[st
             f"{name} is available; {format_bytes(stored)} of {format_bytes(total)} have arrived from neighbours.",
             None,
         )
-    if installation.read("request"):
+    if request := installation.read("request"):
+        if 0 <= time.time() - request.get("postponed_at", 0) < POSTPONEMENT_S:
+            message = f"{name} cannot be tested, because {installation.path} has no room for a copy of the home folder. It is tried again every hour."
+            return "failed", message, "make room, then run chinwag update apply"
         return "installing", f"{name} is installed and becomes active if it passes probation.", None
     if reason := installation.load_selection().failures.get(manifest.version):
         return (

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from ..home.database import DATABASE, LOCK, acquire_writer_lock, open_for_reading
+from .device_faults import has_room
 from .installation import Installation, Selection, UpdateError, build_command
 from .subprocesses import run_checked
 
@@ -31,7 +32,8 @@ PROBATION_MODULE: Final = "peer.cli.update_self_test"
 def switch_if_requested(installation: Installation) -> None:
     """If a software update awaits activation, test it and make it the active version if it passes.
 
-    Unused update files are then deleted. Raises StoreBusy if a daemon is running.
+    Unused update files are then deleted. If the disk has no room for the test, the request is kept
+    and marked as postponed. Raises StoreBusy if a daemon is running.
     """
     with closing(acquire_writer_lock(installation.home)):
         if not installation.read("request"):
@@ -45,9 +47,11 @@ def switch_if_requested(installation: Installation) -> None:
                 and time.time() < request["expires"]
                 and installation.load_trust()
             ):
-                installation.write(
-                    "selection", _decide(installation, selection, request["version"])
-                )
+                decision = _decide(installation, selection, request["version"])
+                if decision is None:
+                    installation.write("request", request | {"postponed_at": time.time()})
+                    return
+                installation.write("selection", decision)
             _delete_unused(installation)
             installation.delete("request")
 
@@ -69,15 +73,18 @@ def roll_back(installation: Installation, reason: str) -> None:
     )
 
 
-def _decide(installation: Installation, selection: Selection, version: str) -> Selection:
+def _decide(installation: Installation, selection: Selection, version: str) -> Selection | None:
     """Test a newly installed software version, and return the updated record of which version is
     active for the caller to save.
 
-    If the test fails, the current version stays active and the record includes the error.
+    If the test fails, the current version stays active and the record includes the error. Return
+    None if the disk may be to blame. The test needs no address and no fixed port.
     """
     try:
         _run_probation(installation, version)
     except (UpdateError, OSError, ValueError) as error:
+        if not has_room(installation.path):
+            return None
         return replace(
             selection, failures=selection.failures | {version: str(error)[:400].rstrip(".")}
         )

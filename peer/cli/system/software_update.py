@@ -159,6 +159,9 @@ def apply(drop_extras: bool, is_sure: bool) -> None:
             run_checked("The launcher", build_launcher_command(out.home), SWITCH_TIMEOUT_S)
         else:
             _wait_for_switch(out, installation)
+    if installation.read("request"):
+        postponed = describe_updates(installation)
+        raise ControlError(postponed["message"], postponed["next"], Exit.FAILED)
     if (selection := installation.load_selection()).current != version:
         reason = selection.failures.get(version, "the switch was cancelled")
         raise ControlError(
@@ -238,7 +241,7 @@ def _is_launched(status: Status) -> bool:
 
 def _wait_for_switch(out: CommandOutput, installation: Installation) -> None:
     deadline = time.monotonic() + SWITCH_TIMEOUT_S
-    while installation.read("request") or _fetch_status(out) is None:
+    while _is_switch_pending(installation) or _fetch_status(out) is None:
         if time.monotonic() > deadline or not _is_launcher_running(installation):
             raise ControlError(
                 "The daemon has not come back. The switch continues at its next start.",
@@ -246,6 +249,11 @@ def _wait_for_switch(out: CommandOutput, installation: Installation) -> None:
                 Exit.TIMEOUT,
             )
         time.sleep(0.5)
+
+
+def _is_switch_pending(installation: Installation) -> bool:
+    request = installation.read("request")
+    return bool(request) and "postponed_at" not in request
 
 
 def _is_launcher_running(installation: Installation) -> bool:

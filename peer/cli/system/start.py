@@ -14,8 +14,15 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response
 from ...local_api.api_client import LAUNCH_ID_VARIABLE, Control, ControlError, Exit
+from ...software_updates.installation import (
+    DEVICE_FAULT_EXIT,
+    LAUNCHED_VARIABLE,
+    RESTART_EXIT,
+    get_base_python,
+)
 from ...terminal.output import CommandOutput, get_output
-from ..root_command import Command
+from ..errors import convert_expected_error
+from ..root_command import Command, discard_unwritable_output, report_error
 
 if TYPE_CHECKING:
     from ...home.config import Config, Home
@@ -29,6 +36,11 @@ small device that is booting.
 STOP_TIMEOUT_S: Final = 15.0
 """Timeout for the daemon to exit. It normally takes under two seconds, but longer while a large
 model is being written.
+"""
+
+DEVICE_FAULT_WAIT_S: Final = 20.0
+"""Delay between starts while the device has a fault, under a launcher that has no delay of its
+own.
 """
 
 
@@ -54,6 +66,7 @@ def start(background: bool, until_stdin_closes: bool, own_log: bool) -> None:
     Ctrl-C.
     """
     from ...home.config import Home, load_config
+    from ...software_updates.device_faults import is_device_fault
 
     out = get_output()
     home = Home(out.home)
@@ -65,8 +78,17 @@ def start(background: bool, until_stdin_closes: bool, own_log: bool) -> None:
         )
     if background:
         _run_in_background(out, home, config)
-    else:
+        return
+    try:
         _run_in_foreground(out, home, config, until_stdin_closes, own_log)
+    except Exception as error:
+        failure = convert_expected_error(error) or ControlError(repr(error), None, Exit.FAILED)
+        is_launched = LAUNCHED_VARIABLE in os.environ
+        if is_launched and failure.exit == Exit.FAILED and is_device_fault(error, home.path):
+            raise click.exceptions.Exit(_report_device_fault(out, failure)) from None
+        raise
+    finally:
+        discard_unwritable_output()
 
 
 @click.command(cls=Command)
@@ -137,6 +159,25 @@ def _run_in_foreground(
         await create_daemon(home, config, stop_with_stdin=until_stdin_closes).run()
 
     asyncio.run(serve())
+
+
+def _report_device_fault(out: CommandOutput, failure: ControlError) -> int:
+    """Print a fault of the device, and return an exit code that the launcher counts as no crash.
+
+    Installed launchers are never updated. The first revision knows only `RESTART_EXIT`, after which
+    it starts the daemon at once, so the daemon itself waits.
+    """
+    import asyncio
+
+    from ...daemon.stop_signals import wait_for_stop
+
+    if os.environ[LAUNCHED_VARIABLE] != "1":
+        report_error(failure, out.settings)
+        return DEVICE_FAULT_EXIT
+    sentence = f"{failure.sentence} The daemon tries again every {DEVICE_FAULT_WAIT_S:g} s."
+    report_error(ControlError(sentence, failure.next, RESTART_EXIT), out.settings)
+    is_stopped = asyncio.run(wait_for_stop(DEVICE_FAULT_WAIT_S))
+    return Exit.OK if is_stopped else RESTART_EXIT
 
 
 def _format_banner(out: CommandOutput, home: Home, config: Config) -> list[str]:
@@ -231,7 +272,6 @@ def launch(out: CommandOutput, home: Home) -> Status:
 
     from ...client import subprocesses
     from ...home.atomic_files import inherit_owner
-    from ...software_updates.installation import get_base_python
 
     log = home.log
     argv = subprocesses.command_line(
@@ -274,8 +314,11 @@ def _wait_for_start(process: Any, launch_id: str, home: Home, log: Path, log_off
     deadline = time.monotonic() + START_TIMEOUT_S
     while True:
         code = process.poll()
+        failure = _read_startup_error(log, log_offset, code)
+        if failure.exit == RESTART_EXIT:  # The daemon waits for a fault of the device to clear.
+            raise ControlError(failure.sentence, failure.next, Exit.FAILED)
         if code is not None:
-            raise _read_startup_error(log, log_offset, code)
+            raise failure
         try:
             control = Control.of(home.path)
             if control.mark == launch_id:
@@ -291,7 +334,7 @@ def _wait_for_start(process: Any, launch_id: str, home: Home, log: Path, log_off
         time.sleep(0.05)
 
 
-def _read_startup_error(log: Path, log_offset: int, code: int) -> Exception:
+def _read_startup_error(log: Path, log_offset: int, code: int | None) -> ControlError:
     """Build an error from the last line that a failed daemon logged after `log_offset`."""
     with log.open("rb") as file:
         # it may have been emptied since
