@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from .daemon.device_warnings import DeviceWarning
 from .daemon.process_lifecycle import Daemon
 from .home.config import Config, Home
 from .learning.model_plugins import load_plugins
@@ -40,6 +41,14 @@ class RestServer:
         if self._api is not None:
             self._api.standing_acceptor.stop()
         await self._web.stop()
+
+    def list_warnings(self) -> list[DeviceWarning]:
+        """Return a warning if other devices cannot open the page at its configured address."""
+        problem = self._web.find_remote_problem()
+        if problem is None:
+            return []
+        remedy = "correct address under [control] in config.toml, and restart the daemon"
+        return [DeviceWarning("remote-page", problem, remedy, "unless the fault clears by itself")]
 
 
 def _hold_during_restarts(app: ASGIApp, daemon: Daemon) -> ASGIApp:

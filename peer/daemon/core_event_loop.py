@@ -44,9 +44,9 @@ from ..core.events import (
     Train,
     Trained,
 )
-from ..core.jobs import JobFailed
 from ..home.store import StoreError
 from ..local_api.api_client import ControlError, Exit
+from .device_warnings import explain_internal_error
 from .fair_event_queue import TIME_SLICE_S, Inbox
 
 log = logging.getLogger(__name__)
@@ -319,7 +319,9 @@ class Driver:
         except Exception:
             # Without a response, the job's task would wait forever.
             log.exception("the job %s failed", type(job.job).__name__)
-            response = job.answer(JobFailed("An internal error occurred; see the daemon's log."))
+            response = job.answer(
+                explain_internal_error("An internal error occurred; see the daemon's log.")
+            )
         self.enqueue(response)
 
     def _set_timer(self) -> None:

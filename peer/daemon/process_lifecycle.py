@@ -56,6 +56,7 @@ from .data_sources import DataSources, short_id
 from .dataset_catalog import DatasetCatalog
 from .default_dataset import DataFile
 from .desktop_notifications import build_notification, show_notification
+from .device_warnings import UPGRADED, DeviceWarning, was_upgraded
 from .event_stream import EventRing
 from .forecast_cache import ForecastCache
 from .logs import log_event
@@ -99,6 +100,9 @@ class ControlServer(Protocol):
 
     async def stop(self) -> None:
         """Stop serving. This is also called if the server never started."""
+
+    def list_warnings(self) -> list[DeviceWarning]:
+        """Return a warning for each address at which the server should listen but cannot."""
 
 
 class Daemon:
@@ -209,6 +213,9 @@ class Daemon:
         return self._active_runtime.addresses()
 
     def status(self) -> dict[str, Any]:
+        warnings = self._server.list_warnings()
+        if was_upgraded():
+            warnings.append(UPGRADED)
         own = {
             "name": self.sources.config.peer.name,
             "version": self._version,
@@ -228,6 +235,7 @@ class Daemon:
                 {"name": failure.name, "error": failure.error, "n_failures": failure.n_failures}
                 for failure in list_failing_loops()
             ],
+            "device_warnings": [warning._asdict() for warning in warnings],
             **self.node.extensions.get(VerticalCoordinator).describe_status(),
         }
         if self._feeds is not None:

@@ -50,6 +50,7 @@ from ..core.vertical.jobs import VerticalJob
 from ..local_api.api_client import Exit
 from ..worker.free_memory import release_free_memory
 from ..worker.requests import EarlierRead, OpenRows, RenewModel
+from .device_warnings import explain_internal_error
 from .startup import permanent_imports
 from .trainer_pipe import LENGTHS, JobHeader, PipeError, ReadProgress, pack, parse_lengths, unpack
 
@@ -253,7 +254,7 @@ class Trainer:
             if is_memory_short:
                 return request.answer(OUT_OF_MEMORY)
             message = f"The trainer crashed twice during the job {name}{exit_detail}."
-            return request.answer(JobFailed(message))
+            return request.answer(explain_internal_error(message))
 
     def _get_limit_s(self, job: Job[JobResult]) -> float:
         return self._limit_s.get(_get_kind(job), DEFAULT_JOB_LIMIT_S)

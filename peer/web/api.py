@@ -40,6 +40,7 @@ from ..core.events import (
 from ..core.studies.coordinator import Studies
 from ..core.tasks.activity_kinds import decode_task
 from ..core.tasks.summary import check_size
+from ..daemon.device_warnings import explain_internal_error
 from ..home.audit_log import AuditReport, read_audit_log
 from ..home.database import StoreError
 from ..local_api.api_client import ControlError, Exit, check_task_supported
@@ -433,6 +434,5 @@ async def _on_http_error(request: Request, error: Exception) -> Response:
 
 async def _on_unexpected_error(request: Request, error: Exception) -> Response:
     log.error("%s %s failed", request.method, request.url.path, exc_info=error)
-    return build_error_response(
-        ControlError("Internal error in the daemon; see its log for details.", None, Exit.FAILED)
-    )
+    failure = explain_internal_error("Internal error in the daemon; see its log for details.")
+    return build_error_response(ControlError(failure.error, failure.next, Exit.FAILED))

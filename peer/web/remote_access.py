@@ -6,6 +6,7 @@ rate-limited. The CLI always uses loopback.
 
 from __future__ import annotations
 
+import errno
 import hmac
 import os
 import socket
@@ -129,20 +130,17 @@ class RemoteAccessConfig:
         return f"https://{format_address(self.address)}"
 
     def listen(self) -> LimitedListener:
-        """Bind the remote-access socket. Raises ControlError if the address is unusable."""
+        """Bind the remote-access socket. Raises OSError if the address is unusable."""
         host, port = self.address
-        try:
-            [(family, _, _, _, address), *_] = socket.getaddrinfo(
-                host, port, type=socket.SOCK_STREAM
-            )
-            return LimitedListener(family, address)
-        except OSError as error:
-            message = f"The page cannot be served at {format_address(self.address)}: {error.strerror or error}."
-            raise ControlError(
-                message,
-                "chinwag doctor, or another address under [control] in config.toml",
-                Exit.FAILED,
-            ) from None
+        [(family, _, _, _, address), *_] = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        return LimitedListener(family, address)
+
+    def describe_failure(self, error: OSError) -> str:
+        """Say why the page is not served at its address."""
+        reason = error.strerror or str(error)
+        if error.errno == errno.EADDRNOTAVAIL:
+            reason = "this device does not have that address"
+        return f"The page cannot be served at {format_address(self.address)}: {reason}."
 
 
 class LimitedListener(socket.socket):
@@ -163,6 +161,14 @@ class LimitedListener(socket.socket):
         except OSError:
             self.close()
             raise
+
+    def check_address(self) -> None:
+        """Raise OSError if the device has lost this socket's address. The socket itself stays open,
+        and works again when the address returns.
+        """
+        host, _, *scope = self.getsockname()
+        with socket.socket(self.family, socket.SOCK_DGRAM) as trial:
+            trial.bind((host, 0, *scope))
 
     def accept(self) -> tuple[socket.socket, Any]:
         connection, address = super().accept()

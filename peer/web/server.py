@@ -15,7 +15,8 @@ import logging
 import os
 import secrets
 import socket
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +38,9 @@ seconds.
 
 DATE_REFRESH_S = 5.0
 """Seconds between updates of the Date response header."""
+
+REBIND_S = 5.0
+"""Seconds between attempts to bind the address for remote access, while it is missing or busy."""
 
 LOOPBACK = "127.0.0.1"
 
@@ -113,6 +117,13 @@ def _build_config(
     return config
 
 
+async def _retry(attempt: Callable[[], Awaitable[bool]]) -> None:
+    while True:
+        await asyncio.sleep(REBIND_S)
+        if await attempt():
+            return
+
+
 class WebServer:
     """The server for the REST API and web page, over HTTP on loopback and optionally over HTTPS for
     other devices.
@@ -130,19 +141,24 @@ class WebServer:
         self._path = control_path
         self._port = port
         self._remote = remote
+        self._remote_listener: LimitedListener | None = None
+        self._remote_problem: str | None = None
+        self._rebinding: asyncio.Task[None] | None = None
         self._running: dict[asyncio.Task[None], _EmbeddedServer] = {}
         self._app: Any = None
         self._phone_server: _EmbeddedServer | None = None
         self.sessions.phones.server = self
 
     async def start(self, app: Any) -> None:
-        """Start serving and write control.json. Raises ControlError if the port is taken or the
-        remote-access settings are unusable.
+        """Start serving and write control.json. Raises ControlError if the local port is taken or
+        the remote-access settings are unusable. The remote address is bound once that is possible.
         """
         try:
             if self._remote is not None:
                 config = _build_config(app, self._remote.certificate, self._remote.key)
-                await self._serve(config, self._remote.listen())
+                serve_remote = partial(self._serve_remote, self._remote, config)
+                if not await serve_remote():
+                    self._rebinding = start_loop("remote page", partial(_retry, serve_remote))
             listener = self._bind()
             self.sessions.save_port(listener.getsockname()[1])
             self.url = f"http://{LOOPBACK}:{listener.getsockname()[1]}"
@@ -166,6 +182,8 @@ class WebServer:
         """Remove control.json and stop serving, giving open requests `SHUTDOWN_GRACE_S` seconds to
         finish.
         """
+        if self._rebinding is not None:
+            self._rebinding.cancel()
         if not self._running:
             return
         self._remove_control_files()
@@ -179,12 +197,25 @@ class WebServer:
         await asyncio.wait(self._running)
         self._running.clear()
 
+    def find_remote_problem(self) -> str | None:
+        """Return the reason why the page is not served at its remote address, if it has one."""
+        if self._remote is not None and self._remote_listener is not None:
+            try:
+                self._remote_listener.check_address()
+            except OSError as error:
+                return self._remote.describe_failure(error)
+        return self._remote_problem
+
     async def serve_phones(self, host: str, port: int, certificate: Path) -> int:
         """Serve the page over HTTPS, and return the port. The given one is preferred, because a
         phone may have the page open there. Raises ControlError.
         """
         config = _build_config(self._app, certificate, certificate)
+        # The port for remote access must still be free when its address returns.
+        reserved = self._remote.address[1] if self._remote and self._remote_problem else None
         for candidate in (port, DEFAULT_PAGE_PORT, 0):
+            if candidate == reserved:
+                continue
             with contextlib.suppress(OSError):
                 listener = LimitedListener(socket.AF_INET, (host, candidate))
                 self._phone_server = await self._serve(config, listener)
@@ -198,6 +229,24 @@ class WebServer:
         if server is not None:
             server.request_exit()
             asyncio.get_running_loop().call_later(SHUTDOWN_GRACE_S, server.abort_connections)
+
+    async def _serve_remote(self, remote: RemoteAccessConfig, config: uvicorn.Config) -> bool:
+        """Try to serve the page at exactly the configured address, and return True on success."""
+        try:
+            # The address may be a name, and the router that resolves it may be down.
+            listener = await asyncio.to_thread(remote.listen)
+            await self._serve(config, listener)
+        except OSError as error:
+            problem = remote.describe_failure(error)
+            if problem != self._remote_problem:
+                log.warning("%s", problem)
+            self._remote_problem = problem
+            return False
+        if self._remote_problem is not None:
+            log.info("the page is served at %s", remote.url)
+        self._remote_listener = listener
+        self._remote_problem = None
+        return True
 
     async def _serve(self, config: uvicorn.Config, listener: socket.socket) -> _EmbeddedServer:
         server = _EmbeddedServer(config)

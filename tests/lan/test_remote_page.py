@@ -7,8 +7,8 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from scenarios.lan import Lan
-from scenarios.testbed.devices import Device
+from scenarios.lan import Host, Lan
+from scenarios.testbed.devices import Device, until
 
 MANUAL = (Path(__file__).parents[2] / "docs/reference/rest.md").read_text("utf-8")
 
@@ -33,11 +33,8 @@ print(json.loads(ask("/api/v1/status", {"Cookie": cookie})[2])["name"])
 """
 
 
-def test_remote_page_requires_password_and_local_api_stays_private(
-    lan: Callable[[int], Lan], tmp_path: Path
-) -> None:
-    here, there = lan(2).hosts
-    device = Device(here, tmp_path / "home")
+def configure_device(here: Host, home: Path) -> Device:
+    device = Device(here, home)
     device.chinwag("init", "--name", "pi")
     [settings] = re.findall(r"`\[control\]`.*?```toml\n(.*?)```", MANUAL, re.DOTALL)
     [command] = re.findall(r"^openssl req .*$", MANUAL, re.MULTILINE)
@@ -49,19 +46,53 @@ def test_remote_page_requires_password_and_local_api_stays_private(
     )
     here.run(command.replace("192.168.1.20", here.address).split(), check=True, cwd=device.home)
     (device.home / "password").write_text("correct horse\n")
+    return device
 
+
+def assert_page_opens(visitor: Host, address: str, device: Device) -> None:
+    arguments = [f"https://{address}:8787", str(device.home / "page.pem"), "correct horse"]
+    found = visitor.run([sys.executable, "-c", VISIT, *arguments])
+    assert (found.returncode, found.stdout) == (0, "pi\n"), found.stderr
+
+
+def list_warnings(device: Device) -> list[str]:
+    return [warning["kind"] for warning in device.status()["device_warnings"]]
+
+
+def test_peer_runs_without_the_address_of_its_page_and_binds_it_later(
+    lan: Callable[[int], Lan], tmp_path: Path
+) -> None:
+    here, there = lan(2).hosts
+    address = here.address
+    device = configure_device(here, tmp_path / "home")
+    here.move_to("10.77.0.101")
     device.start()
     device.wait_until_up()
-    words = [
-        sys.executable,
-        "-c",
-        VISIT,
-        f"https://{here.address}:8787",
-        str(device.home / "page.pem"),
-        "correct horse",
-    ]
-    found = there.run(words)
-    assert (found.returncode, found.stdout) == (0, "pi\n"), found.stderr
+    assert f"{address}:8787" in device.chinwag("status").out
+    checks = device.chinwag("doctor", "--json", code=5).json["checks"]
+    assert "page" in [check["name"] for check in checks if not check["is_ok"]]
+    assert ":8787" not in here.run(["ss", "--listening", "--tcp", "--numeric"], check=True).stdout
+
+    here.move_to(address)
+    until(lambda: not list_warnings(device), device.read_log_tail, every_s=0.5)
+    assert_page_opens(there, address, device)
+
+    here.move_to("10.77.0.101")
+    assert list_warnings(device) == ["remote-page"]
+    here.move_to(address)
+    assert list_warnings(device) == []
+    assert_page_opens(there, address, device)
+    device.stop()
+
+
+def test_remote_page_requires_password_and_local_api_stays_private(
+    lan: Callable[[int], Lan], tmp_path: Path
+) -> None:
+    here, there = lan(2).hosts
+    device = configure_device(here, tmp_path / "home")
+    device.start()
+    device.wait_until_up()
+    assert_page_opens(there, here.address, device)
     url = device.read_events("peer.started")[-1]["url"]
     knock = "import socket, sys; socket.create_connection((sys.argv[1], int(sys.argv[2])), 5)"
     assert (

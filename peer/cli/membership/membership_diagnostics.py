@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from ...local_api.api_client import RESTART_COMMAND, RESTART_HINT, describe_outdated_daemon
 from ...terminal.output import format_time
 from ...text.formatting import plural
 
@@ -34,7 +35,7 @@ class MembershipProblem(NamedTuple):
 
 def find_membership_problems(status: Status, now: float) -> list[MembershipProblem]:
     """Return the problems in a GET /status response: a revoked membership, a cloned identity, an
-    expired certificate, a warning or a failing background loop.
+    expired certificate, a warning, a failing background loop or an outdated daemon.
     """
     if status.is_revoked:
         message = "This device's membership was revoked; it can no longer take part in tasks."
@@ -76,4 +77,9 @@ def find_membership_problems(status: Status, now: float) -> list[MembershipProbl
         remedy = "read the error in the daemon's log"
         hint = "daemon.log in the home folder, or systemd's journal"
         problems.append(MembershipProblem(message, remedy, hint, "failing-loop"))
+    for fault in status.device_warnings or ():
+        problems.append(MembershipProblem(fault.message, fault.next, fault.hint, fault.kind))
+    outdated = describe_outdated_daemon(status.version)
+    if outdated is not None and all(problem.kind != "upgraded" for problem in problems):
+        problems.append(MembershipProblem(outdated, RESTART_COMMAND, RESTART_HINT, "upgraded"))
     return problems

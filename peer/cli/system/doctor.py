@@ -7,7 +7,7 @@ from __future__ import annotations
 import sys
 import time
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -24,6 +24,9 @@ from ..root_command import Command
 
 if TYPE_CHECKING:
     from ...doctor.check_result import Check
+
+FAILED_CHECKS: Final = {"error": "membership", "expiring": "membership", "remote-page": "page"}
+"""The check that each kind of problem fails. Other kinds, such as a single inviter, only warn."""
 
 
 @click.command(cls=Command)
@@ -116,9 +119,8 @@ def _collect_settings(out: CommandOutput) -> tuple[dict[str, Any], list[Check]]:
         pass  # Without the daemon, only the certificate's expiry is known.
     for problem in problems:
         remedy = f"{problem.next} ({problem.hint})" if problem.hint else problem.next
-        # A network with one inviter works, so that is only a warning.
-        is_ok = problem.kind not in ("error", "expiring")
-        failures.append(Check(WARNING if is_ok else "membership", is_ok, problem.message, remedy))
+        name = FAILED_CHECKS.get(problem.kind, WARNING)
+        failures.append(Check(name, name == WARNING, problem.message, remedy))
     return arguments, failures
 
 

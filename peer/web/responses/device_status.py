@@ -226,6 +226,17 @@ class FailingLoop(ResponseModel, frozen=True):
     n_failures: int
 
 
+class DeviceWarning(ResponseModel, frozen=True):
+    """A problem that leaves the daemon running. `kind` is `remote-page` if the page's address
+    cannot be used, and `upgraded` if the installation has changed since the daemon started.
+    """
+
+    kind: str
+    message: str
+    next: str
+    hint: str
+
+
 class Status(ResponseModel, frozen=True, kw_only=True):
     """The status of this device. Times are Unix timestamps in seconds.
 
@@ -263,6 +274,7 @@ class Status(ResponseModel, frozen=True, kw_only=True):
     updates: UpdateStatus | UnsetType = UNSET
     feeds: list[FeedStatus] | UnsetType = UNSET
     failing_loops: list[FailingLoop] | UnsetType = UNSET
+    device_warnings: list[DeviceWarning] | UnsetType = UNSET
     published: list[Published]
     tasks: list[TaskStatus]
 

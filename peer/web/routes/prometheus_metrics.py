@@ -140,6 +140,11 @@ def _render_device_metrics(status: Status, peer_states: Sequence[str]) -> Iterat
         "A background loop that has failed and not yet recovered; always 1.",
         [({"loop": name}, 1) for name in failing_names],
     )
+    yield from _render_metric(
+        "device_warning",
+        "A problem that leaves the daemon running; always 1.",
+        [({"kind": warning.kind}, 1) for warning in status.device_warnings or ()],
+    )
 
     membership = status.membership
     warnings = [({"kind": warning.kind}, 1) for warning in membership.warnings]

@@ -267,3 +267,25 @@ def test_password_does_not_permit_naming_a_certificate_for_a_broker(
         assert send_request(remote, "/relays", session, body)[0] == 403
 
     run_with_clients(tmp_path, settings, act)
+
+
+def test_busy_remote_port_is_bound_once_it_is_free(
+    tmp_path: Path, settings: ControlTable, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.web.server.REBIND_S", 0.01)
+    config = RemoteAccessConfig.load(tmp_path, settings)
+    assert config is not None
+
+    async def serve() -> None:
+        web = WebServer(tmp_path / "control.json", 0, config)
+        with socket.create_server(config.address):
+            await web.start(Api(Stub(tmp_path)).app(web.token, web.sessions))  # type: ignore[arg-type]
+            assert str(config.address[1]) in str(web.find_remote_problem())
+        async with asyncio.timeout(60):
+            while web.find_remote_problem():  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        with pytest.raises(OSError, match="in use"):
+            socket.create_server(config.address)
+        await web.stop()
+
+    asyncio.run(serve())
