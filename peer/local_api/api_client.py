@@ -13,16 +13,14 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from enum import IntEnum
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 from urllib.parse import quote, urlsplit
 
 from protocol.light_dataclasses import dataclass
-from protocol.versions import parse_version
 
-from .. import __version__
 from ..text.password_redaction import redact_passwords
 from ..text.user_messages import NO_PEER, restore_message
 from .loopback_http import MalformedMessage, encode_request, read_response
@@ -57,9 +55,6 @@ well below it.
 LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
 
 START_COMMAND: Final = "chinwag start"
-
-RESTART_COMMAND: Final = "chinwag stop, then chinwag start --background"
-RESTART_HINT: Final = "or restart its service"
 
 LAUNCH_ID_VARIABLE: Final = "CHINWAG_MARK"
 """Environment variable with a random launch id, which the daemon copies to control.json so that its
@@ -211,10 +206,7 @@ class Control:
         with self._request(request_line, body, {}, timeout_s) as (status, response):
             raw = response.read(MAX_RESPONSE_BYTES + 1)
         if status >= 400:
-            error = parse_error_response(status, raw)
-            if error.exit == Exit.FAILED and error.next is None and path != "/status":
-                raise self._blame_upgrade(error)
-            raise error
+            raise parse_error_response(status, raw)
         try:
             value = json.loads(raw) if raw else {}
         except ValueError:
@@ -222,13 +214,6 @@ class Control:
         if not isinstance(value, dict) or len(raw) > MAX_RESPONSE_BYTES:
             raise _make_wrong_server_error()
         return value
-
-    def _blame_upgrade(self, error: ControlError) -> ControlError:
-        """Add the advice to restart to an unexplained failure of a daemon of an older version."""
-        with suppress(ControlError):
-            if notice := describe_outdated_daemon(self.get("/status").get("version")):
-                return ControlError(f"{error.sentence} {notice}", RESTART_COMMAND, error.exit)
-        return error
 
     @contextmanager
     def _request(
@@ -271,16 +256,6 @@ class Control:
                 START_COMMAND,
                 Exit.NOT_RUNNING,
             ) from None
-
-
-def describe_outdated_daemon(version: str | None) -> str | None:
-    """Return a notice if the daemon's version is older than this code.
-
-    Daemons before 0.14.0 do not notice that their installation has been upgraded.
-    """
-    if version is None or parse_version(version) >= parse_version(__version__):
-        return None
-    return f"The daemon still runs Chinwag {version}, and needs a restart to run {__version__}."
 
 
 def reload_daemon(home: Path) -> bool:

@@ -84,6 +84,11 @@ def test_peer_runs_without_the_address_of_its_page_and_binds_it_later(
     assert_page_opens(there, address, device)
     device.stop()
 
+    here.move_to("10.77.0.101")
+    started = device.chinwag("start", "--background")
+    device.chinwag("stop")
+    assert f"{address}:8787" in started.out + started.err
+
 
 def test_remote_page_requires_password_and_local_api_stays_private(
     lan: Callable[[int], Lan], tmp_path: Path

@@ -247,7 +247,8 @@ def _run_in_background(out: CommandOutput, home: Home, config: Config) -> None:
         result,
         f"{out.strong(status.name)} runs in the background at {where} (process {status.pid}).",
     )
-    out.print_info(*_describe_interface_problems(config), f"Its log: {home.log}")
+    warnings = [f"warning: {warning.message}" for warning in status.device_warnings or ()]
+    out.print_info(*_describe_interface_problems(config), *warnings, f"Its log: {home.log}")
     out.next("chinwag status", f"{out.settings.add_home_option('chinwag stop')} stops it")
 
 
