@@ -17,6 +17,7 @@ from ..local_api.api_client import (
     Exit,
     quote_segment,
 )
+from .outdated_daemon import advise_restart
 from .responses import view_response
 
 if TYPE_CHECKING:
@@ -94,11 +95,12 @@ class Route(Generic[Response]):
         path = self.path.format(*segments)
         if timeout_s is None:
             timeout_s = self.timeout_s
-        if self.method == "GET":
-            assert body is None, path
-            fields = control.get(path, timeout_s)
-        else:
-            fields = control.post(path, body, timeout_s)
+        with advise_restart(control):
+            if self.method == "GET":
+                assert body is None, path
+                fields = control.get(path, timeout_s)
+            else:
+                fields = control.post(path, body, timeout_s)
         response: Response = view_response(fields)
         return response
 

@@ -56,6 +56,9 @@ LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
 
 START_COMMAND: Final = "chinwag start"
 
+RESTART_COMMAND: Final = "chinwag stop, then chinwag start --background"
+RESTART_HINT: Final = "or restart its service"
+
 LAUNCH_ID_VARIABLE: Final = "CHINWAG_MARK"
 """Environment variable with a random launch id, which the daemon copies to control.json so that its
 parent can recognize it.
