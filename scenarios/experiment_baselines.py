@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from statistics import fmean
 from typing import Final
@@ -20,6 +20,7 @@ from .algorithms.user_peer import get_peer_class
 from .baselines import Baselines, BaselineSelection, PeerScores
 from .cells import ScenarioError
 from .datasets import concatenate_rows
+from .heterogeneous_data import count_groups
 from .local_training import Array, LocalTraining, has_diverged, keep_finite
 from .server_baselines import LearningCurve, run_fedavg, schedule_cohorts, score_on_sites
 from .sim.inputs_and_results import Outcome, World
@@ -70,7 +71,8 @@ def compute_experiment_baselines(
     if each is not None:
         scores["alone"] = round(fmean(score or 0.0 for score in each), 9)
 
-    train_pooled = partial(_train_pooled, create_training, world, shares, rounds)
+    n_groups = count_groups(selection.cell.data.partition)
+    train_pooled = partial(_train_pooled, create_training, world, shares, rounds, n_groups)
     pooled = selection.compute("pooled", Fit, train_pooled, rounds)
     peers_score = fmean(peer["score"] or 0.0 for peer in outcome.peers)
     if pooled is None:
@@ -127,12 +129,25 @@ def _train_alone(
 
 
 def _train_pooled(
-    create_training: Callable[[], LocalTraining], world: World, shares: Sequence[Rows], rounds: int
+    create_training: Callable[[], LocalTraining],
+    world: World,
+    shares: Sequence[Rows],
+    rounds: int,
+    n_groups: int,
 ) -> Fit:
-    training = create_training()
-    score = partial(score_on_sites, training, world=world)
+    """Train one model for each hidden group, and return the mean of the peers' scores."""
     limit = rounds + MAX_EXTRA_ROUNDS
-    return _train_to_convergence(training, 0, concatenate_rows(shares), rounds, limit, score)
+    fits = []
+    for group in range(min(n_groups, len(shares))):
+        training = create_training()
+        members = replace(world, peers=world.peers[group::n_groups])
+        score = partial(score_on_sites, training, world=members)
+        rows = concatenate_rows(shares[group::n_groups])
+        fits.append(_train_to_convergence(training, group, rows, rounds, limit, score))
+    scores = [fits[peer % n_groups].score for peer in range(len(shares))]
+    finite = [score for score in scores if score is not None]
+    mean = round(fmean(finite), 9) if finite == scores else None
+    return Fit(mean, max(fit.rounds for fit in fits), all(fit.has_converged for fit in fits))
 
 
 def _is_averaging(functions: Mapping[str, UserFunction]) -> bool:

@@ -81,6 +81,11 @@ def partition_heterogeneously(
     return Dataset(task, batches, dataset.test, tests, examples)
 
 
+def count_groups(kind: str) -> int:
+    """Return the number of hidden groups of any partition. Peer k is in group k mod this number."""
+    return GROUPS if kind in ("permuted", "shifted") else 1
+
+
 def score_alone(dataset: Dataset) -> tuple[float, ...]:
     """Return the local-only baseline: each peer's test score for a model trained only on its own
     rows.
