@@ -26,6 +26,7 @@ from .datasets import Dataset, card, concatenate_rows, limit_rows
 from .example_store import ExampleStore
 from .media_sources import find_media, read_media
 from .partition import group_by_site
+from .site_order import name_files
 
 
 def load_array_dataset(cell: Cell, seed: int) -> Dataset:
@@ -54,6 +55,9 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
     rows = Rows(features, labels, positions=np.arange(len(labels)))
     training_rows = rows.take(slice(len(train.X)))
     sites = {} if train.sites is None else group_by_site(train.sites.tolist())
+    if cell.data.partition == "files":
+        # Files keep the order in which they were listed.
+        sites = dict(sorted(sites.items(), key=lambda site: site[1][0]))
     batches = tuple(map(training_rows.take, sites.values())) or (training_rows,)
     batches = limit_rows(batches, cell.data.rows, seed)
     has_site_tests = cell.data.partition == "sites"
@@ -76,7 +80,9 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
         raise ScenarioError("[data] source: too few distinct examples to hold any out for testing.")
     if has_site_tests and not all(map(len, tests)):
         raise ScenarioError("[data] site: every site needs a training and a test example.")
-    return Dataset(task, batches, test_rows, tests if has_site_tests else (), store)
+    return Dataset(
+        task, batches, test_rows, tests if has_site_tests else (), store, tuple(map(str, sites))
+    )
 
 
 def _split_bursts(
@@ -94,19 +100,22 @@ def _split_bursts(
 
 def read_examples(cell: Cell) -> tuple[ExampleSet, ExampleSet | None]:
     """Return the training set and any test set. With one peer per file, the files are the sites."""
-    trains = [read_media(cell, media) for media in find_media(cell)]
+    trains = {media.source: read_media(cell, media) for media in find_media(cell)}
     tests: list[ExampleSet] = []
     if not trains:
         trains, tests = _read_arrays(cell)
+    sets = list(trains.values())
     if cell.data.partition == "files":
-        trains = [replace(each, sites=np.full(len(each.X), k)) for k, each in enumerate(trains)]
-    return _concatenate_sets(trains), _concatenate_sets(tests) if tests else None
+        named = zip(name_files(list(trains)), sets, strict=True)
+        sets = [replace(each, sites=np.full(len(each.X), name)) for name, each in named]
+    return _concatenate_sets(sets), _concatenate_sets(tests) if tests else None
 
 
-def _read_arrays(cell: Cell) -> tuple[list[ExampleSet], list[ExampleSet]]:
+def _read_arrays(cell: Cell) -> tuple[dict[str, ExampleSet], list[ExampleSet]]:
+    """Return the training sets by the paths of their files, and the test sets."""
     source = cell.data.source
     if source in cell.functions:
-        files = [cell.functions[source]()]
+        files = {source: cell.functions[source]()}
     elif source.startswith(IN_MEMORY_PREFIX):
         raise ScenarioError(
             "The arrays of this scenario were passed from Python and have no file.",
@@ -114,11 +123,13 @@ def _read_arrays(cell: Cell) -> tuple[list[ExampleSet], list[ExampleSet]]:
         )
     else:
         path = Path(cell.folder) / Path(source).expanduser()
-        files = [read_npz(each) for each in list_files(path) or [path]]
+        files = {str(each): read_npz(each) for each in list_files(path) or [path]}
     site = cell.data.site if cell.data.partition == "sites" else None
-    trains = [each for file in files if (each := select_examples(file, "train", site))]
-    tests = [each for file in files if (each := select_examples(file, "test", site))]
-    if len({(each.X.shape[1:], each.y.shape[1:]) for each in (*trains, *tests)}) > 1:
+    trains = {
+        name: each for name, file in files.items() if (each := select_examples(file, "train", site))
+    }
+    tests = [each for file in files.values() if (each := select_examples(file, "test", site))]
+    if len({(each.X.shape[1:], each.y.shape[1:]) for each in (*trains.values(), *tests)}) > 1:
         raise ScenarioError(f"[data] source: the examples of {source} differ in their shapes.")
     return trains, tests
 

@@ -34,6 +34,7 @@ from protocol.model_registry import KINDS
 
 from .example_store import ExampleStore
 from .partition import group_by_site
+from .site_order import name_files
 
 SYNTHETIC_SOURCE: Final = "synthetic"
 """The name of the synthetic source, which generates one Gaussian cluster per class. The clusters
@@ -65,6 +66,8 @@ class Dataset:
     test: Rows
     site_tests: tuple[Rows, ...] = ()
     examples: ExampleStore | None = None
+    sites: tuple[str, ...] = ()
+    """The name of each batch's site or file, if it has one."""
 
     def get_test_rows(self, peer: int) -> Rows:
         """Return a peer's own test set if the dataset has one per site, or else the shared test
@@ -93,10 +96,10 @@ def load_dataset(
     """Load at most `limit` rows from each file or site and hold out the fraction `test`. Raise
     `DataError` for unusable data.
     """
-    task, batches = _load_batches(source, target, model, alpha, folder, site, define, where)
+    task, batches, sites = _load_batches(source, target, model, alpha, folder, site, define, where)
     splits = [split(task, rows, test, seed) for rows in limit_rows(batches, limit, seed)]
     trains, tests = zip(*splits, strict=True)
-    return Dataset(task, trains, concatenate_rows(tests), tests if site else ())
+    return Dataset(task, trains, concatenate_rows(tests), tests if site else (), sites=sites)
 
 
 def limit_rows(batches: tuple[Rows, ...], limit: int | None, seed: int) -> tuple[Rows, ...]:
@@ -148,7 +151,8 @@ def _load_batches(
     site: str | None = None,
     define: str | None = None,
     where: str | None = None,
-) -> tuple[Task, tuple[Rows, ...]]:
+) -> tuple[Task, tuple[Rows, ...], tuple[str, ...]]:
+    """Return the task, the rows of each file or site, and their names."""
     if source == SYNTHETIC_SOURCE:
         if site:
             raise DataError("[data] site: the synthetic source has no site column.")
@@ -156,8 +160,9 @@ def _load_batches(
             raise DataError(
                 "[data] define and where need a table with named columns, which the synthetic source is not."
             )
-        return _generate_synthetic(model, alpha)
+        return *_generate_synthetic(model, alpha), (source,)
     if source in DATASETS:
+        files = [Path(source)]
         sources = [f"sklearn:{source}"]
     else:
         parsed = Source.parse(Path(folder) / Path(source).expanduser())
@@ -195,11 +200,12 @@ def _load_batches(
     # The peers of a scenario receive prepared rows, so only the reading needs the definitions.
     reader = replace_task(task, definitions=definitions)
     if site:
-        return task, _read_sites(reader, sources, site)
-    return task, tuple(read_rows(reader, s, {}) for s in sources)
+        sites = _read_sites(reader, sources, site)
+        return task, tuple(sites.values()), tuple(sites)
+    return task, tuple(read_rows(reader, s, {}) for s in sources), name_files(files)
 
 
-def _read_sites(task: Task, sources: Sequence[str], column: str) -> tuple[Rows, ...]:
+def _read_sites(task: Task, sources: Sequence[str], column: str) -> dict[str, Rows]:
     """Read the data files and group their rows by the site named in `column`.
 
     Sites with one row are dropped, since they cannot be split for testing.
@@ -218,9 +224,11 @@ def _read_sites(task: Task, sources: Sequence[str], column: str) -> tuple[Rows, 
             is_kept,
         )
     rows = concatenate_rows(batches)
-    return tuple(
-        rows.take(indices) for indices in group_by_site(sites).values() if len(indices) > 1
-    )
+    return {
+        site: rows.take(indices)
+        for site, indices in group_by_site(sites).items()
+        if len(indices) > 1
+    }
 
 
 def card(columns: tuple[Column, ...], target: Target, model: str, alpha: float) -> Task:

@@ -1,4 +1,4 @@
-"""Graphs that the user supplies as edge lists. Their nodes become peers in sorted order.
+"""Graphs that the user supplies as edge lists. `site_order.py` orders their nodes as peers.
 
 An edge is a two-way link, unless the graph is given as `{directed = EDGES}`.
 """
@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import csv
 import re
+import warnings
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from .release_defaults import Release
+from .site_order import order_names, warn_of_order
 from .topology import NoSuchGraph, Pairs, sort_edges
 
 HEADERS: Final = (["source", "target"], ["from", "to"], ["src", "dst"])
@@ -28,6 +31,8 @@ class Graph:
     edges: Pairs
     has_attributes: bool
     is_directed: bool = False
+    nodes: tuple[str, ...] = ()
+    """The name of each peer's node."""
 
 
 def is_edge_list(value: Any) -> bool:
@@ -47,7 +52,7 @@ def is_directed_graph(value: Any) -> bool:
     return isinstance(value, dict) and value.keys() == {"directed"}
 
 
-def load_graph(source: Any, folder: str) -> Graph:
+def load_graph(source: Any, folder: str, release: Release | None = None) -> Graph:
     """Build a graph from a list of edges, or from the path of a file that holds one. Raise
     `NoSuchGraph` if it is invalid.
     """
@@ -69,13 +74,16 @@ def load_graph(source: Any, folder: str) -> Graph:
     nodes = sorted({node for pair in pairs for node in pair})
     if _are_numbers(nodes):
         nodes.sort(key=int)
+    nodes = [nodes[index] for index in order_names(nodes, release)]
     numbers = {node: number for number, node in enumerate(nodes)}
     numbered = {(numbers[first], numbers[second]) for first, second in pairs}
     edges = tuple(sorted(numbered)) if is_directed else sort_edges(numbered)
-    return Graph(len(nodes), edges, any(len(edge) > 2 for edge in source), is_directed)
+    return Graph(
+        len(nodes), edges, any(len(edge) > 2 for edge in source), is_directed, tuple(nodes)
+    )
 
 
-def list_networkx_edges(graph: Any) -> list[list[Any]]:
+def list_networkx_edges(graph: Any, release: Release | None = None) -> list[list[Any]]:
     """Return the edge list of a NetworkX graph, with its weights. Raise `NoSuchGraph` if it has an
     isolated node.
     """
@@ -86,6 +94,10 @@ def list_networkx_edges(graph: Any) -> list[list[Any]]:
         nodes = sorted(graph.nodes)
     except TypeError:  # The labels have different types.
         nodes = sorted(graph.nodes, key=str)
+    if any(isinstance(node, str) for node in nodes):
+        nodes = [nodes[index] for index in order_names(list(map(str, nodes)), release)]
+        for warning in warn_of_order("The nodes of a graph", list(map(str, nodes))):
+            warnings.warn(warning, stacklevel=1)
     numbers = {node: number for number, node in enumerate(nodes)}
     edges = []
     for first, second, weight in graph.edges(data="weight"):

@@ -64,6 +64,8 @@ def replay_cell(source: str, seed: int | None, name: str | None) -> Replay:
 
 def _omit_newer_keys(result: CellResult, stored: CellResult | None) -> CellResult:
     """Drop the values that the release which wrote the `stored` result did not record."""
+    if stored is not None and not stored.sites:
+        result = msgspec.structs.replace(result, sites=())
     if stored is None or stored.constant_score is not None or stored.current_verdicts:
         return result
     return msgspec.structs.replace(result, constant_score=None, current_verdicts={})

@@ -28,7 +28,9 @@ from protocol.cards.task_drafts import NO_TARGET, draft_task, replace_task
 from protocol.cards.tasks import Task
 
 from .datasets import SYNTHETIC_SOURCE, Dataset
+from .release_defaults import Release
 from .settings import Data, Protocol
+from .site_order import name_files, order_names
 from .synthetic_readings import generate_load
 
 SYNTHETIC_HOURS: Final = 30 * 24
@@ -42,17 +44,19 @@ def load_logs(
     n_peers: int,
     late_share: float,
     rng: np.random.Generator,
+    release: Release | None = None,
 ) -> Dataset:
     """Return one log for each CSV file, or `n_peers` synthetic ones. Raises DataError or WireError.
 
     The batches hold the training periods of each log, and the site tests all of its periods.
     """
+    sites: tuple[str, ...] = ()
     if data.source == SYNTHETIC_SOURCE:
         task = _draft(Forecast(HOUR_S, SYNTHETIC_HORIZON), protocol)
         hours = np.arange(data.rows or SYNTHETIC_HOURS)
         logs = [Series(HOUR_S, hours, generate_load(len(hours), rng)) for _ in range(n_peers)]
     else:
-        task, logs = _read_logs(data, protocol, folder)
+        task, logs, sites = _read_logs(data, protocol, folder, release)
     first_late = len(logs) - round(late_share * len(logs))
     limits = [data.rows] * first_late + [data.late_rows or data.rows] * (len(logs) - first_late)
     logs = [_keep_latest(log, limit) for log, limit in zip(logs, limits, strict=True)]
@@ -60,7 +64,11 @@ def load_logs(
         raise DataError("[data] source: every log needs at least two periods.")
     tests = tuple(map(to_rows, logs))
     return Dataset(
-        task, tuple(to_rows(log.head(count_training_periods(log))) for log in logs), tests[0], tests
+        task,
+        tuple(to_rows(log.head(count_training_periods(log))) for log in logs),
+        tests[0],
+        tests,
+        sites=sites,
     )
 
 
@@ -79,16 +87,20 @@ def _score(task: Task, training: list[Rows], tests: list[Rows]) -> float:
     return round(fmean(map(model.score, tests)), 9)
 
 
-def _read_logs(data: Data, protocol: Protocol, folder: str) -> tuple[Task, list[Series]]:
+def _read_logs(
+    data: Data, protocol: Protocol, folder: str, release: Release | None
+) -> tuple[Task, list[Series], tuple[str, ...]]:
+    """Return the task, and the logs and their names in the order of the peers."""
     path = Path(folder) / Path(data.source).expanduser()
     files = [str(file) for file in sorted(list_files(path) or [path]) if file.is_file()]
     if not files or data.target is None:
         raise DataError(
             '[data] partition = "logs" needs source = "synthetic", or one CSV file per peer and the target to forecast.'
         )
+    files = [files[index] for index in order_names(name_files(files), release)]
     fields, settings = propose_forecast(profile_source(files[0]), ForecastChoices(data.target), {})
     task = replace_task(_draft(settings, protocol), columns=fields.columns)
-    return task, [read_readings(task, file, {}).series for file in files]
+    return task, [read_readings(task, file, {}).series for file in files], name_files(files)
 
 
 def _draft(settings: Forecast, protocol: Protocol) -> Task:

@@ -29,6 +29,7 @@ from .results import CellResult, Results
 from .scenario import DEFAULT_PEERS, expand_cells, partition_dataset
 from .settings import OWN_GOSSIP, SETTING_DEPENDENCIES, Data, Protocol
 from .sim.simulator import LARGE_NETWORK_PEERS
+from .site_order import warn_of_order
 from .topology import is_connected
 from .user_code import load_functions
 
@@ -200,6 +201,7 @@ def list_warnings(scenario: ScenarioFile) -> list[str]:
     for name in sorted(scenario.graphs.keys() - graphs.keys()):
         warnings.append(f'[graphs] {name} has no effect without [peers] topology = "{name}".')
     for name, graph in graphs.items():
+        warnings += warn_of_order(f"The nodes of the graph {name}", graph.nodes)
         if graph.has_attributes:
             warnings.append(
                 f"The edge weights of the graph {name} have no effect. A merge rule decides how models are weighted."
@@ -239,6 +241,7 @@ def list_run_warnings(scenario: ScenarioFile, results: Results) -> list[str]:
             )
     for cell, result in runs:
         warnings += _warn_of_run(cell, result)
+        warnings += warn_of_order(f"The {cell.data.partition}", result.sites)
     return list(dict.fromkeys(warnings))
 
 

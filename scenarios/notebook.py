@@ -27,12 +27,14 @@ import tomlkit
 
 from peer.text.formatting import plural
 from peer.text.install_advice import format_install_command
+from protocol.versions import parse_version
 
 from . import result_comparison, results, runner, scenario, tidy_results
 from .array_sources import SITE_KEY, convert_source, holds_examples, name_arrays
 from .cells import ScenarioError
 from .edge_lists import is_directed_graph, is_edge_list, list_networkx_edges
 from .ineffective_settings import list_run_warnings, list_warnings
+from .release_defaults import Release
 from .results import HOLDS, CellResult, Results, is_failure
 from .runner import ExecutorOptions, RunBackend
 from .settings_validation import reject_deep_nesting
@@ -79,9 +81,11 @@ class Scenario:
             "release": release,
         }
         base = Path(folder).absolute()
-        converter = _TableConverter(base)
+        converter = _TableConverter(base, parse_version(str(release)))
         text = tomlkit.dumps(converter.convert({"scenario": head, **tables}))
-        self._scenario = scenario.parse(text, name, str(base), functions=converter.functions)
+        self._scenario = scenario.parse(
+            text, name, str(base), functions=converter.functions, has_file=False
+        )
         _warn(list_warnings(self._scenario))
 
     @classmethod
@@ -239,8 +243,9 @@ class _TableConverter:
     graphs move to `[graphs]`.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, release: Release) -> None:
         self._folder = folder
+        self._release = release
         self.functions: dict[str, Callable[..., Any]] = {}
 
     def convert(self, tables: Mapping[str, Any]) -> dict[str, Any]:
@@ -289,7 +294,7 @@ class _TableConverter:
             raise ScenarioError(message, None)
         if hasattr(value, "is_directed"):
             try:
-                edges = list_networkx_edges(value)
+                edges = list_networkx_edges(value, self._release)
             except NoSuchGraph as error:
                 raise ScenarioError(f"{'.'.join(path)}: {error}.", None) from None
             value = {"directed": edges} if value.is_directed() else edges

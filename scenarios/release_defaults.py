@@ -23,6 +23,9 @@ STRICT_TESTS_RELEASE: Final[Release] = (0, 13, 0)
 fails for a fault or an attack that never acted.
 """
 
+NATURAL_ORDER_RELEASE: Final[Release] = (0, 14, 0)
+"""The first release in which sites, files and named nodes become peers in natural order."""
+
 
 def parse_release(text: str) -> Release:
     """Parse `[scenario] release`. Raise `SettingError` if it is malformed or too new."""

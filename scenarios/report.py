@@ -551,9 +551,10 @@ def _build_fault_spans(result: CellResult) -> list[ChartSpan]:
 def _render_peer_table(result: CellResult) -> str:
     show = _format_percent if result.metric == "accuracy" else _format_number
     rows = []
-    for peer in result.peers[:MAX_PEER_ROWS]:
+    for number, peer in enumerate(result.peers[:MAX_PEER_ROWS]):
         cells = [
             peer.name + (f" ({peer.liar.replace('_', ' ')})" if peer.liar else ""),
+            *result.sites[number : number + 1],
             f"{peer.rows:,}",
             _format_optional(peer.alone, show),
             _format_optional(peer.score, show),
@@ -563,12 +564,9 @@ def _render_peer_table(result: CellResult) -> str:
         rows.append(cells)
     more = len(result.peers) - MAX_PEER_ROWS
     note = f'<p class="note">{more} more are in result.json.</p>' if more > 0 else ""
-    body = (
-        html_layout.render_html_table(
-            rows, ("peer", "rows", "local score", "federated score", "exchanges", "sent"), "numbers"
-        )
-        + note
-    )
+    names = ("peer", "site") if result.sites else ("peer",)
+    head = (*names, "rows", "local score", "federated score", "exchanges", "sent")
+    body = html_layout.render_html_table(rows, head, "numbers") + note
     return f"<details><summary>Every peer (seed {result.seed})</summary>{body}</details>"
 
 

@@ -207,6 +207,8 @@ class CellResult(msgspec.Struct, frozen=True):
     """The reason for each declared fault or attack that never acted, keyed by its name. It is
     recorded only if the scenario's release fails a test for it.
     """
+    sites: tuple[str, ...] = ()
+    """The site or file of each peer, if the partition gives each one."""
 
     @property
     def key(self) -> tuple[str, int]:
@@ -434,6 +436,7 @@ def _prepare_for_json(result: CellResult) -> CellResult:
         constant_score=msgspec.UNSET if result.constant_score is None else result.constant_score,
         current_verdicts=result.current_verdicts or msgspec.UNSET,
         idle_faults=result.idle_faults or msgspec.UNSET,
+        sites=result.sites or msgspec.UNSET,
     )
 
 

@@ -304,6 +304,7 @@ def _run_any_kind(
             *baseline_results.notes,
         ),
         missed_deadlines=outcome.missed_deadlines,
+        sites=world.sites,
     )
     result = add_missed_events(cell, world, outcome, result)
     tests = [plan.test for plan in world.peers if plan.test] or [world.test]

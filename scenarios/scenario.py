@@ -38,7 +38,7 @@ from .datasets import Dataset, concatenate_rows, load_dataset
 from .edge_lists import Graph, is_edge_list, load_graph
 from .forecasts import load_logs
 from .media_sources import find_media
-from .release_defaults import UNSTATED_RELEASE, parse_release, restore_defaults
+from .release_defaults import UNSTATED_RELEASE, Release, parse_release, restore_defaults
 from .settings import TABLES, Data, Expectation, ScenarioHeader, ScheduledFault
 from .settings_validation import (
     check_user_code,
@@ -48,6 +48,7 @@ from .settings_validation import (
     reject_ineffective_settings,
 )
 from .sim.inputs_and_results import Fault, Latency, NetworkConditions, PeerPlan, World
+from .site_order import order_names
 
 BUILTIN_DIRECTORY: Final = Path(__file__).parent / "bundled"
 """The directory that contains the built-in scenarios."""
@@ -97,12 +98,14 @@ def parse(
     folder: str = ".",
     label: str = "the scenario",
     functions: Functions | None = None,
+    *,
+    has_file: bool = True,
 ) -> ScenarioFile:
     """Parse and validate a scenario whose relative paths resolve against `folder`. Raise
     `ScenarioError` if it is invalid.
 
     `functions` holds the functions that were passed from Python, keyed by their references in the
-    text.
+    text. Errors name a line only if `has_file` says that the author can look it up.
     """
     try:
         document = tomllib.loads(text)
@@ -119,7 +122,7 @@ def parse(
             check_user_code(cell, scenario.tables)
         reject_ineffective_settings(cells)
     except toml.SettingError as mistake:
-        line = toml.find_line(text, mistake.path, mistake.key)
+        line = toml.find_line(text, mistake.path, mistake.key) if has_file else None
         raise ScenarioError(f"{label}{f', line {line}' if line else ''}: {mistake}") from None
     return scenario
 
@@ -143,7 +146,10 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
         for key, value in settings.items():
             if value == []:
                 raise toml.SettingError((table,), key, f"[{table}] {key} is an empty list.")
-    graphs = _load_graphs(tables.pop("graphs", {}), tables.get("peers", {}), folder)
+    release = None if head.release is None else parse_release(head.release)
+    if release is None and Path(folder) == BUILTIN_DIRECTORY.absolute():
+        release = parse_release(__version__)
+    graphs = _load_graphs(tables.pop("graphs", {}), tables.get("peers", {}), folder, release)
     faults = _name_faults(document.get("fault", []))
     findings = tuple(
         toml.parse_table(("[finding]",), each, Expectation) for each in document.get("finding", [])
@@ -168,9 +174,6 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
             "seeds",
             "[scenario] seeds contains a duplicate; each seed must be unique.",
         )
-    release = head.release
-    if release is None and Path(folder) == BUILTIN_DIRECTORY.absolute():
-        release = __version__
     return ScenarioFile(
         head.name or name,
         head.about,
@@ -181,7 +184,7 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
         folder,
         text,
         graphs,
-        release=None if release is None else parse_release(release),
+        release=release,
         baselines=head.baselines,
     )
 
@@ -194,7 +197,7 @@ def _name_faults(entries: object) -> dict[str, dict[str, Any]]:
 
 
 def _load_graphs(
-    named: Mapping[str, Any], peers: Mapping[str, Any], folder: str
+    named: Mapping[str, Any], peers: Mapping[str, Any], folder: str, release: Release | None
 ) -> dict[str, Graph]:
     """Load the graphs of `[graphs]`, and the edge list files that `[peers] topology` names."""
     graphs = {}
@@ -203,7 +206,7 @@ def _load_graphs(
             raise toml.SettingError(
                 ("graphs",), name, f"[graphs] {name} is a built-in topology; choose another name."
             )
-        graphs[name] = _load_graph("graphs", name, source, folder)
+        graphs[name] = _load_graph("graphs", name, source, folder, release)
     chosen = peers.get("topology", [])
     if is_edge_list(chosen):
         message = '[peers] topology: a list is a sweep. Write NAME = [[0, 1], ...] under [graphs], and topology = "NAME" here.'
@@ -218,13 +221,13 @@ def _load_graphs(
                 "topology",
                 f"[peers] topology: {name!r} is not known.{toml.suggest_spelling(name, known)}",
             )
-        graphs[name] = _load_graph("peers", "topology", name, folder)
+        graphs[name] = _load_graph("peers", "topology", name, folder, release)
     return graphs
 
 
-def _load_graph(table: str, key: str, source: Any, folder: str) -> Graph:
+def _load_graph(table: str, key: str, source: Any, folder: str, release: Release | None) -> Graph:
     try:
-        return load_graph(source, folder)
+        return load_graph(source, folder, release)
     except topology.NoSuchGraph as error:
         raise toml.SettingError((table,), key, f"[{table}] {key}: {error}.") from None
 
@@ -318,6 +321,8 @@ class Split:
 
     dataset: Dataset
     shares: tuple[Rows | None, ...]
+    sites: tuple[str, ...] = ()
+    """The site or file of each peer, if the partition gives each one."""
 
 
 def partition_dataset(cell: Cell, seed: int) -> Split:
@@ -334,11 +339,12 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
                 dataset, task=replace_task(dataset.task, settings=Settings(**settings))
             )
         if data.partition in ("files", "sites"):
+            dataset = _order_sites(dataset, cell.release)
             shares: list[Rows | None] = list(dataset.batches)
             if peers.count not in (None, len(shares)):
                 message = f"[peers] count is {peers.count}, but {data.source} has {len(shares)} {data.partition}, one per peer."
                 raise ScenarioError(message, "remove count or choose another partition")
-            return Split(dataset, tuple(shares))
+            return Split(dataset, tuple(shares), dataset.sites)
         count = peers.count or DEFAULT_PEERS
         relays = round(peers.relays * count)
         if data.partition in heterogeneous_data.PARTITIONS:
@@ -381,6 +387,17 @@ def partition_dataset(cell: Cell, seed: int) -> Split:
         raise ScenarioError(f"[protocol] {error}.") from None
     except partition.TooFewRows as error:
         raise ScenarioError(f"[data] {data.source}: {error}.") from None
+
+
+def _order_sites(dataset: Dataset, release: Release | None) -> Dataset:
+    """Put the batches of a dataset with one per peer into the order of the peers."""
+    order = order_names(dataset.sites, release)
+    return replace(
+        dataset,
+        batches=tuple(dataset.batches[index] for index in order),
+        site_tests=tuple(dataset.site_tests[index] for index in order if dataset.site_tests),
+        sites=tuple(dataset.sites[index] for index in order),
+    )
 
 
 def _load_examples(cell: Cell, seed: int) -> Dataset:
@@ -452,13 +469,14 @@ def _load_logs(cell: Cell, seed: int) -> Split:
         cell.peers.count or DEFAULT_PEERS,
         cell.peers.late,
         derive_rng(seed, "deal"),
+        cell.release,
     )
     if cell.peers.count not in (None, len(dataset.batches)):
         raise ScenarioError(
             f"[peers] count is {cell.peers.count}, but {data.source} has {len(dataset.batches)} logs.",
             "remove count",
         )
-    return Split(dataset, dataset.batches)
+    return Split(dataset, dataset.batches, dataset.sites)
 
 
 def build_world(cell: Cell, seed: int) -> World:
@@ -517,6 +535,7 @@ def build_world(cell: Cell, seed: int) -> World:
         view=peers.view,
         settings=partitioned.dataset.task.settings,
         scores_alone=cell.wants_baseline("alone"),
+        sites=partitioned.sites,
         compared_groups=_list_compared_groups(cell, plans),
     )
     if cell.has_user_code:

@@ -148,6 +148,8 @@ class World:
         The maximum cohort size for secure aggregation.
     compared_groups
         The named groups of peers whose models are compared at every sample.
+    sites
+        The site or file of each peer, if the partition gives each one.
     """
 
     peers: tuple[PeerPlan, ...]
@@ -176,6 +178,7 @@ class World:
     protocol: str = "gossip"
     scores_alone: bool = True
     compared_groups: dict[str, frozenset[int]] = field(default_factory=dict)
+    sites: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
