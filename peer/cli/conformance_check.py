@@ -193,7 +193,7 @@ def _run_stage(
 ) -> list[CaseOutcome]:
     from protocol.conformance.case import Role
     from protocol.conformance.managed_runs import ManagedRun
-    from protocol.conformance.targets import Implementation, Program
+    from protocol.conformance.targets import Implementation, Program, choose_time_zone
     from protocol.conformance.verdicts import Behaviour
 
     from .conformance_daemon import OwnDaemon, create_daemon
@@ -215,7 +215,8 @@ def _run_stage(
     )
     prints_all = out.is_json or options.is_traced or options.only
 
-    out.print_info(f"{stage}: running {plural(len(cases), 'case')}")
+    zones = ", ".join(dict.fromkeys(choose_time_zone(case.seed) for case in cases))
+    out.print_info(f"{stage}: running {plural(len(cases), 'case')} (target's time zone: {zones})")
     began = time.monotonic()
     reported_at = began
     outcomes = []

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from protocol.conformance.fixtures import TASK_NAME
 from protocol.conformance.live_network import SharedModel
-from protocol.conformance.targets import HOST, describe_crash, read_log_tail
+from protocol.conformance.targets import HOST, describe_crash, read_log_tail, set_time_zone
 from protocol.conformance.transports import write_accept_args
 from protocol.conformance.verdicts import SetupFailed
 from protocol.membership.identity import Identity
@@ -60,14 +60,16 @@ SETTINGS: Final[dict[str, Any]] = {
 class DaemonProcess:
     """A daemon in a subprocess, which ends with this process at the latest."""
 
-    def __init__(self, home: Home, *, waits_for_rows: bool = True) -> None:
+    def __init__(
+        self, home: Home, *, waits_for_rows: bool = True, time_zone: str | None = None
+    ) -> None:
         self.home = home
         self._waits_for_rows = waits_for_rows
         self.port = 0
         # The user's own defaults must not change the cards that the daemon makes.
         self._environment = {
             name: value
-            for name, value in subprocesses.environment().items()
+            for name, value in set_time_zone(subprocesses.environment(), time_zone).items()
             if not name.startswith("CHINWAG_")
         }
         self._process: subprocess.Popen[bytes] | None = None
@@ -204,14 +206,18 @@ class DaemonProcess:
 class OwnDaemon:
     """The implementation that is tested unless the user names another."""
 
-    def create(self, folder: Path, dial: Sequence[str]) -> DaemonProcess:
+    def create(
+        self, folder: Path, dial: Sequence[str], time_zone: str | None = None
+    ) -> DaemonProcess:
         home = Home(folder / "home")
         if home.path.exists():  # The join command has made it.
             save_config(home, Config(peer=PeerTable(**SETTINGS, static=tuple(dial))))
-            return DaemonProcess(home)
+            return DaemonProcess(home, time_zone=time_zone)
         # The daemon dials at once, so the kit must answer before the rows are loaded.
         return DaemonProcess(
-            make_target_home(folder, home.path, static=tuple(dial)), waits_for_rows=not dial
+            make_target_home(folder, home.path, static=tuple(dial)),
+            waits_for_rows=not dial,
+            time_zone=time_zone,
         )
 
     def build_join_command(self, folder: Path) -> list[str]:

@@ -40,7 +40,7 @@ add_shared_options: Final = combine_options(
         metavar="N",
         default=1,
         show_default=True,
-        help="First seed of the histories.",
+        help="First seed of the histories. With check, it also chooses the target's time zone.",
     ),
     click.option(
         "--histories",
@@ -49,7 +49,7 @@ add_shared_options: Final = combine_options(
         metavar="N",
         default=1,
         show_default=True,
-        help="Generated histories per level.",
+        help="Seeds for each generated history.",
     ),
     click.option("--dry-run", "is_dry", is_flag=True, help="List the cases; no target is needed."),
     click.option(

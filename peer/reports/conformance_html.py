@@ -10,6 +10,7 @@ from typing import Final
 from protocol.conformance.case import PROFILES, Case, Role, id_sort_key, load_clauses
 from protocol.conformance.cases import cases
 from protocol.conformance.levels import index_outcomes, judge_levels
+from protocol.conformance.report import list_time_zones
 from protocol.conformance.runner import CaseOutcome
 from protocol.conformance.verdicts import Behaviour, Ending
 
@@ -76,6 +77,9 @@ def render_conformance_page(runs: Mapping[str, Sequence[CaseOutcome]]) -> str:
         f'<p class="note">Conformance with the Chinwag protocol</p><h1>{headline}</h1>'
         "<p>Each cell shows the target's behaviour and how the connection ended (– if the case leaves it open).</p>"
     )
+    for name, outcomes in runs.items():
+        if zones := ", ".join(list_time_zones(outcomes)):
+            head += f'<p class="soft">Time zone of {escape(name)}: {escape(zones)}</p>'
     return html_layout.render_document("Conformance", head + "\n".join(blocks), STYLE)
 
 

@@ -113,7 +113,9 @@ class Case:
     varies_setting: bool = False
     """True if the case is one of many that each try a setting on a new task, with new members."""
     seed: int = 1
-    """The seed from which a case of the profile `history` generates its steps."""
+    """The seed that chooses the target's time zone, and the steps of a generated history."""
+    needs_own_target: bool = False
+    """True if the case could lock others out of the target, so that the kit must start one."""
 
     @property
     def key(self) -> Key:
@@ -150,6 +152,7 @@ def case(
     needs_training: bool = False,
     needs_secagg: bool = False,
     varies_setting: bool = False,
+    needs_own_target: bool = False,
 ) -> Callable[[Script], Script]:
     """Return a decorator that registers a function as a conformance test of a specification
     clause.
@@ -173,6 +176,7 @@ def case(
                 needs_training,
                 needs_secagg,
                 varies_setting,
+                needs_own_target=needs_own_target,
             )
         )
         return run

@@ -4,6 +4,7 @@ invitation.
 
 from __future__ import annotations
 
+import os
 import subprocess
 import time
 from collections.abc import Callable, Sequence
@@ -17,7 +18,14 @@ from protocol.membership.identity import Identity
 from .fixtures import Kit
 from .peer_test_harness import ByteStream
 from .reference_statistics import Floats
-from .targets import HOST, LOG_TAIL_CHARACTERS, REPLY_TIMEOUT_S, Implementation, Target
+from .targets import (
+    HOST,
+    LOG_TAIL_CHARACTERS,
+    REPLY_TIMEOUT_S,
+    Implementation,
+    Target,
+    set_time_zone,
+)
 from .transports import TcpConnector
 from .verdicts import Failed, Hung, Unclean
 
@@ -90,6 +98,7 @@ class LiveNetwork:
         implementation: Implementation,
         create_daemon: DaemonFactory,
         launch: Callable[[Target], None],
+        time_zone: str | None = None,
     ) -> None:
         self.folder = folder
         self.daemons: list[ReferenceDaemon] = []
@@ -102,8 +111,8 @@ class LiveNetwork:
 
         target_folder = folder / "target"
         target_folder.mkdir()
-        self._join(implementation.build_join_command(target_folder))
-        self.target = implementation.create(target_folder, addresses)
+        self._join(implementation.build_join_command(target_folder), time_zone)
+        self.target = implementation.create(target_folder, addresses, time_zone)
         launch(self.target)
         self.wait_until_connected()
 
@@ -122,13 +131,14 @@ class LiveNetwork:
 
         wait_until(check, "the target to greet every daemon and send its record")
 
-    def _join(self, command: list[str]) -> None:
+    def _join(self, command: list[str], time_zone: str | None) -> None:
         link = self.daemons[0].invite(False)
         assert link is not None
         try:
             done = subprocess.run(
                 [*command, link],
                 input="",
+                env=set_time_zone(os.environ, time_zone),
                 capture_output=True,
                 errors="replace",
                 check=False,

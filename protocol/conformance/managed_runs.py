@@ -6,11 +6,12 @@ cases bring more members and tasks than a peer has to keep.
 
 from __future__ import annotations
 
+import os
 import secrets
 import time
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from queue import Queue
@@ -24,7 +25,7 @@ from .live_network import DaemonFactory, LiveNetwork
 from .peer_test_harness import Connector
 from .runner import CaseOutcome, run
 from .supervision import Supervisor
-from .targets import HOST, Implementation, Target, move_target
+from .targets import HOST, Implementation, Target, choose_time_zone, move_target, set_time_zone
 from .transports import JoinerLauncher, ListeningConnector, TcpConnector
 from .verdicts import Behaviour, Ending, SetupFailed, Verdict
 
@@ -48,6 +49,8 @@ def split_into_batches(cases: Iterable[Case]) -> list[list[Case]]:
 def _name_batch(case: Case) -> str:
     if case.role is Role.JOINER:
         return case.id  # A program joins only once.
+    if case.needs_own_target:
+        return case.id
     if case.profile == "history":
         return f"{case.id} seed {case.seed}"  # Only a new target makes a history repeatable.
     if case.role is not Role.LISTENER:
@@ -128,21 +131,24 @@ class ManagedRun:
             try:
                 with ExitStack() as cleanup:
                     self._cleanups.append(cleanup)
-                    for outcome in self._run_batch(batch.cases, cleanup):
+                    time_zone = choose_time_zone(batch.cases[0].seed)
+                    for outcome in self._run_batch(batch.cases, time_zone, cleanup):
                         if self._is_stopped.is_set():
                             return
-                        batch.results.put(outcome)
+                        batch.results.put(replace(outcome, time_zone=time_zone))
             except BaseException as error:  # The main thread raises it again.
                 batch.results.put(error)
                 if self._is_stopped.is_set():
                     return
 
-    def _run_batch(self, batch: list[Case], cleanup: ExitStack) -> Iterator[CaseOutcome]:
+    def _run_batch(
+        self, batch: list[Case], time_zone: str, cleanup: ExitStack
+    ) -> Iterator[CaseOutcome]:
         kit = Kit(int(time.time()), secrets.token_bytes(16))
         supervisor = Supervisor()
         cleanup.callback(supervisor.close)
         try:
-            connector = self._connect(batch, kit, supervisor, cleanup)
+            connector = self._connect(batch, time_zone, kit, supervisor, cleanup)
         except SetupFailed as error:
             raise NotRun(
                 f"The cases cannot be run, because {error}", "see docs/development/conformance.md"
@@ -171,7 +177,12 @@ class ManagedRun:
         )
 
     def _connect(
-        self, batch: list[Case], kit: Kit, supervisor: Supervisor, cleanup: ExitStack
+        self,
+        batch: list[Case],
+        time_zone: str,
+        kit: Kit,
+        supervisor: Supervisor,
+        cleanup: ExitStack,
     ) -> Connector:
         """Start whatever a batch needs, in a folder that is named after its first case."""
 
@@ -185,9 +196,14 @@ class ManagedRun:
         folder = self.folder / (batch[0].id.replace("/", "-") + suffix)
         folder.mkdir()
         if role is Role.PARTICIPANT:
-            return LiveNetwork(kit, folder, self.implementation, self.create_daemon, launch)
+            return LiveNetwork(
+                kit, folder, self.implementation, self.create_daemon, launch, time_zone
+            )
         if role is Role.JOINER:
-            launcher = JoinerLauncher(self.implementation.build_join_command(folder))
+            launcher = JoinerLauncher(
+                self.implementation.build_join_command(folder),
+                environment=set_time_zone(os.environ, time_zone),
+            )
             cleanup.callback(launcher.close)
             return launcher
 
@@ -195,9 +211,9 @@ class ManagedRun:
             (folder / name).write_bytes(content)
         if role is Role.DIALER:
             listeners = ListeningConnector.bind(HOST, 0, len(batch), DIAL_TIMEOUT_S)
-            launch(self.implementation.create(folder, listeners.addresses))
+            launch(self.implementation.create(folder, listeners.addresses, time_zone))
             return listeners
-        target = self.implementation.create(folder, ())
+        target = self.implementation.create(folder, (), time_zone)
         launch(target)
         kit.invites = target.invite
         kit.owner = target.owner

@@ -6,7 +6,7 @@ import html
 import json
 import re
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 from xml.sax.saxutils import quoteattr
 
 from .case import PROFILES, Case, Level, Role
@@ -18,6 +18,14 @@ from .verdicts import Behaviour, Ending
 if TYPE_CHECKING:
     from .peer_test_harness import Trial
 
+NOT_XML: Final = re.compile("\x1b\\[[0-9;]*m|[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
+"""A terminal's colour codes, and the characters that XML 1.0 forbids even as references."""
+
+
+def list_time_zones(outcomes: Sequence[CaseOutcome]) -> list[str]:
+    """Return the time zones in which the kit has started the targets of these outcomes."""
+    return list(dict.fromkeys(outcome.time_zone for outcome in outcomes if outcome.time_zone))
+
 
 def outcome_to_dict(outcome: CaseOutcome) -> dict[str, Any]:
     """Convert a case outcome to a JSON-serializable dict."""
@@ -28,6 +36,7 @@ def outcome_to_dict(outcome: CaseOutcome) -> dict[str, Any]:
         "says": outcome.says,
         "seconds": round(outcome.seconds, 3),
         "frames": list(outcome.frames),
+        "time_zone": outcome.time_zone,
     }
 
 
@@ -68,6 +77,7 @@ def _parse_outcome(fields: Mapping[str, Any]) -> CaseOutcome:
         Ending(fields["ending"]),
         str(fields["says"]),
         float(fields["seconds"]),
+        time_zone=str(fields.get("time_zone") or "") or None,
     )
 
 
@@ -97,12 +107,17 @@ def format_junit(outcomes: Sequence[CaseOutcome], target: str) -> str:
         lines = [_testcase(o, target) for o in of_profile]
         errors = sum(o.behaviour in (Behaviour.ERROR, Behaviour.INCONCLUSIVE) for o in of_profile)
         head = f'<testsuite name="{profile}" tests="{len(of_profile)}" failures="{failed}" skipped="{skipped}" errors="{errors}">'
+        if zones := ", ".join(list_time_zones(of_profile)):
+            head += (
+                f'<properties><property name="time_zone" value={quoteattr(zones)}/></properties>'
+            )
         suites.append("\n".join([head, *lines, "</testsuite>"]))
-    return (
+    document = (
         '<?xml version="1.0" encoding="UTF-8"?>\n<testsuites>\n'
         + "\n".join(suites)
         + "\n</testsuites>\n"
     )
+    return NOT_XML.sub("", document)
 
 
 def _testcase(outcome: CaseOutcome, target: str) -> str:

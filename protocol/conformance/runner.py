@@ -50,6 +50,8 @@ class CaseOutcome:
     seconds: float
     frames: tuple[str, ...] = ()
     """One line for each frame that was sent or received, if the run is traced."""
+    time_zone: str | None = None
+    """The time zone of the target, if the kit has started it."""
 
     @property
     def is_passed(self) -> bool:
@@ -67,11 +69,17 @@ target's peer table.
 
 
 def select_cases(
-    cases: Iterable[Case], profiles: Iterable[str], role: Role, only: Iterable[str] = ()
+    cases: Iterable[Case],
+    profiles: Iterable[str],
+    role: Role,
+    only: Iterable[str] = (),
+    *,
+    is_managed: bool = False,
 ) -> list[Case]:
     """Select conformance cases by protocol area (`profiles`) and by the tested peer's role.
 
-    `only` restricts them to ids, clauses or sections ("3.2.3/1", "3.2.3", "3.2").
+    `only` restricts them to ids, clauses or sections ("3.2.3/1", "3.2.3", "3.2"). Cases that need
+    a target of their own are left out, unless `is_managed` says that the kit starts the targets.
     """
     wanted, profiles = list(only), set(profiles)
     return [
@@ -79,6 +87,7 @@ def select_cases(
         for c in cases
         if c.profile in profiles
         and c.role is role
+        and (is_managed or not c.needs_own_target)
         and (not wanted or any(matches_filter(c, w) for w in wanted))
     ]
 

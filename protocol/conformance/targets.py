@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -32,6 +32,18 @@ LOG_TAIL_CHARACTERS: Final = 2500
 
 DRAIN_S: Final = 1.0
 """Time allowed for copying the last output of a process that has ended."""
+
+TIME_ZONES: Final = (
+    "Asia/Kolkata",
+    "America/New_York",
+    "Pacific/Auckland",
+    "America/St_Johns",
+    "Europe/Berlin",
+    "Pacific/Honolulu",
+)
+"""Zones that are always at least an hour from UTC, to the east and the west in turn. A program that
+confuses local time with UTC passes every test on a computer that runs in UTC.
+"""
 
 
 class Target(Protocol):
@@ -60,15 +72,24 @@ class Target(Protocol):
 class Implementation(Protocol):
     """A factory of targets, each of which keeps its state in a folder."""
 
-    def create(self, folder: Path, dial: Sequence[str]) -> Target:
+    def create(self, folder: Path, dial: Sequence[str], time_zone: str | None = None) -> Target:
         """Return a peer that will dial the given addresses. The folder was filled by `Kit.files` or
-        by the join command.
+        by the join command. Without a time zone, the peer inherits the kit's.
         """
 
     def build_join_command(self, folder: Path) -> list[str]:
         """Return a command that joins with the invite link that is appended to it, and then
         exits.
         """
+
+
+def choose_time_zone(seed: int) -> str:
+    return TIME_ZONES[seed % len(TIME_ZONES)]
+
+
+def set_time_zone(environment: Mapping[str, str], time_zone: str | None) -> dict[str, str]:
+    """Return a copy of an environment, with `TZ` replaced if a time zone is given."""
+    return {**environment, "TZ": time_zone} if time_zone else dict(environment)
 
 
 def find_free_port() -> int:
@@ -110,8 +131,10 @@ class Program:
 
     command: Sequence[str]
 
-    def create(self, folder: Path, dial: Sequence[str]) -> ProgramTarget:
-        return ProgramTarget(self.command, folder, dial)
+    def create(
+        self, folder: Path, dial: Sequence[str], time_zone: str | None = None
+    ) -> ProgramTarget:
+        return ProgramTarget(self.command, folder, dial, time_zone)
 
     def build_join_command(self, folder: Path) -> list[str]:
         return [*self.command, str(folder), "--once", "--join"]
@@ -131,12 +154,19 @@ class ProgramTarget:
     JSON.
     """
 
-    def __init__(self, command: Sequence[str], folder: Path, dial: Sequence[str]) -> None:
+    def __init__(
+        self,
+        command: Sequence[str],
+        folder: Path,
+        dial: Sequence[str],
+        time_zone: str | None = None,
+    ) -> None:
         self.port = find_free_port()
         self._folder = folder
         self._log = folder / "target.log"
         self._command = command
         self._dial = dial
+        self._time_zone = time_zone
         self._process: subprocess.Popen[bytes] | None = None
         self._events: Queue[_Event | None] = Queue()
         self._reader: Thread | None = None
@@ -154,6 +184,7 @@ class ProgramTarget:
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=log,
+                    env=set_time_zone(os.environ, self._time_zone),
                     start_new_session=True,
                 )
             except OSError as error:
@@ -212,7 +243,10 @@ class ProgramTarget:
             task, path, share = write_accept_args(str(self._folder), *arguments)
             arguments = (task, Path(path).name, share)
         refusal = self._give_command(action, *arguments).refusal
-        return None if refusal is None else f"the target cannot {action}: {refusal}"
+        if refusal is None:
+            return None
+        # JSON can hold half of a surrogate pair, which no report could encode.
+        return f"the target cannot {action}: {refusal}".encode(errors="replace").decode()
 
     def invite(self, may_invite: bool) -> str | None:
         link = self._give_command("inviter" if may_invite else "invite").link

@@ -15,6 +15,7 @@ from . import (  # noqa: F401
     card_limits,
     certificate_renewal,
     certificates,
+    connection_slots,
     connection_states,
     crashes,
     custom_models,

@@ -89,7 +89,16 @@ def ranged_columns(t: Trial) -> None:
     table = make_table(t.kit.fresh_name(), 31, CLASSES)
     table[0]["temp"] = -10.0
     table[2]["temp"] = 70.0
-    columns = (Column("temp", True, low=-10.0, high=70.0), *COLUMNS[1:])
+    table[0]["load"] = 0.0
+    table[0]["drift"] = 0.0
+    for row in table:
+        row["drift"] = row["drift"] and -abs(row["drift"])
+    columns = (
+        Column("temp", True, low=-10.0, high=70.0),
+        Column("load", False, low=0.0, high=8000.0),
+        Column("drift", True, low=-0.05, high=0.0),
+        *COLUMNS[3:],
+    )
     check_averaging(
         check_offered_statistics(t, table, **describe_open_task("lda") | {"columns": columns})
     )

@@ -1,4 +1,4 @@
-"""One generated history for each level.
+"""One generated history for each level, and one of generated tasks.
 
 A scripted case has one item, one order and small numbers. A history draws these from a seed, and
 compares the tested peer with a model of the specification after every step. The steps of all its
@@ -12,6 +12,7 @@ from functools import partial
 from ...case import case
 from .averaging import AveragingModel
 from .carried_totals import CarriedTotalModel
+from .changing_files import GeneratedTaskModel
 from .cohorts import CohortModel
 from .history import play_history
 from .membership import MembershipModel
@@ -28,3 +29,10 @@ for _clause, _subjects, _models in (
 ):
     _title = f"a generated history of {_subjects}, with restarts"
     case(_clause, _title, profile="history", is_last=True)(partial(play_history, _models))
+
+case(
+    "7.3.3",
+    "the statistics of each generated task follow the changes of its file",
+    profile="history",
+    is_last=True,
+)(partial(play_history, (GeneratedTaskModel,)))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 import numpy as np
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.messages import Collect
@@ -70,6 +71,21 @@ def _add_position_case(where: str, lower: int) -> None:
 _add_position_case("lowest", 0)
 _add_position_case("third", 2)
 _add_position_case("highest", 3)
+
+
+@case("5.9.8", "a shared secret keeps its leading zero byte", profile=OWNER)
+def secret_with_leading_zero(t: Trial) -> None:
+    cohort = make_fresh_cohort(t, get_shared_task(t)).open()
+    theirs = cohort.expect_entry().key
+    # A program that holds the secret as an integer loses either end, depending on its byte order.
+    for member, position in zip(cohort.members[1:], (0, -1), strict=True):
+        peer = member.me.peer
+        while (masking.derive_shared_secret(cohort.secrets[peer], theirs) or ZEROS)[position]:
+            cohort.secrets[peer] = X25519PrivateKey.from_private_bytes(t.kit.xid() + t.kit.xid())
+    cohort.send_entries(cohort.members[1:])
+    cohort.expect_contribution()
+    cohort.check_input(cohort.collect(cohort.members[0]), compute_statistics(ROWS))
+    cohort.abort()
 
 
 @case("5.9.8", "the input is withheld if a member has a low-order key", profile=OWNER)

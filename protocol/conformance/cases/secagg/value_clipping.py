@@ -11,7 +11,7 @@ from typing import Any, Final
 import numpy as np
 
 from protocol.cards.task_requirements import DERIVED_COLUMNS
-from protocol.cards.tasks import Column
+from protocol.cards.tasks import Column, Target
 
 from ...case import Level, add_case, case
 from ...fixtures import Kit
@@ -104,6 +104,14 @@ def check_scaled_input(
 def values_clipped(t: Trial) -> None:
     rows = ((1.0, -2.0, 3.0), (9.0, -80.0, 1.0), (2.0, 4.0, 1e9), (-8.5, 0.0, -8.0))
     check_scaled_input(t, rows, np.clip(rows, -RANGE, RANGE) / RANGE)
+
+
+@case("7.3.11", "ranges that begin or end at 0 clip and scale like any other", profile=OWNER)
+def ranges_at_zero(t: Trial) -> None:
+    rows = ((0.0, -3.0, 0.0), (-1.0, 2.0, 30.0), (9.0, -5.0, -4.0), (2.0, 0.0, 12.0))
+    wanted = ((-1.0, -0.5, -1.0), (-1.0, 1.0, 1.0), (1.0, -1.0, -1.0), (-0.5, 1.0, 0.5))
+    columns = (Column("a", False, low=0.0, high=8.0), Column("b", False, low=-4.0, high=0.0))
+    check_scaled_input(t, rows, wanted, columns=columns, target=Target("y", (), 0.0, 16.0))
 
 
 @case("7.3.11", "the years feature is divided by 64 and clipped", profile=OWNER)
