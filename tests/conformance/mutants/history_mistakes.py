@@ -74,4 +74,54 @@ HISTORY_MISTAKES = (
         ),
         "20.1.3",
     ),
+    (
+        Mutant(
+            "zero-is-missing",
+            "tests/interop/js/statistics.js",
+            "const isPresent = values[k] !== null;",
+            "const isPresent = is_gappy ? Boolean(values[k]) : values[k] !== null;",
+            ("7.3.3",),
+        ),
+        "7.3.3",
+    ),
+    (
+        Mutant(
+            "zero-low-excludes-nothing",
+            "tests/interop/js/statistics.js",
+            "(value < low || value > high)",
+            "((low && value < low) || value > high)",
+            ("7.3.5",),
+        ),
+        "7.3.3",
+    ),
+    (
+        Mutant(
+            "epoch-is-no-date",
+            "tests/interop/js/encoders.js",
+            "if (Number.isNaN(midnight)) return null;",
+            "if (!midnight) return null;",
+            ("7.3.3",),
+        ),
+        "7.3.3",
+    ),
+    (
+        Mutant(
+            "card-follows-row-count",
+            "tests/interop/js/stored_statistics.js",
+            "if (!own?.values?.equals(values))",
+            "if (!own?.values?.subarray(0, 8).equals(values.subarray(0, 8)))",
+            ("5.1.6", "7.3.5"),
+        ),
+        "7.3.3",
+    ),
+    (
+        Mutant(
+            "emptied-sum-is-not-subtracted",
+            "tests/interop/js/gossip_statistics.js",
+            "value + moments[k] - before[k]",
+            "(moments[k] ? value + moments[k] - before[k] : value)",
+            ("5.1.6",),
+        ),
+        "7.3.3",
+    ),
 )

@@ -43,7 +43,7 @@ def run_cases(mutant, selected, folder):
 
 def find_failure(mutant, profiles, folder):
     """Return the outcome of the first case that the mutant fails, or None if it survives."""
-    selected = select_cases(cases(), profiles, Role(mutant.role), mutant.clauses)
+    selected = select_cases(cases(), profiles, Role(mutant.role), mutant.clauses, is_managed=True)
     with closing(run_cases(mutant, selected, folder)) as outcomes:
         for outcome in outcomes:
             if outcome.behaviour is Behaviour.FAILED:
@@ -93,6 +93,7 @@ def test_legal_variant_passes(variant, tmp_path):
 @pytest.mark.parametrize("variant", LEGAL_VARIANTS, ids=lambda variant: variant.name)
 def test_legal_variant_passes_the_histories_and_slow_cases(variant, tmp_path):
     histories = select_cases(cases(), ["history"], Role.LISTENER)
+    histories += [case for case in cases() if case.needs_own_target]
     check_passes(variant, histories + select_related(variant, is_slow=True), tmp_path)
 
 
