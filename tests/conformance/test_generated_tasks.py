@@ -1,4 +1,4 @@
-"""Tests of the inputs that the kit varies: generated tasks, and the target's time zone."""
+"""Tests of generated tasks, the target's time zone, the cases of slots and the JUnit report."""
 
 import json
 import os
@@ -6,6 +6,7 @@ import shlex
 import sys
 from dataclasses import replace
 from datetime import datetime, timedelta
+from itertools import count
 from random import Random
 from unittest.mock import Mock
 from xml.etree import ElementTree
@@ -16,7 +17,7 @@ import pytest
 
 from chinwag import main
 from protocol.conformance.case import PROFILES, Role
-from protocol.conformance.cases import cases
+from protocol.conformance.cases import cases, connection_slots
 from protocol.conformance.cases.histories import changing_files
 from protocol.conformance.cases.histories.history import History
 from protocol.conformance.fixtures import Kit
@@ -26,7 +27,7 @@ from protocol.conformance.reference_statistics import compute_statistics
 from protocol.conformance.report import dump_run, format_junit, load_run
 from protocol.conformance.runner import CaseOutcome, select_cases
 from protocol.conformance.targets import TIME_ZONES, choose_time_zone
-from protocol.conformance.verdicts import Behaviour, Ending
+from protocol.conformance.verdicts import Behaviour, Ending, Failed, Hung, Unclean, WrongCode
 
 REPORTS_ENVIRONMENT = """
 import json, os, sys
@@ -128,3 +129,16 @@ def test_cases_that_fill_the_slots_run_alone_and_only_on_a_target_of_the_kit():
     assert all([case] in split_into_batches(cases()) for case in filling)
     assert not set(filling) & set(select_cases(cases(), PROFILES, Role.LISTENER))
     assert set(filling) < set(select_cases(cases(), PROFILES, Role.LISTENER, is_managed=True))
+
+
+@pytest.mark.parametrize("refusal", [WrongCode, Unclean, Hung])
+def test_target_may_refuse_members_for_a_minute_but_no_longer(monkeypatch, refusal):
+    monkeypatch.setattr(connection_slots, "time", Mock())
+
+    def admit(n_refusals):
+        handshake = Mock(side_effect=[*[refusal("refused")] * n_refusals, Mock()])
+        connection_slots.expect_admission(Mock(clock=count().__next__, handshake=handshake), "")
+
+    admit(60)
+    with pytest.raises(Failed, match="refused"):
+        admit(61)

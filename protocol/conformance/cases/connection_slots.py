@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import socket
 import struct
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -19,10 +20,9 @@ from protocol.frames import message_frame
 from protocol.messages import Close, CloseCode
 
 from ..case import Level, case
-from ..live_network import wait_until
 from ..peer_test_harness import Trial
 from ..transports import make_tls_context
-from ..verdicts import Unclean
+from ..verdicts import Failed, Hung, Unclean, WrongCode
 from .framing import frame_header
 from .silent_partners import TLS_OPENINGS
 from .tls import require_tcp
@@ -36,16 +36,24 @@ N_CONNECTIONS: Final = 80
 PATIENCE_S: Final = 60.0
 """Time for which a peer may refuse connections after so many (SPEC 3.7.4)."""
 
+RETRY_S: Final = 1.0
+"""Delay between attempts. Faster ones could themselves keep a rate limit in force."""
+
 slot_case = partial(case, level=Level.SHOULD, is_slow=True, needs_own_target=True)
 
 
 def expect_admission(t: Trial, history: str) -> None:
     """Connect as a new member, and leave the connection as the trial's last."""
-    wait_until(
-        lambda: t.handshake(t.kit.new_member()).expect_alive(),
-        f"the admission of a member after {history}",
-        PATIENCE_S,
-    )
+    member = t.kit.new_member()
+    deadline = t.clock() + PATIENCE_S
+    while True:
+        try:
+            return t.handshake(member).expect_alive()
+        except (Hung, Unclean, WrongCode) as refusal:
+            if t.clock() > deadline:
+                problem = f"no member is admitted for {PATIENCE_S:g} s after {history}"
+                raise Failed(f"{problem}: {refusal}") from None
+        time.sleep(RETRY_S)
 
 
 def send_and_close(data: bytes, t: Trial) -> None:
