@@ -63,13 +63,6 @@ class BrokerConnections:
         self._serving: list[asyncio.Task[None]] = []
         """Tasks that run the MQTT broker hosted by this device, if any."""
 
-    def reconnect_from(self, vanished: frozenset[str]) -> None:
-        """Replace the connections from addresses that this device no longer has."""
-        if self._relay is not None:
-            self._relay.reconnect_from(vanished)
-        if self._publishers is not None:
-            self._publishers.reconnect_from(vanished)
-
     def publish(self, prediction: PublishToBroker) -> None:
         """Send a prediction that has passed the egress gate."""
         if self._publishers is not None:

@@ -12,7 +12,7 @@ import logging
 import secrets
 import socket
 import time
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -155,12 +155,6 @@ class RelayCarrier:
         for task in (*self._tasks, *keepers):
             task.cancel()
         await asyncio.gather(*self._tasks, *keepers, return_exceptions=True)
-
-    def reconnect_from(self, hosts: Container[str]) -> None:
-        """Replace the broker connections from local addresses that this device has lost."""
-        for session in self._sessions:
-            if session.broker.is_connected_from(hosts):
-                session.broker.force_reconnect()
 
     def status(self) -> list[dict[str, Any]]:
         """Return the connection state, member count and link count of each broker, for display."""

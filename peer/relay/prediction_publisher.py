@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
@@ -172,11 +172,6 @@ class PredictionPublishers:
         if (publisher := self._publishers.get(action.task)) is not None:
             publisher.publish(action)
 
-    def reconnect_from(self, hosts: Container[str]) -> None:
-        """Replace the connections from lost local addresses before the broker times them out."""
-        for publisher in self._publishers.values():
-            publisher.reconnect_from(hosts)
-
     def status(self) -> list[dict[str, Any]]:
         """Return the connection status of each publisher, for display."""
         pending = {
@@ -329,10 +324,6 @@ class _TaskPublisher:
         await asyncio.gather(*self._work, return_exceptions=True)
 
     # Broker connection
-
-    def reconnect_from(self, hosts: Container[str]) -> None:
-        if self._broker.is_connected_from(hosts):
-            self._broker.force_reconnect()
 
     def _topic(self, name: str) -> str:
         return f"{self._outlet.topic}/{name}"
