@@ -10,12 +10,12 @@ from dataclasses import replace
 import msgspec
 import numpy as np
 
-from peer.core.gossip.state.stored_statistics import uses_stored_statistics
 from peer.drafting.builder import build_task
 from peer.drafting.network_view import Member, NetworkView
 from peer.drafting.options import DraftError, TaskOptions
 from peer.drafting.task_request import NewTask
 from peer.learning.encoded_dataset import Rows
+from peer.learning.local_statistics import uses_stored_statistics
 from protocol.cards.task_drafts import replace_task
 from protocol.cards.task_record import MAX_EXPECTED, PER_SITE
 from protocol.cards.task_requirements import ABILITIES

@@ -167,3 +167,20 @@ def test_reading_path_names_functions_that_exist() -> None:
     paths = [ROOT / path for path in re.findall(r"`(\S+\.py)`", section)]
     defined = set().union(*map(list_functions, paths))
     assert set(re.findall(r"`([A-Z]\w+\.\w+)`", section)) <= defined
+
+
+def imports_a_test_module(tree: ast.Module) -> bool:
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            names = [getattr(node, "module", None) or "", *(alias.name for alias in node.names)]
+            if any(name.rpartition(".")[2].startswith("test_") for name in names):
+                return True
+    return False
+
+
+def test_no_further_file_imports_from_a_test_module() -> None:
+    listed = (ROOT / "tests/importers_of_tests.txt").read_text("utf-8").splitlines()[1:]
+    found = [
+        name for name, tree in modules("tests", containing="test_") if imports_a_test_module(tree)
+    ]
+    assert sorted(found) == listed

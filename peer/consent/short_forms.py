@@ -23,6 +23,7 @@ from protocol.studies.study_definition import StudyCard
 from protocol.vertical import VerticalCard
 
 from ..learning.embeddings import NOUNS, find_embedding
+from ..learning.local_statistics import uses_stored_statistics
 from .disclosures import TRUST_WARNING, DisclosureRecord, Kind
 
 MAX_WORDS: Final = 120
@@ -224,7 +225,7 @@ def _describe_task_stop(task: Task) -> str:
         return "The model is trained once, so your rows stay in it."
     if task.has_private_sums and task.updates in (None, "batched"):
         return "Your rows stay in the model until enough others have new rows."
-    if task.stores_statistics:
+    if uses_stored_statistics(task):
         return "Nothing sent can be recalled. Switching off or limiting hours removes no rows."
     return "Nothing sent can be recalled."
 

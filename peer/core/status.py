@@ -12,6 +12,7 @@ from protocol.membership.identity import PeerId, format_short_id
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
 from ..consent.short_forms import describe_participants
+from ..learning.local_statistics import uses_stored_statistics
 from ..learning.stats.unit_mismatch import describe_distant_devices, describe_unit_mismatch
 from ..status.status_fields import WaitExplanation
 from ..status.task_messages import MessageFields, add_messages, make_doubt, make_message
@@ -24,7 +25,7 @@ from .events import Seconds, TaskId
 from .exchange_coordinator import ExchangeCoordinator
 from .forwarding.coordinator import Forwarding
 from .forwarding.missing_links import LinkDiagnosis
-from .gossip.state.stored_statistics import StoredStatistics, uses_stored_statistics
+from .gossip.state.stored_statistics import StoredStatistics
 from .overlay.member_fields import NeighbourFields
 from .overlay.partial_view import View
 from .protocol_extension import NodeContext

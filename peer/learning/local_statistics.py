@@ -16,6 +16,7 @@ from protocol.cards.site_validation import list_score_shapes
 from protocol.cards.tasks import Task
 from protocol.merge_rules import is_set
 from protocol.model_registry import KINDS
+from protocol.stored_statistics import MAX_STATISTICS_BYTES
 from protocol.tensors import Arrays, Manifest, TensorSpec
 
 from . import evaluation
@@ -271,3 +272,10 @@ def _check_agreement(a: Any, b: Any, message: str) -> None:
     size = float(np.abs(a).max()) + float(np.abs(b).max())
     if not float(np.abs(a - b).max()) <= CONSISTENCY_TOLERANCE * size:
         raise StateRefused(message)
+
+
+def uses_stored_statistics(task: Task) -> bool:
+    """Return True if a task's card allows stored statistics and they are small enough."""
+    if not task.stores_statistics:
+        return False
+    return layout(task, "statistics").size("f64") <= MAX_STATISTICS_BYTES

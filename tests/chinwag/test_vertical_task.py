@@ -10,7 +10,7 @@ from peer.consent.vertical_disclosures import WARNING
 from peer.core.vertical.task_summary import OFFER_DISCLOSURE
 from scenarios.testbed.devices import until
 from tests.lan.test_vertical import write_tables
-from tests.peer.daemon.test_process_lifecycle import ONE
+from tests.peer.daemon.local_daemons import ONE
 from tests.peer.web.routes.feature_tours import run_network
 
 

@@ -8,7 +8,7 @@ from peer.core.persisted_records import KeepCertificate, KeepName, KeepRevocatio
 from peer.home.store import Store
 from peer.local_api.api_client import Control
 from protocol.membership.revocations import revoke
-from tests.peer.daemon.test_process_lifecycle import (
+from tests.peer.daemon.local_daemons import (
     ONE,
     OTHER,
     PATIENCE_S,

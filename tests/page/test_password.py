@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from peer.home.config import load_config, save_config
-from tests.peer.daemon.test_process_lifecycle import ONE, PATIENCE_S, make_home, start
+from tests.peer.daemon.local_daemons import ONE, PATIENCE_S, make_home, start
 from tests.peer.web.test_remote_access import PASSWORD, prepare
 
 from .browsers import audit_page

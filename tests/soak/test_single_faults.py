@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from peer.core import events as ev
-from peer.core.gossip.state.stored_statistics import uses_stored_statistics
+from peer.learning.local_statistics import uses_stored_statistics
 from peer.learning.models import fit
 from peer.tabular import loader
 from peer.tabular.encoding import winsorizing

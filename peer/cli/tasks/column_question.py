@@ -13,10 +13,10 @@ from protocol.cards.tasks import MAX_TEXTS, Task
 from protocol.model_registry import KINDS
 from protocol.wire import WireError
 
-from ...core.gossip.state.stored_statistics import uses_stored_statistics
 from ...drafting.network_view import NetworkView
 from ...drafting.options import TaskOptions
 from ...home.datasets import DatasetRegistry
+from ...learning.local_statistics import uses_stored_statistics
 from ...tabular.profiling.column_types import CATEGORY, make_one_hot_columns
 from ...tabular.profiling.override_notes import offer_kind
 from ...terminal.output import CommandOutput

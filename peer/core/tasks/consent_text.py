@@ -16,9 +16,8 @@ from protocol.training_runs import TRAINING_RUNS
 from ...consent.disclosures import spell_number
 from ...consent.task_disclosures import count_values, derive_task_record, has_pairwise_products
 from ...expressions.definition_text import list_definition_lines
-from ...learning.local_statistics import layout
+from ...learning.local_statistics import layout, uses_stored_statistics
 from ...learning.models import kind_of
-from ..gossip.state.stored_statistics import uses_stored_statistics
 
 FROZEN_REMOVAL: Final = (
     "Gossip has not begun, so the others use the last secure model, and this device's rows stay in it without a time limit. "

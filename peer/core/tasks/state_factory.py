@@ -10,11 +10,12 @@ from collections.abc import Mapping
 from random import Random
 from typing import Final
 
+from ...learning.local_statistics import uses_stored_statistics
 from ..gossip.state.control_variate_correction import DriftPart
 from ..gossip.state.evaluation import EvaluationPart
 from ..gossip.state.iterative_statistics import IterationParametersPart, IterativeStatistics
 from ..gossip.state.statistics import StatisticsPart
-from ..gossip.state.stored_statistics import StoredStatistics, uses_stored_statistics
+from ..gossip.state.stored_statistics import StoredStatistics
 from ..gossip.state.weights import WeightsPart
 from ..model_state.base import Part, TaskContext
 from ..secagg.model_weights import SecureWeights

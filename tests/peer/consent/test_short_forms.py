@@ -479,3 +479,10 @@ def test_both_forms_name_the_subtraction_of_an_open_task():
 def test_form_names_a_neural_network():
     form = summary.describe(bytes(32), make_task("mlp-classifier"))["form"]
     assert "with a neural network" in form["purpose"]
+
+
+@pytest.mark.parametrize(("n_columns", "is_kept"), [(100, True), (130, False)])
+def test_only_statistics_that_fit_the_store_are_said_to_outlast_an_absence(n_columns, is_kept):
+    task = make_task(names=[f"x{number}" for number in range(n_columns)])
+    task = replace_task(task, stores_statistics=True)
+    assert ("removes no rows" in short_forms._describe_task_stop(task)) == is_kept

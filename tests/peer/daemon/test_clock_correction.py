@@ -14,7 +14,7 @@ from peer.daemon.runtime import PeerRuntime
 from protocol.membership.identity import issue_leaf
 from protocol.membership.recovery import link_identities, refound_network
 
-from .test_process_lifecycle import ONE, get, make_home, make_member, post, running, until
+from .local_daemons import ONE, get, make_home, make_member, post, running, until
 
 DAY_S = 86_400
 

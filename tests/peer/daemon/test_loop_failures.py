@@ -26,7 +26,7 @@ from tests.peer.feeds.test_daemon import fetch_metrics
 from tests.peer.relay.mosquitto import Mosquitto
 from tests.peer.relay.test_mqtt_client import wait_until
 
-from .test_process_lifecycle import (
+from .local_daemons import (
     ONE,
     OTHER,
     PATIENCE_S,

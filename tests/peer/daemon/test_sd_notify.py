@@ -23,7 +23,7 @@ from peer.home.config import Home
 from peer.local_api.api_client import Control, ControlError
 from protocol.membership.identity import Identity
 
-from .test_process_lifecycle import ONE, OTHER, PATIENCE_S, ROOT, get, make_home, start_in_process
+from .local_daemons import ONE, OTHER, PATIENCE_S, ROOT, get, make_home, start_in_process
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="needs Unix sockets and signals")
 

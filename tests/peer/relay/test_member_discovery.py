@@ -14,7 +14,7 @@ from peer.relay.member_discovery import KIND, RelayCarrier
 from peer.relay.mqtt_client import MqttClient
 from protocol.membership.certificates import DAY_S
 from protocol.membership.peer_records import PeerRecord, sign_record
-from tests.peer.daemon.test_process_lifecycle import ONE, make_member
+from tests.peer.daemon.local_daemons import ONE, make_member
 from tests.peer.relay.mosquitto import Mosquitto
 
 TWO = make_member(ONE, b"q")

@@ -10,7 +10,7 @@ from peer.home.mqtt_settings import broker_for_invite, brokers_from_invite, save
 from peer.relay.broker_probe import probe_broker
 from peer.relay.mosquitto import create_broker_credentials, serve
 from protocol.membership.joining import Invite, invite_link, read_link
-from tests.peer.daemon.test_process_lifecycle import (
+from tests.peer.daemon.local_daemons import (
     ONE,
     OTHER,
     get,

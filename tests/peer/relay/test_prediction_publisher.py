@@ -8,7 +8,7 @@ import paho.mqtt.client as mqtt
 import pytest
 
 from peer.relay.home_assistant import PREFIX, build_discovery_messages
-from tests.peer.daemon.test_process_lifecycle import (
+from tests.peer.daemon.local_daemons import (
     ONE,
     TASK,
     get,

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from peer.cli import main
-from tests.peer.daemon.test_process_lifecycle import ONE, make_home
+from tests.peer.daemon.local_daemons import ONE, make_home
 
 from .mosquitto import Mosquitto
 

@@ -22,7 +22,7 @@ from peer.cli.root_command import COMMANDS
 from peer.local_api.api_client import API, Control
 from peer.web.api import Api
 from peer.web.routing import ApiRoute
-from tests.peer.daemon.test_process_lifecycle import (
+from tests.peer.daemon.local_daemons import (
     ONE,
     TASK,
     get,

@@ -25,7 +25,7 @@ from peer.web.phone_certificate import names_address
 from peer.web.phone_sessions import CODE_TTL_S, SESSION_TTL_S, PhoneSessions
 from peer.web.remote_access import MAX_FAILED_LOGINS, TooManyGuesses
 from peer.web.routes.phones import order_addresses
-from tests.peer.daemon.test_process_lifecycle import ONE, get, make_home, post, running
+from tests.peer.daemon.local_daemons import ONE, get, make_home, post, running
 from tests.peer.web.test_remote_access import PAGE, send_request
 
 

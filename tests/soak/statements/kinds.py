@@ -3,11 +3,11 @@
 from dataclasses import replace
 from typing import NamedTuple
 
-from peer.core.gossip.state.stored_statistics import uses_stored_statistics
 from peer.drafting.builder import build_task
 from peer.drafting.network_view import Member, NetworkView
 from peer.drafting.options import Clusters, TaskOptions
 from peer.drafting.task_request import NewColumn, NewTarget, NewTask
+from peer.learning.local_statistics import uses_stored_statistics
 from protocol.cards.task_drafts import replace_task
 from protocol.model_registry import KINDS as MODELS
 

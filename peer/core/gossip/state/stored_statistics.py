@@ -15,7 +15,6 @@ from typing import Any
 
 import numpy as np
 
-from protocol.cards.tasks import Task
 from protocol.exchange import Epoch
 from protocol.light_dataclasses import dataclass
 from protocol.membership.identity import PeerId
@@ -23,14 +22,12 @@ from protocol.merge_rules import apply_increments
 from protocol.stored_statistics import (
     MAX_CARDS,
     MAX_CONTRIBUTORS,
-    MAX_STATISTICS_BYTES,
     RESTRICTED,
     WITHDRAWN,
     DeviceStatistics,
 )
 from protocol.tensors import Array, Arrays, decode
 
-from ....learning.local_statistics import layout
 from ...model_state.base import TaskContext
 from ...persisted_records import KeepResult
 from .statistics import PooledEstimate, StatisticsPart
@@ -42,14 +39,6 @@ class StoredCard:
 
     encoded: bytes
     content: DeviceStatistics
-
-
-def uses_stored_statistics(task: Task) -> bool:
-    """Return True if a task's card allows stored statistics and they are small enough."""
-    return (
-        bool(task.stores_statistics)
-        and layout(task, "statistics").size(StatisticsPart.encoding) <= MAX_STATISTICS_BYTES
-    )
 
 
 class StoredStatistics(StatisticsPart):

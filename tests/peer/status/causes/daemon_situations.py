@@ -6,7 +6,7 @@ import shlex
 from peer.cli import main
 from peer.home.served_files import list_served_tasks
 from peer.status.waits import RemedyKind, WaitCause
-from tests.peer.daemon import test_process_lifecycle as daemons
+from tests.peer.daemon import local_daemons as daemons
 from tests.peer.status.causes.situation_registry import (
     Situation,
     produces,

@@ -11,7 +11,7 @@ from pathlib import Path
 from peer.local_api.api_client import API
 from tests.lan.test_task_lifecycle import write_site
 from tests.lan.test_vertical import write_tables
-from tests.peer.daemon.test_process_lifecycle import (
+from tests.peer.daemon.local_daemons import (
     ONE,
     PATIENCE_S,
     get,

@@ -9,7 +9,7 @@ import pytest
 
 from peer.local_api.api_client import ControlError
 from tests.lan.test_task_lifecycle import write_site
-from tests.peer.daemon.test_process_lifecycle import (
+from tests.peer.daemon.local_daemons import (
     ONE,
     get,
     make_home,

@@ -14,7 +14,7 @@ from peer.home.store import read_saved
 from peer.local_api.api_client import ControlError
 from peer.web.routes.devices import resolve_peer
 from protocol.membership.identity import PeerId
-from tests.peer.daemon.test_process_lifecycle import (
+from tests.peer.daemon.local_daemons import (
     ONE,
     OTHER,
     TASK,

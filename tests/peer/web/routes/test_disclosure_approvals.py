@@ -15,7 +15,7 @@ from peer.cli import main
 from peer.local_api.api_client import ControlError, Exit
 from peer.terminal.output import CommandOutput
 from peer.web.routes import disclosure_approvals
-from tests.peer.daemon.test_process_lifecycle import get, post, until
+from tests.peer.daemon.local_daemons import get, post, until
 from tests.peer.web.routes.feature_tours import run_network
 
 CARD = {

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from peer.local_api.api_client import ControlError
-from tests.peer.daemon.test_process_lifecycle import ONE, get, make_home, post, running, until
+from tests.peer.daemon.local_daemons import ONE, get, make_home, post, running, until
 
 TASK = {
     "name": "pumps",

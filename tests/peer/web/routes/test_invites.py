@@ -11,7 +11,7 @@ from peer.home.config import load_identity
 from peer.home.store import Store, read_saved
 from protocol.membership.identity import Identity, found_network, issue_leaf, key_from_seed
 from protocol.membership.revocations import revoke
-from tests.peer.daemon.test_process_lifecycle import (
+from tests.peer.daemon.local_daemons import (
     ONE,
     OTHER,
     TASK,

@@ -11,7 +11,7 @@ from peer.consent.audit_log import AuditEntry
 from peer.home.declined_tasks import DeclinedRequests
 from peer.home.store import Store
 from peer.local_api.api_client import Control, Exit
-from tests.peer.daemon.test_process_lifecycle import ONE, TASK, get, make_home, post, running
+from tests.peer.daemon.local_daemons import ONE, TASK, get, make_home, post, running
 from tests.peer.web.test_api import LAPTOP, NAS, NOON, Stub, expect_error, run_with_stub
 
 FROST, PUMPS, OWN = "aa" * 32, "bb" * 32, "cc" * 32
