@@ -147,28 +147,6 @@ def test_modules_of_the_page_have_no_import_cycle() -> None:
     assert set(TopologicalSorter(imports).static_order()) == set(imports)
 
 
-def list_functions(path: Path) -> set[str]:
-    """Return the functions of a module, and its methods with the names of their classes."""
-    names = set()
-    for node in ast.parse(path.read_text("utf-8")).body:
-        names.add(getattr(node, "name", ""))
-        if isinstance(node, ast.ClassDef):
-            names |= {f"{node.name}.{getattr(member, 'name', '')}" for member in node.body}
-    return names
-
-
-def test_reading_path_names_functions_that_exist() -> None:
-    page = (ROOT / "docs/development/architecture.md").read_text("utf-8")
-    section = page.split("## Where to start reading")[1].split("\n## ")[0]
-    steps = re.findall(r"^\|[^|]*\| (`.+?`) \| `(\S+)` \|", section, re.MULTILINE)
-    assert len(steps) == section.count("\n|") - 2
-    for names, path in steps:
-        assert set(re.findall("`(.+?)`", names)) <= list_functions(ROOT / path)
-    paths = [ROOT / path for path in re.findall(r"`(\S+\.py)`", section)]
-    defined = set().union(*map(list_functions, paths))
-    assert set(re.findall(r"`([A-Z]\w+\.\w+)`", section)) <= defined
-
-
 def imports_a_test_module(tree: ast.Module) -> bool:
     for node in ast.walk(tree):
         if isinstance(node, ast.Import | ast.ImportFrom):

@@ -1,5 +1,6 @@
 """Check that the documented packages and events are those of the source."""
 
+import ast
 import re
 
 from tests.test_documents import ROOT, read_document
@@ -41,9 +42,30 @@ def test_event_table_lists_every_event() -> None:
     assert sorted(name for name in documented if f'"{name}"' not in sources) == []
 
 
-def test_reading_list_can_be_read_in_an_afternoon():
+def count_function_lines(path):
+    """Return the lengths of a module's functions, and of its methods under `Class.method`."""
+    lengths = {}
+    for node in ast.parse((ROOT / path).read_text("utf-8")).body:
+        members = node.body if isinstance(node, ast.ClassDef) else [node]
+        prefix = f"{node.name}." if isinstance(node, ast.ClassDef) else ""
+        for member in members:
+            if isinstance(member, ast.FunctionDef | ast.AsyncFunctionDef):
+                lengths[prefix + member.name] = member.end_lineno - member.lineno + 1
+    return lengths
+
+
+def test_reading_path_is_short_and_names_functions_that_exist():
     page = (ROOT / "docs/development/architecture.md").read_text("utf-8")
     section = page.partition("## Where to start reading")[2].partition("\n## ")[0]
-    files = re.findall(r"\| `(\S+\.py)` \|", section)
-    assert 0 < len(files) <= 15
-    assert sum(len((ROOT / file).read_text("utf-8").splitlines()) for file in files) <= 4500
+    steps = re.findall(r"^\|[^|]*\| (`.+?`) \| `(\S+)` \|", section, re.MULTILINE)
+    assert len(steps) == section.count("\n|") - 2
+    lengths = [
+        count_function_lines(path)[name]
+        for names, path in steps
+        for name in re.findall("`(.+?)`", names)
+    ]
+    assert sum(lengths) <= 1000
+    assert len(section.split()) < 700
+    paths = set(re.findall(r"`(\S+\.py)`", section))
+    defined = set().union(*map(count_function_lines, paths))
+    assert set(re.findall(r"`([A-Z]\w+\.\w+)`", section)) <= defined

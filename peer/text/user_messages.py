@@ -5,6 +5,13 @@ Programs have always received these texts as strings in the terminal's wording, 
 a string with further fields. String operations drop the fields; `join_messages` keeps the plain
 wording. msgspec and the wire format accept no subclass of `str`, so convert a message with `str`
 before it is stored or sent to a peer.
+
+    text                                         write it as
+    a fact, followed by a hint for the terminal  `add_hint(statement, hint)`
+    a next step that is a whole command          a string, which `peer/status/controls.py` maps to
+                                                 the page's control
+    a next step that sets an option              `suggest_options(text, plain, option)`
+    a problem on which other code acts           `UserMessage(text, cause=keyword)`
 """
 
 from __future__ import annotations

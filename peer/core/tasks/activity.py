@@ -3,7 +3,12 @@ vertical tasks and studies.
 
 Their protocols and state machines differ, but an owner lists, reviews, pauses and leaves them
 alike. Code that does so goes through `Activity`, so that it cannot forget a kind.
-`activity_kinds.py` has the implementations.
+`activity_kinds.py` has the implementations. The kinds share these further interfaces:
+
+    `KnownTask`        known_task.py                   the entries of the task table
+    `ActivityHandler`  peer/cli/activity_handlers.py   the commands that apply to every kind
+    `DatasetUse`       peer/daemon/dataset_catalog.py  the readers of a dataset
+    `OwnerRequest`     peer/web/standing_requests.py   accepting and leaving under standing consent
 """
 
 from __future__ import annotations
