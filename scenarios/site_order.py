@@ -1,7 +1,7 @@
 """The order in which sites, files and the nodes of a graph become peers.
 
 All three share one natural order, so that a graph links the sites that it names. A scenario of a
-release before 0.14.0 keeps the order of that release, which mostly sorted them as text.
+release before 0.14 keeps the order of that release, which mostly sorted them as text.
 """
 
 from __future__ import annotations
@@ -11,6 +11,8 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
+
+from peer import __version__
 
 from .release_defaults import NATURAL_ORDER_RELEASE, UNSTATED_RELEASE, Release
 
@@ -26,7 +28,7 @@ def _compute_natural_key(name: str) -> tuple[Any, ...]:
 
 def order_names(names: Sequence[str], release: Release | None) -> list[int]:
     """Return the indices of `names` in the order of the peers. `names` must have the order of the
-    releases before 0.14.0.
+    releases before 0.14.
     """
     if (release or UNSTATED_RELEASE) < NATURAL_ORDER_RELEASE:
         return list(range(len(names)))
@@ -50,6 +52,6 @@ def warn_of_order(what: str, names: Sequence[str]) -> list[str]:
     if peer is None:
         return []
     return [
-        f"{what} keep the order of releases before 0.14.0, so {names[peer]!r} becomes peer {peer} instead of {natural.index(peer)}. "
-        'For the natural order, set release = "0.14.0" under [scenario], or pass it to Scenario().'
+        f"{what} keep the order of releases before 0.14, so {names[peer]!r} becomes peer {peer} instead of {natural.index(peer)}. "
+        f'For the natural order, set release = "{__version__}" under [scenario], or pass it to Scenario().'
     ]

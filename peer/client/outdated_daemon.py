@@ -1,6 +1,6 @@
 """Advice about a daemon that runs an older version than the command that talks to it.
 
-Daemons before 0.14.0 do not notice that their installation has been upgraded. No request is refused
+Daemons before 0.14 do not notice that their installation has been upgraded. No request is refused
 for that reason, because most of them still work.
 """
 

@@ -31,7 +31,7 @@ LAUNCHED_VARIABLE: Final = "CHINWAG_LAUNCHED"
 """Environment variable that is set for a daemon under the launcher, to the launcher's revision."""
 
 LAUNCHER_REVISION: Final = "2"
-"""Launchers before 0.14.0 have revision 1, and count `DEVICE_FAULT_EXIT` as a crash."""
+"""Launchers before 0.14 have revision 1, and count `DEVICE_FAULT_EXIT` as a crash."""
 
 DEVICE_FAULT_EXIT: Final = 69
 """Exit code with which the daemon reports a fault of the device to the launcher

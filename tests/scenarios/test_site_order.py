@@ -8,7 +8,9 @@ import numpy as np
 import pytest
 
 from chinwag import Scenario
+from scenarios.array_sources import ExampleSet
 from scenarios.experiment_rerun import replay_cell
+from scenarios.media_sources import MediaFolder
 from scenarios.scenario import ScenarioError, expand_cells, parse, partition_dataset
 from scenarios.site_order import name_files, order_names
 
@@ -140,3 +142,17 @@ def test_scenario_from_python_cites_no_line():
         Scenario(peers={"cuont": 3})
     with pytest.raises(ScenarioError, match=r"^mine\.toml, line 2: "):
         parse("[peers]\ncuont = 3\n", "mine", label="mine.toml")
+
+
+def test_folders_of_media_are_named_and_ordered_like_files(tmp_path, monkeypatch):
+    def read_media(cell, media):
+        X = np.full((20, 1), int(media.source.rpartition("-")[2])) + np.arange(20)[:, None] / 40
+        return ExampleSet(X, np.arange(20) % 2, None)
+
+    folders = [MediaFolder(str(tmp_path / name), "image") for name in AS_TEXT]
+    for module in ("scenario", "array_datasets"):
+        monkeypatch.setattr(f"scenarios.{module}.find_media", lambda cell: folders)
+    monkeypatch.setattr("scenarios.array_datasets.read_media", read_media)
+    scenario = define(tmp_path, NEW, data={"source": "site-*", "partition": "files"})
+    split = partition_dataset(get_cell(scenario, tmp_path), 1)
+    assert list(split.sites) == [f"site-{int(rows.X[0, 0])}" for rows in split.shares] == NAMES

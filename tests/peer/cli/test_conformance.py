@@ -32,7 +32,7 @@ def test_dry_run_lists_all_cases(capsys: pytest.CaptureFixture[str]) -> None:
     assert [one["id"] for one in listed if one["role"] == "joiner"] == [
         c.id for c in cases() if c.role is Role.JOINER
     ]
-    assert len(listed) == len(cases())
+    assert len(listed) == sum(not case.needs_own_target for case in cases())
     assert listed[0]["requirement"].startswith("A structure MUST be encoded")
 
 
