@@ -18,7 +18,7 @@ from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 
 from .checker import NEWS_S, WELL_KNOWN, Checker
 from .kinds import name_path
-from .network import ADDED_GROUP, DELETED_GROUP
+from .network import ADDED_GROUP, DELETED_GROUP, N_LARGE
 
 STEP_S = 20.0
 """Seconds for which each event is watched. A fresh run has taken over by then."""
@@ -35,6 +35,7 @@ class Loss(Enum):
     AVERAGED = "Averaged statistics and `robust` rounds lack a device until it returns."
     APPROXIMATED = "Trained weights without stored statistics can lose a sleeper to changed rows."
     REVISED = "Any other revision than that of stored statistics or a run lacks absent devices."
+    GROUP = "In a large secure task, a group's first sum waits for all its members to accept."
     DELETION = "Changed statistics end the wait after a new description, since rows may be gone."
     RELEASE_RULE = "A secure sum returns a paused device's rows only when the release rule allows."
 
@@ -139,8 +140,8 @@ class History:
             accept_revision(self, self.list_members())
             self.network.run(NEWS_S)
             self.watch(seconds=None)
-            is_secure = self.network.task.has_private_sums
-            self.excused = {group: loss for group, loss in self.excused.items() if is_secure}
+            if self.network.task.updates != "batched" and self.network.task.epsilon is None:
+                self.excused.clear()
         self.watch()
         self.check_unharmed("in the end")
 
@@ -183,6 +184,8 @@ def describe(history):
     )
     if not keeps_model and len(history.list_present()) > 1:
         history.excuse(history.list_absent(), Loss.REVISED)
+    if len(network.devices) == N_LARGE and history.list_absent():
+        history.excuse(history.list_members(), Loss.GROUP)
     history.watch()
 
 
