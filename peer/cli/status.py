@@ -19,7 +19,6 @@ from .activity_handlers import create_handler
 from .feed_status import format_feed
 from .inbox import list_waiting
 from .membership.membership_diagnostics import find_membership_problems
-from .publication_status import format_publication_problems
 from .root_command import Command
 from .tasks.resolve import decode_activities, fetch_studies
 
@@ -111,8 +110,11 @@ def _format_status(out: CommandOutput, response: Status, now: float) -> list[str
         from .system.relay import format_broker_status
 
         lines += [f"  broker {format_broker_status(out, relay)}" for relay in response.relays]
-    brokers = [relay.url for relay in response.relays or []]
-    lines += format_publication_problems(out, response.published or [], brokers)
+    if response.published:
+        from .publication_status import format_publication_problems
+
+        brokers = [relay.url for relay in response.relays or []]
+        lines += format_publication_problems(out, response.published, brokers)
     explained = {task.why for task in response.tasks}
     for lost in response.lost_forwarders or []:
         if lost.why not in explained:

@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from peer import __version__
 from peer.cli import main
 
 TOKEN = "a token"
@@ -132,7 +133,7 @@ class Samples:
             "peer": "ab" * 32,
             "short": "4F7K-QX2M",
             "network": "cd" * 32,
-            "version": "0.1",
+            "version": __version__,
             "pid": 1,
             "since": 1_790_000_000.0,
             "port": 8786,

@@ -51,7 +51,7 @@ class Device:
             decision="accepted",
             denial=None,
             statistics=PART,
-            opened=SimpleNamespace(origin="origin", origin_label="pumps.csv"),
+            rows=SimpleNamespace(opened=SimpleNamespace(origin="origin", origin_label="pumps.csv")),
             describe=lambda: dict.fromkeys(FROM_CARD) | {"id": TASK_ID.hex(), "columns": []},
         )
         if stored is None:
@@ -127,7 +127,7 @@ def test_expired_grant_stops_the_data(send):
 @pytest.mark.parametrize("decision", ["offered", "left"])
 def test_task_must_be_accepted(send, decision):
     device = Device()
-    device.task.sharing.decision = OwnerDecision(decision)
+    device.task.decision = OwnerDecision(decision)
     assert not send(device)
     assert device.send_proposal()
     assert device.send_account()
@@ -203,7 +203,7 @@ def test_device_that_has_left_subtracts_its_rows_only_without_restrictions(
     grant, paused_since, is_sent
 ):
     device = Device(grant)
-    device.task.sharing.decision = OwnerDecision.LEFT
+    device.task.decision = OwnerDecision.LEFT
     device.gate.paused_since = paused_since
     assert device.send_masked(is_subtraction=True) == is_sent
 
@@ -247,7 +247,7 @@ def test_only_intact_unsigned_terms_of_accepted_tasks_are_signed():
         return len(device.gate.sign_unsigned_grants([device.task], NOW))
 
     left = Device(stored=Grant())
-    left.task.sharing.decision = OwnerDecision.LEFT
+    left.task.decision = OwnerDecision.LEFT
     assert count_signed(left) == 0
     assert count_signed(Device(stored=Grant(is_whole=False))) == 0
     assert count_signed(Device(stored=Device().record)) == 0
@@ -259,9 +259,9 @@ def test_description_names_the_record_and_the_denial():
     described = device.gate.describe_grant(device.task)
     assert (described["every_s"], described["shut"]) == (5, None)
     assert described["record"] == device.consent.grant_name != ""
-    device.task.sharing.denial = DenialReason.PAUSED
+    device.task.denial = DenialReason.PAUSED
     assert device.gate.describe_grant(device.task)["shut"] == DenialReason.PAUSED.value
-    device.task.sharing.decision = OwnerDecision.LEFT
+    device.task.decision = OwnerDecision.LEFT
     assert device.gate.describe_grant(device.task) is None
 
 

@@ -34,6 +34,7 @@ def describe_submodels(monkeypatch, groups, cluster=None, **fields):
     ]
     monkeypatch.setattr(submodel_selection, "group_submodels", lambda task, arrays: submodels)
     participation = SimpleNamespace(
+        task_id=b"",
         task=replace_task(task, **fields),
         decision="left",
         rows=SimpleNamespace(opened=SimpleNamespace(classes={"a": 5}, train_classes={"a": 4})),
