@@ -247,8 +247,10 @@ def sleep(history):
     if history.last.is_up:
         history.last.power_off(is_silent=False, is_durable=True)
         history.network.run(0.1)
-        # An average loses a sleeper with the epoch after a minute, which is part of this event.
-        history.watch(seconds=70.0 if history.is_averaged else 5.0)
+        # An average drops a sleeper after a minute, and a sum awaits it for 15 seconds. Both are
+        # part of this event, and not of the next one.
+        seconds = STEP_S if history.network.task.has_private_sums else 5.0
+        history.watch(seconds=70.0 if history.is_averaged else seconds)
 
 
 def wake(history):
