@@ -314,6 +314,8 @@ def describe_record(participation: Participation, record: ServedRecord) -> TaskS
     is_finished = participation.task.has_private_sums or participation.statistics.is_finished
     has_result = participation.statistics.result is not None
     status["is_settled"] = has_result and is_finished and not (is_changing or is_carried)
+    if record.origin is Origin.LOCAL:
+        status["evaluation"] = None  # The last joint score is that of a model that is gone.
     if record.progress is not None:
         status["training_progress"] = record.progress
     if record.revision != participation.task_id:

@@ -75,6 +75,7 @@ KNOWN_SEQUENCES = (
     ("stored", 0, "describe restart"),
     ("stored", 1, "describe add-rows"),
     ("weights", 0, "sleep stall-export save-again"),
+    ("stored", 698, "delete-rows leave pause-and-resume"),
     ("k-means", 0, "sleep add-rows"),
     ("targets", 0, "delete-rows"),
 )

@@ -7,7 +7,7 @@ lacks each device that sleeps or has not answered, whereas the earlier one is as
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import fields
 
 import msgspec
 
@@ -99,7 +99,7 @@ def mark_contributions(stored: Mapping[PeerId, Arrays]) -> dict[bytes, Contribut
 
 def changes_only_description(earlier: Task, later: Task) -> bool:
     """Return True if a revision has another description, and would give the same model."""
-    renewed = replace(
-        earlier, about=later.about, created=later.created, expected=later.expected, amends=None
-    )
-    return earlier.about != later.about and renewed == later
+    # Fields are compared one by one, because a mixture of two valid cards may be invalid.
+    names = {field.name for field in fields(Task)} - {"about", "created", "expected", "amends"}
+    is_same = all(getattr(earlier, name) == getattr(later, name) for name in names)
+    return earlier.about != later.about and is_same

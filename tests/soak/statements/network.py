@@ -110,7 +110,10 @@ class Network(Consortium):
         author = self.devices[0]
         task = author.resolve(self.id)
         peers = tuple(sorted(device.peer for device in members))
-        revised = Revision(**changes).apply(self.tasks[task], peers, int(author.now()))
+        # A return to secure aggregation starts from the secure card.
+        basis = self.task if changes.get("privacy") == "sums" else self.tasks[task]
+        basis = replace(basis, created=self.tasks[task].created)
+        revised = Revision(**changes).apply(basis, peers, int(author.now()))
         card = sign_card("task", revised.encode(), author.identity.key)
         revision = card_id(card)
         self.tasks[revision] = revised
