@@ -43,6 +43,8 @@ class Checker:
         self.deleted = set()
         self.excused = {}
         """The groups that a sequence of events may have cost, as `histories.py` explains."""
+        self.approximated = set()
+        """The sleepers that a model still names, although its approximation of them has drifted."""
         self._misscored_since = {}
         self._gone = set()
         """The groups that have been called removed."""
@@ -123,6 +125,7 @@ class Checker:
         for owner, groups in network.groups.items():
             # A count alone does not tell which devices are missing after several events.
             is_unclear = names is None and groups[0] in self.excused
+            is_unclear |= owner in self.approximated
             if owner in self.withdrawn or self._names_loss(status, owner) or is_unclear:
                 continue
             # Only a device's own status tells whether its newest rows have entered.

@@ -92,6 +92,7 @@ class History:
     def note_changed_rows(self):
         if name_path(self.network.task) == ("open", True, False):
             self.excuse(self.list_absent(), Loss.APPROXIMATED)
+            self.checker.approximated.update(self.list_absent())
 
     def note_departure(self):
         self.excuse(self.list_absent(), Loss.DEPARTURE)
@@ -142,6 +143,7 @@ class History:
             self.watch(seconds=None)
             if self.network.task.updates != "batched" and self.network.task.epsilon is None:
                 self.excused.clear()
+            self.checker.approximated.clear()
         self.watch()
         self.check_unharmed("in the end")
 
