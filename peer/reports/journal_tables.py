@@ -443,9 +443,8 @@ def _format_medians(answer: Answer, labels: Labels) -> str:
     decimals = choose_decimals([value / 10 for value in reached])
     parts = []
     for group, cells in medians.items():
-        text, low, high = (
-            "not reached" if cell is None else format_fixed(cell, decimals) for cell in cells
-        )
+        texts = ["not reached" if cell is None else format_fixed(cell, decimals) for cell in cells]
+        text, low, high = texts
         if cells[1] is not None:
             text += f" [95% CI {low} to {high}]"
         if len(grouping) == 1:

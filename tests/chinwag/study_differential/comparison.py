@@ -279,6 +279,8 @@ def is_near_kaplan_meier(column, value, expected, se):
     if column == "survival":
         # A life table cannot tell that the very last row of a group ended in an event.
         return not value and not expected
+    if column.startswith("median_high") and value is None:
+        return True  # The last interval ends before the sparse tail in which the limit may lie.
     if column.startswith("median"):
         return (value is None) == (expected is None)
     if column == "chi2":

@@ -232,7 +232,13 @@ estimate_survival <- function(rows, q, groups) {
       numbers[[paste0(name, "|end")]] <- max(part$time)
       next
     }
-    numbers[[if (name == "") "|median" else sprintf("|median[%s]", name)]] <- summary(fit)$table[["median"]]
+    medians <- summary(fit)$table
+    suffix <- if (name == "") "" else sprintf("[%s]", name)
+    numbers[[paste0("|median", suffix)]] <- medians[["median"]]
+    if (!is.na(medians[["median"]])) {
+      numbers[[paste0("|median_low", suffix)]] <- medians[["0.95LCL"]]
+      numbers[[paste0("|median_high", suffix)]] <- medians[["0.95UCL"]]
+    }
   }
   if (length(q$shown) < 2) return(numbers)
   # The score test of an exact partial likelihood is the log-rank test, but it is too slow with delayed entry and ties.

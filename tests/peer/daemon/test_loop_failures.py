@@ -20,6 +20,7 @@ from peer.daemon.runtime import PeerRuntime
 from peer.daemon.software_updater import UpdateAgent
 from peer.feeds.encoder_process import EncoderProcess
 from peer.local_api.api_client import ControlError, Exit
+from peer.web.remote_access import Password, RemoteAccessConfig
 from peer.web.standing_acceptance import StandingAcceptor
 from protocol.membership.certificates import DAY_S
 from tests.peer.feeds.test_daemon import fetch_metrics
@@ -48,6 +49,7 @@ RESTARTED_LOOPS = (
     "trainer output",
     "watchdog",
     "web server",
+    "remote page",
     "local changes",
     "served models",
     "incoming connections",
@@ -183,6 +185,9 @@ def test_each_loop_is_restarted_and_reported(tmp_path, starts, broker, monkeypat
     monkeypatch.setattr("peer.daemon.trainer.IDLE_S", 600.0)
     monkeypatch.setattr(Daemon, "_migrate_datasets", lambda self: asyncio.Event().wait())
     monkeypatch.setattr("peer.doctor.checks.run_checks", AsyncMock(return_value=[]))
+    remote = RemoteAccessConfig(("127.0.0.1", 1), None, None, Password("p" * 20))
+    monkeypatch.setattr(RemoteAccessConfig, "load", lambda *_: remote)
+    monkeypatch.setattr("peer.web.server.WebServer._serve_remote", AsyncMock(return_value=False))
 
     async def check_restart(name):
         await wait_until(lambda: starts[name] and find_tasks(name))

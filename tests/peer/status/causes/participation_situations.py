@@ -142,7 +142,7 @@ def add_class_while_a_device_sleeps():
     return watch_removal(add_class_beside_sleeper())
 
 
-@produces(WaitCause.EARLIER_ROWS, RemedyKind.START_WITHOUT)
+@produces(WaitCause.EARLIER_ROWS, RemedyKind.START_WITHOUT, then=WaitCause.FEW_PEERS)
 def delete_rows_while_a_revision_waits():
     network = converge("stored")
     network.revise(network.devices, about="Another purpose")
