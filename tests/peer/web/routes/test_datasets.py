@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import http.client
 import json
+import os
 import socket
 import stat
 import sys
@@ -103,7 +104,9 @@ def get_profile(control: Control) -> dict[str, Any]:
 
 def list_uploads(home: Path) -> list[str]:
     """List the upload folder, including partial files."""
-    return sorted(path.name for path in (home / "dropped").glob("**/*"))
+    # Unlike `glob`, this tolerates a folder that the daemon deletes meanwhile.
+    walk = os.walk(home / "dropped")
+    return sorted(name for _, folders, files in walk for name in (*folders, *files))
 
 
 @pytest.mark.slow
