@@ -159,13 +159,24 @@ class Checker:
         """Check the claims of the previous tick, which leaves the news half a second to spread."""
         network = self.network
         for device in self.list_judged():
-            if not device.has_accepted(network.id):
+            if self._has_not_joined(device):
                 continue  # The report of a removal says that such a device may keep the rows.
             errors = network.predict(device)
             used = [group for group in self._gone if errors[group] < 1.0]
             assert not used, f"Removed: {device.config.name} still knows the groups {used}"
         speakers = [each for each in self.withdrawn if each.is_up]
         self._gone |= self.list_groups(filter(network.is_called_removed, speakers))
+
+    def _has_not_joined(self, device):
+        """Return True until a device has accepted the newest revision. In a secure task, the one
+        that sleeps has joined only once it has that revision's first total.
+        """
+        network = self.network
+        if not device.has_accepted(network.id):
+            return True
+        if device is not network.devices[-1] or not network.task.has_private_sums:
+            return False
+        return network.read_status(device).served.origin == "earlier-revision"
 
     def readmit(self, device):
         self.withdrawn.remove(device)
