@@ -37,6 +37,7 @@ class Loss(Enum):
     REVISED = "Any other revision than that of stored statistics or a run lacks absent devices."
     GROUP = "In a large secure task, a group's first sum waits for all its members to accept."
     DELETION = "Changed statistics end the wait after a new description, since rows may be gone."
+    WARM_START = "`k-means` keeps its centres when a device rejoins, and may merge its clusters."
     RELEASE_RULE = "A secure sum returns a paused device's rows only when the release rule allows."
 
 
@@ -142,7 +143,8 @@ class History:
             self.network.run(NEWS_S)
             self.watch(seconds=None)
             if self.network.task.updates != "batched" and self.network.task.epsilon is None:
-                self.excused.clear()
+                lasting = (item for item in self.excused.items() if item[1] is Loss.WARM_START)
+                self.excused = dict(lasting)
             self.checker.approximated.clear()
         self.watch()
         self.check_unharmed("in the end")
@@ -162,6 +164,8 @@ def pause_and_resume(history):
     history.note_departure()
     if history.network.task.has_private_sums:
         history.excuse([device], Loss.RELEASE_RULE)
+    elif history.network.task.model == "k-means":
+        history.excuse([device], Loss.WARM_START)
     device.feed(ev.PauseSharing())
     history.checker.withdrawn.add(device)
     history.network.run(NEWS_S)
