@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, assert_never
 
@@ -276,6 +277,12 @@ def _open_view(
 
     store = get_store(str(Path(home, "snapshots")))
     settings = ReadSettings(source=_find_source(file, home), map=file.mapping, view=view)
+    if view in store.views and store.views[view].snapshot not in store.copies:
+        # Leaving a task deletes the copy of its file for good, but the file may still be the same.
+        with suppress(DataError):
+            frame, live = store.open(study, {**settings, "view": None}, read, keeps_reading=True)
+            if live == view:
+                return frame, live
     return store.open(study, settings, read, keeps_reading=True)
 
 
