@@ -12,6 +12,7 @@ from peer.consent.disclosures import TRUST_WARNING
 from peer.consent.short_forms import MAX_WORDS
 from peer.core.custom_models.training_run import CustomRun
 from peer.core.tasks import summary
+from peer.core.tasks.owner_decision import OwnerDecision
 from peer.drafting.feature_matrix import list_modes
 from peer.expressions.task_definitions import parse_definitions
 from peer.privacy.device_level import compute_epsilon
@@ -206,7 +207,7 @@ def add_custom_run(runs, name, releases, **settings):
     header = UnsupportedTask(
         task.name, task.about, task.model, task.network, task.author, task.created, None, ()
     )
-    run = CustomRun(bytes(32), b"", "accepted", header, task, runs, releases=releases)
+    run = CustomRun(bytes(32), b"", OwnerDecision.ACCEPTED, header, task, runs, releases=releases)
     runs.append(run)
     return run
 

@@ -54,6 +54,7 @@ NETWORK_ALLOWLIST = {
     "peer/background_loops.py": "restarts asyncio tasks, and opens no connection",
     "peer/cli/": "starts daemons and waits for them",
     "peer/software_updates/sd_notify_proxy.py": "the local notification socket of the service manager",
+    "peer/software_updates/device_faults.py": "recognizes a failed lookup, and opens no connection",
     "peer/demo/": "serves the demo page and drives its daemons, on loopback",
     "chinwag/custom_models/network_guard.py": "cuts the connections of a Flower dry run, and opens none",
     "peer/feeds/encoder_download.py": "waits for the process that downloads an encoder, and sees no rows",
