@@ -91,9 +91,11 @@ def resume() -> None:
     out.print_result({"paused_since": None}, "Sharing has resumed.")
     out.print_info(*describe_sharing(out.home, "Sharing again"))
     for task in _list_changed_tasks(out.home, restored):
+        is_outdated = task.served and task.served.own_rows == "outdated"
+        change = "has changed" if is_outdated else "may have changed"
         out.note(
             f"Warning: {task.name} has ended, and its model holds this device's rows as they were last shared. "
-            f"The file has changed since. To withdraw those rows, run: chinwag leave {task.id[:8]}"
+            f"The file {change} since. To withdraw those rows, run: chinwag leave {task.id[:8]}"
         )
 
 
@@ -103,7 +105,7 @@ def _is_restored_by_resume(task: TaskStatus) -> bool:
 
 
 def _list_changed_tasks(home: Path, ids: list[str]) -> list[TaskStatus]:
-    """Return those of the given tasks whose file differs from the rows in their model."""
+    """Return the given tasks whose file is not known to equal the rows in their model."""
     if not ids:
         return []
     # The answer comes once the reads that the end of the pause has begun are over.
