@@ -1,4 +1,4 @@
-"""What accepting every offer of a text column with many values gains.
+"""The gain from accepting every offer of a text column with many values.
 
     python -m benchmarks.many_values
 

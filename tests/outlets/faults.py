@@ -167,7 +167,7 @@ FAULTS = ROW_FAULTS | FILE_FAULTS
 
 @dataclass(frozen=True)
 class Reading:
-    """What the reader of an outlet gets. `is_right` is None if the answer is withheld, and
+    """The answer that an outlet gives. `is_right` is None if the answer is withheld, and
     `problem` is the warning that comes with it.
     """
 

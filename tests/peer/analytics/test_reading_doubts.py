@@ -1,4 +1,4 @@
-"""What a study's file settles by itself, what its owner is asked, and the analyst's third codes."""
+"""Tests of the proofs and doubts in a study's file, and of the warning of a third code."""
 
 from datetime import date
 

@@ -1,4 +1,4 @@
-"""Which text columns of many values the author's file shows to be worth keeping."""
+"""Tests of the local evidence that a text column of many values is worth keeping."""
 
 from itertools import product
 

@@ -1,4 +1,4 @@
-"""Which device withdraws its categories if simultaneous proposals do not fit a card together."""
+"""Tests of the withdrawal of categories when simultaneous proposals exceed a card."""
 
 import pytest
 
