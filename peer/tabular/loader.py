@@ -624,6 +624,24 @@ def encode_for_prediction(
     return X, replace(reader.table, notes=reader.list_notes())
 
 
+def read_manual_row(
+    task: Task,
+    values: Mapping[str, str | float | None],
+    words: Sequence[Sequence[str]] = (),
+    mapping: Mapping[str, str] | None = None,
+) -> tuple[NDArray[np.float64], list[str]]:
+    """Encode one manually entered row as features of shape (1, d), and return them with notes for
+    the user.
+
+    `values` is keyed by source column and uses the task's units; omitted columns are missing.
+    `words` lists the model's known categories, and `mapping` may state the conventions of the
+    training rows. Raises DataError for an unknown column or a value that the task does not allow.
+    """
+    table = open_manual_row(task, values, mapping or {})
+    X, table = encode_for_prediction(task, table, mapping or {}, words)
+    return X, list(table.notes)
+
+
 def open_manual_row(
     task: Task, values: Mapping[str, str | float | None], mapping: Mapping[str, str]
 ) -> Table:

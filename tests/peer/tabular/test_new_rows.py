@@ -5,12 +5,11 @@ import pytest
 
 from peer.learning.export.formats import load, read_number_formats, serialize_model
 from peer.tabular.encoding.encoders import add_conventions
-from peer.tabular.loader import read_rows, read_to_predict
+from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.worker.jobs import fit_local_model
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
-from tests.peer.tabular.manual_rows import read_manual_row
 
 NUMBERS = draft_task((Column("x", True),), Target("y", ()), "ridge")
 DATES = draft_task(

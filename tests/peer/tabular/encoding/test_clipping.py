@@ -8,10 +8,9 @@ import numpy as np
 import pytest
 
 from peer.learning.errors import DataError
-from peer.tabular.loader import read_rows, read_to_predict
+from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Task, Thresholds
-from tests.peer.tabular.manual_rows import read_manual_row
 
 TEMP = Column("temp", True, "°C", -20.0, 50.0)
 BORN = Column("born: years", True, source="born", part="years")

@@ -9,7 +9,7 @@ from chinwag.dataframe_encoding import FrameReader
 from peer.core.model_jobs import InputForm
 from peer.learning.export.formats import load, serialize_model
 from peer.tabular.encoding.encoders import add_conventions
-from peer.tabular.loader import read_rows
+from peer.tabular.loader import read_manual_row, read_rows
 from peer.tabular.profiling.column_types import make_one_hot_columns
 from peer.worker import served_model
 from peer.worker.jobs import fit_local_model
@@ -17,7 +17,6 @@ from peer.worker.served_answers import predict_values
 from peer.worker.served_model import ServedModel, ServedTarget, read_metadata
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Target
-from tests.peer.tabular.manual_rows import read_manual_row
 
 GRADES = make_one_hot_columns("grade", ["plain", "good"], ())
 PRICES = {"plain": 60, "good": 100}

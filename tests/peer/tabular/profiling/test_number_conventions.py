@@ -9,12 +9,11 @@ import pytest
 from peer.client.raw_rows import RawRowEncoder
 from peer.learning.export.formats import load, serialize_model
 from peer.tabular.encoding.encoders import add_conventions
-from peer.tabular.loader import read_rows, read_to_predict
+from peer.tabular.loader import read_manual_row, read_rows, read_to_predict
 from peer.text.user_messages import get_options
 from peer.worker.jobs import fit_local_model
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
-from tests.peer.tabular.manual_rows import read_manual_row
 
 TASK = draft_task((Column("x", True),), Target("y", ()), "ridge")
 
