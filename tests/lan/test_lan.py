@@ -176,6 +176,8 @@ def test_loss_rate_matches_setting_in_both_directions(lan: LanFactory, loser: st
         """
         return int(b.run([*PYTHON, COUNT], check=True).stdout)
 
+    # Resolve the address first. After a lost ARP packet, the queue of waiting packets can overflow.
+    a.run([*PYTHON, FLOOD, b.address], check=True)
     before = received()
     {"sender": a, "receiver": b}[loser].lossy(10)
     a.run([*PYTHON, FLOOD, b.address], check=True)
