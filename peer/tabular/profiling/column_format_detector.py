@@ -64,7 +64,7 @@ CODE_NAME: Final = re.compile(
 )
 """Pattern for columns in which a letter after an integer is part of a code, as in room 12b."""
 
-DOTTED_CODE: Final = re.compile(r"\d+\.[A-Z]{2,}")
+DOTTED_CODE: Final = re.compile(r"\d+\.[A-Z]{2}")
 """Pattern for codes such as 1.SP, whose point separates no decimals."""
 
 FIRST_CELLS: Final = 1000
@@ -417,7 +417,12 @@ class FormatDetector:
 
     @property
     def has_dotted_codes(self) -> bool:
-        """True if the cells are codes such as 1.SP, judging by the first few."""
+        """True if all cells are codes such as 1.SP. Measurements, which a meter may write as 5.MG,
+        have a known unit, more values or a fraction.
+        """
+        numbers = self.distinct_numbers
+        if self.n_invalid or len(numbers) >= MIN_MEASUREMENTS or any(n % 1 for n in numbers):
+            return False
         cells = self.decimal_cells["."]
         are_all = cells.count == self.units.total() > 0 and lookup_unit(self.unit) is None
         return are_all and all(map(DOTTED_CODE.fullmatch, cells.texts))

@@ -61,6 +61,11 @@ def test_ordinary_category_gets_no_warning(write):
         (["1.5SP", "5.SP", "8.SP"], "number"),
         (["1.KG", "5.KG", "8.KG"], "number"),
         (["1 SP", "5 SP", "8 SP"], "number"),
+        ([f"{k}.SP" for k in range(1, 8)], "category"),
+        ([f"{k}.LJ" for k in range(1, 9)], "number"),
+        ([f"{k}.BPM" for k in range(55, 120)], "number"),
+        (["5.PCS", "10.PCS", "20.PCS"], "number"),
+        (["10.IE", "12.IE", "15.IE", "20.IE", "12.5IE"], "number"),
     ],
 )
 def test_dotted_codes_are_no_numbers_with_a_unit(write, cells, holds):
