@@ -73,14 +73,19 @@ def find_order_doubts(
 
 
 def _list_proven_orders(table: Table, separator: str) -> dict[int, str]:
-    """Return the orders that the dates with this separator prove, each with one such column."""
-    detectors = [DateFormatDetector() for _ in table.names]
+    """Return the orders that the dates with this separator prove, each with one such column. A
+    stray date in a column of text proves nothing.
+    """
+    columns = [(DateFormatDetector(), DateFormatDetector()) for _ in table.names]
     for block in table.blocks():
-        for detector, cells in zip(detectors, block.columns, strict=True):
-            detector.add([cell for cell in cells if _find_separator(cell) == separator])
-    orders = [detector.proven_order for detector in detectors]
+        for (whole, alike), cells in zip(columns, block.columns, strict=True):
+            whole.add(cells)
+            if whole.form is not None:
+                alike.add([cell for cell in cells if _find_separator(cell) == separator])
     return {
-        order: name for order, name in zip(orders, table.names, strict=True) if order is not None
+        alike.proven_order: name
+        for name, (whole, alike) in zip(table.names, columns, strict=True)
+        if whole.form is not None and alike.proven_order is not None
     }
 
 

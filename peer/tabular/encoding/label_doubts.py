@@ -18,6 +18,9 @@ MINUS: Final = "-"
 POSITIVE_RESULT: Final = re.compile(r"\d?\++|\(\+\)|\+/?-|±")
 """Pattern for the grades of a test whose negative result is a minus sign."""
 
+OTHER_NEGATIVE: Final = re.compile(r"[<≤]?\d[^+]*|neg\w*\.?|no|none|nil|normal", re.IGNORECASE)
+"""Pattern for the labels that begin a scale without a minus sign, as in 0, 1, 2+ or neg, +, ++."""
+
 DOUBLED_LETTER: Final = re.compile(r"([^\W\d])[/|]?\1")
 """Pattern for the key of a genotype such as Aa or A/a."""
 
@@ -29,15 +32,17 @@ def find_minus_doubts(
     column: StudyColumn, labels: Collection[str], *, is_noisy: bool
 ) -> list[ReadingDoubt]:
     """Return a doubt if a minus sign that counts as missing may be a negative result. It may be
-    one beside a plus sign, and in a column with at most one other category.
+    one beside a plus sign, and in a column with at most one other category. The plus sign proves
+    it, unless another label can be the negative result.
 
     `labels` holds the column's recoded cells. In a noisy table only the categories of the card are
     a proof, because no row may change how another is read.
     """
     has_plus = any(map(POSITIVE_RESULT.fullmatch, labels))
     lacks_opposite = len(set(map(category_key, labels)) - MISSING) <= 1
+    is_proven = has_plus and not any(map(OTHER_NEGATIVE.fullmatch, labels))
     proof = ""
-    if MINUS in (column.levels or ()) or (has_plus and MINUS in labels and not is_noisy):
+    if MINUS in (column.levels or ()) or (is_proven and MINUS in labels and not is_noisy):
         proof = f"{column.name}: - is read as a category, and not as a missing value."
     elif MINUS not in labels or not (has_plus or lacks_opposite):
         return []

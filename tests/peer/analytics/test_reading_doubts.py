@@ -92,6 +92,18 @@ def test_order_is_not_taken_from_other_notations_or_against_a_proof(read, x, y, 
     assert not rows.settled
 
 
+@pytest.mark.parametrize(
+    ("x", "day"),
+    [
+        (["01/20/2021", *["called back"] * 59], "2021-01-02"),
+        (["01/20/2021", "03/25/2021", "pending", ""], "2021-02-01"),
+    ],
+    ids=["remarks", "dates with gaps"],
+)
+def test_only_a_column_of_dates_proves_an_order(read, x, day):
+    assert list_days(read(DATES[1:], x, ["02/01/2021", "05/01/2021"]), "y", 1) == [day]
+
+
 def test_minus_is_a_label_beside_plus_only_from_an_acceptance_on(read):
     assert count_labels(read(LABEL, ["-", "+"]).frame) == {"x": {"-": 30, "+": 30}}
     earlier = read(LABEL, ["-", "+"], settles=False)
@@ -110,6 +122,23 @@ def test_minus_without_plus_stays_missing(read, cells, is_doubted):
     rows = read(LABEL, cells)
     assert np.isnan(rows.frame.values["x"][0])
     assert bool(rows.doubts) == is_doubted
+
+
+@pytest.mark.parametrize(
+    ("others", "is_label"),
+    [
+        (["1+", "2+", "3+"], True),
+        (["trace", "+", "++", "not done"], True),
+        (["0", "1", "2", "3+"], False),
+        (["1-2", "3-4", "5+"], False),
+        (["0", "1+", "2+", "3+"], False),
+        (["Negative", "+", "++"], False),
+    ],
+)
+def test_minus_is_only_doubted_on_a_scale_with_another_lowest_grade(read, others, is_label):
+    rows = read(LABEL, ["-", *others])
+    assert ("-" in count_labels(rows.frame)["x"]) == is_label
+    assert len(rows.doubts) == (not is_label)
 
 
 def test_under_noise_no_row_changes_how_a_minus_is_read(read):
