@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 import numpy as np
 
@@ -26,7 +27,7 @@ from .date_coverage import (
     list_confirmed_days,
     list_missing_days,
 )
-from .date_formats import find_stated_order
+from .date_formats import LAST_SHORT_YEAR, find_stated_order
 from .new_dates import NewDateDetector
 
 
@@ -53,11 +54,16 @@ def parse_dates(
     """
     is_noisy = not infers_order
     overrides = select_overrides(mapping, name)
-    cells = [overrides.get(cell, cell) for cell in cells]
+    written = cells
+    cells = [overrides.get(cell, cell) for cell in written]
     detector = NewDateDetector(name, mapping) if is_new else create_date_detector(is_noisy=is_noisy)
     detector.add(cells)
     form = resolve_day_order(detector.date_form, overrides)
     dates = form.parse(cells).astype("datetime64[D]")
+    if form.latest_year < LAST_SHORT_YEAR:
+        # An entry that only states the order, such as 03/01/55=2055-03-01, fixes no century.
+        usual = replace(form, latest_year=LAST_SHORT_YEAR).parse(written).astype(dates.dtype)
+        dates = np.where(dates == usual, form.parse(written).astype(dates.dtype), dates)
     is_missing = np.isnat(dates)
     notes = detector.describe_partial_dates(name)
     invalid = CellExamples()

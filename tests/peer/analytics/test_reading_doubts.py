@@ -55,6 +55,17 @@ def test_either_answer_settles_the_century(read):
         assert list_days(rows, "x", 2) == [first, "2004-02-29"]
 
 
+def test_century_also_applies_to_the_example_that_states_the_order(read):
+    cells = ["01/20/21", "03/25/21"], ["03/01/55", "05/01/60", "06/01/62"]
+    rows = read(DATES, *cells)
+    [doubt] = rows.doubts
+    mapping = rows.settled | doubt.if_yes | {"y:06/01/62": "2063-06-01"}
+    corrected = read(DATES, *cells, mapping=mapping)
+    assert list_days(corrected, "y", 3) == ["1955-03-01", "1960-05-01", "2063-06-01"]
+    confirmed = read(DATES, *cells, mapping=rows.settled | doubt.if_no)
+    assert list_days(confirmed, "y", 2) == ["2055-03-01", "2060-05-01"]
+
+
 @pytest.mark.parametrize("year", ["27", "1999", "2069", "soon"])
 def test_impossible_latest_year_is_refused(read, year):
     with pytest.raises(DataError, match="latest year"):
