@@ -16,6 +16,7 @@ from protocol.cards.tasks import Task
 
 from ...learning.errors import DataError
 from ...learning.forecasting.cadence import (
+    MAX_SHIFT_DRIFT_S,
     REFERENCE_DAYS,
     compute_stale_age,
     measure_usual_silence,
@@ -33,6 +34,8 @@ PLACEHOLDERS: Final = NUMERIC_MISSING - {"unavailable", "unknown"}
 """The cells with which a logger fills the columns of sensors that have not reported. Any other cell
 without a value reports a failure.
 """
+
+WEEK_S: Final = 7 * DAY_S
 
 INTERVAL_ROWS: Final = 1000
 """Number of latest rows from which the usual interval is measured, as for a forecast."""
@@ -135,12 +138,26 @@ def _measure_stale_age(times_s: Integers) -> float | None:
     interval_s = measure_interval(times_s[-INTERVAL_ROWS:])
     if interval_s is None:
         return None
+    scheduled_s = _measure_scheduled_silence(times_s)
     silence = measure_usual_silence(times_s)
     if silence is not None:
-        return compute_stale_age(interval_s, silence.limit_s)
+        return compute_stale_age(interval_s, max(silence.limit_s, scheduled_s))
     longest_s = np.sort(np.diff(times_s[-RECENT_ROWS:]))[-MIN_REPEATS:]
     recurring_s = longest_s[0] if len(longest_s) == MIN_REPEATS else 0
-    return compute_stale_age(max(interval_s, int(recurring_s)), None)
+    return compute_stale_age(max(interval_s, int(recurring_s)), scheduled_s)
+
+
+def _measure_scheduled_silence(times_s: Integers) -> int:
+    """Return the limit for a silence that also began a week before the last time, or zero.
+
+    The forecasts' rule takes the median of days, which ignores a weekend and needs two nights. A
+    log that is younger than a week is therefore compared with the day before.
+    """
+    period_s = WEEK_S if times_s[-1] - times_s[0] >= WEEK_S else DAY_S
+    silences_s = np.diff(times_s)
+    drifts_s = np.minimum(silences_s // 2, MAX_SHIFT_DRIFT_S)
+    is_due = np.abs(times_s[:-1] + period_s - times_s[-1]) <= drifts_s
+    return int(np.max(silences_s + drifts_s, where=is_due, initial=0))
 
 
 def find_newest_row(task: Task, reader: PredictionInput) -> NewestRow:

@@ -110,3 +110,32 @@ def test_later_rows_settle_the_order_of_day_and_month(open_log, header, form):
     rows = [f"{time.strftime(form)},{time.minute}\n" for time in times]
     newest = find_newest_row(*open_log(f"{header},temp\n" + "".join(rows)))
     assert newest.stale_at == times[-1].timestamp() + 900
+
+
+def is_office_open(time):
+    return 8 <= time.hour < 17 and time.weekday() < 5
+
+
+def has_outage_on_second_monday(time):
+    return not (time.day == 9 and 10 <= time.hour < 20)
+
+
+@pytest.mark.parametrize(
+    ("is_reporting", "last", "age_h"),
+    [
+        pytest.param(is_office_open, "02-03 16:55", 18.1, id="second night"),
+        pytest.param(is_office_open, "02-03 12:00", 0.25, id="second noon"),
+        pytest.param(is_office_open, "02-13 16:55", 66.1, id="second weekend"),
+        pytest.param(is_office_open, "02-13 12:00", 0.25, id="Friday noon"),
+        pytest.param(is_office_open, "02-12 16:55", 18.1, id="Thursday night"),
+        pytest.param(has_outage_on_second_monday, "02-10 09:55", 0.25, id="day after an outage"),
+    ],
+)
+def test_silence_is_usual_only_at_its_time_of_the_week(open_log, is_reporting, last, age_h):
+    end = datetime.fromisoformat(f"2026-{last}Z")
+    monday = datetime(2026, 2, 2, tzinfo=UTC)
+    step = timedelta(minutes=5)
+    times = [monday + k * step for k in range((end - monday) // step + 1)]
+    rows = [f"{time.isoformat()},{time.minute}\n" for time in times if is_reporting(time)]
+    newest = find_newest_row(*open_log("time,temp\n" + "".join(rows)))
+    assert (newest.stale_at - end.timestamp()) / 3600 == pytest.approx(age_h, abs=0.05)
