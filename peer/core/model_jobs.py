@@ -131,7 +131,8 @@ class NewestPredicted(JobResult, frozen=True):
     margin: float | None
     n_rows: int = 0
     stale_at: float | None = None
-    unzoned_time: float | None = None
+    written_at: float | None = None
+    has_zone: bool = False
 
 
 class PredictNewest(ModelQuery[NewestPredicted], frozen=True):

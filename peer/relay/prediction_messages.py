@@ -5,6 +5,7 @@ A withdrawal is an empty answer with a fixed sentence, which names no file, colu
 
 from __future__ import annotations
 
+import math
 from typing import Any, Final
 
 from ..core.jobs import JobFailed
@@ -19,30 +20,41 @@ ZONE_STEP_S: Final = 900
 MAX_ZONE_S: Final = 14 * 3600
 """Time zones differ from UTC by quarter hours, and by at most this much."""
 
+MIN_LAG_DURATION_S: Final = 900
+"""Seconds for which a wrong clock must keep pace with this device's before its rows are current."""
+
 
 class LatestPrediction:
     """The last result for the newest row of a log, and what may be published of it."""
 
     def __init__(self) -> None:
         self.result: NewestPredicted | JobFailed | None = None
-        self._unzoned_time: float | None = None
-        self._lag_s: int | None = None
-        self._zone_error_s = 0
-        """The time by which the log's clock is behind, as when only the log is in UTC."""
+        self._written_at: float | None = None
+        self._lag_s = math.inf
+        self._lag_since = 0.0
+        """The time from which rows have arrived about `_lag_s` after the times that they state."""
+        self._clock_error_s = 0
+        """The time by which the log's clock is behind, as when it is in UTC or was never set."""
 
     def update(self, result: NewestPredicted | JobFailed | None, now: float) -> None:
         """Take in the result of a read at the Unix time `now`."""
         self.result = result
-        if not isinstance(result, NewestPredicted) or result.unzoned_time is None:
+        if not isinstance(result, NewestPredicted) or result.written_at is None:
             return
-        if result.unzoned_time == self._unzoned_time:
+        if result.written_at == self._written_at:
             return
-        # Times that state no zone show it when successive rows arrive with the same lag.
-        lag_s = ZONE_STEP_S * round((now - result.unzoned_time) / ZONE_STEP_S)
-        if lag_s == self._lag_s and abs(lag_s) <= MAX_ZONE_S:
-            self._zone_error_s = lag_s
-        self._lag_s = lag_s
-        self._unzoned_time = result.unzoned_time
+        self._written_at = result.written_at
+        lag_s = now - result.written_at
+        if abs(lag_s - self._lag_s) > ZONE_STEP_S / 2:
+            self._lag_s = lag_s
+            self._lag_since = now
+            return
+        # Two rows with the same lag show an unstated zone. Any other lag must last, because old
+        # rows may be copied into the log.
+        error_s = ZONE_STEP_S * round(lag_s / ZONE_STEP_S)
+        max_zone_error_s = 0 if result.has_zone else MAX_ZONE_S
+        if abs(error_s) <= max_zone_error_s or now - self._lag_since >= MIN_LAG_DURATION_S:
+            self._clock_error_s = error_s
 
     def format(self, now: float) -> dict[str, Any]:
         """Return the payload at the Unix time `now`."""
@@ -52,7 +64,7 @@ class LatestPrediction:
             return format_withdrawal(NO_MODEL)
         if self.result.row is None:
             return format_withdrawal(NO_INPUTS)
-        if self.result.stale_at is not None and now >= self.result.stale_at + self._zone_error_s:
+        if self.result.stale_at is not None and now >= self.result.stale_at + self._clock_error_s:
             return format_withdrawal(STALE)
         return format_prediction(self.result.row)
 

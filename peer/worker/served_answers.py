@@ -115,7 +115,9 @@ def predict_newest_row(
     row = Block([newest.line], tuple([cell] for cell in newest.cells))
     predicted = _predict_row(served, reader.encode(row), [], with_baseline=False)
     predicted = msgspec.structs.replace(predicted, imputed=reader.inputs.list_names(row))
-    return NewestPredicted(predicted, margin, newest.n_rows, newest.stale_at, newest.unzoned_time)
+    return NewestPredicted(
+        predicted, margin, newest.n_rows, newest.stale_at, newest.written_at, newest.has_zone
+    )
 
 
 def _predict_row(

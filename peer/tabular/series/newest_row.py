@@ -63,8 +63,10 @@ class NewestRow:
         The wall-clock times of the latest of these rows.
     stale_at : float or None
         The Unix time from which `cells` is stale, or None if it has no time.
-    unzoned_time : float or None
-        The Unix time of the newest row of any sensor, if its time zone had to be assumed.
+    written_at : float or None
+        The Unix time that the newest row of any sensor states.
+    has_zone : bool
+        False if the time zone of that row had to be assumed.
     has_failed : bool
         True if an input has since read something like "unavailable".
     is_blank : bool
@@ -78,7 +80,8 @@ class NewestRow:
     n_rows: int = 0
     times_s: Integers = field(default_factory=lambda: np.empty(0, np.int64))
     stale_at: float | None = None
-    unzoned_time: float | None = None
+    written_at: float | None = None
+    has_zone: bool = False
     has_failed: bool = False
     is_blank: bool = False
 
@@ -114,9 +117,9 @@ class NewestRow:
 
     def _add_times(self, clock: LogClock, block: Block, rows: Integers) -> None:
         times_s = clock.read(block)
-        self.unzoned_time = None
-        if clock.read_zone(block, -1) is None and not np.isnan(times_s[-1]):
-            self.unzoned_time = convert_to_unix_time(times_s[-1], None)
+        zone = clock.read_zone(block, -1)
+        self.has_zone = zone is not None
+        self.written_at = None if np.isnan(times_s[-1]) else convert_to_unix_time(times_s[-1], zone)
         if not len(rows):
             return
         last_s = times_s[rows[-1]]

@@ -10,9 +10,9 @@ NOW = 1_800_000_000.0
 HOUR_S = 3600
 
 
-def predict(row_time, imputed=()):
+def predict(row_time, imputed=(), has_zone=False):
     row = RowPredicted("shared", Prediction(answer=21.0, margin=0.5), imputed=imputed)
-    return NewestPredicted(row, 0.5, 1, stale_at=row_time + 900, unzoned_time=row_time)
+    return NewestPredicted(row, 0.5, 1, row_time + 900, row_time, has_zone)
 
 
 def test_prediction_expires_without_a_new_read():
@@ -45,3 +45,23 @@ def test_old_rows_are_not_taken_for_another_zone(lags_h):
     for number, lag_h in enumerate(lags_h):
         latest.update(predict(NOW - lag_h * HOUR_S + number * (lag_h > 24)), NOW + number)
     assert latest.format(NOW + 2)["answer"] is None
+
+
+@pytest.mark.parametrize(("lag_s", "has_zone"), [(1350, True), (20 * 365 * 24 * HOUR_S, False)])
+def test_log_with_a_wrong_clock_is_current_once_its_lag_has_lasted(lag_s, has_zone):
+    latest = LatestPrediction()
+    answers = []
+    for minute in range(20):
+        now = NOW + 60 * minute
+        latest.update(predict(now - lag_s + (-1) ** minute, has_zone=has_zone), now)
+        answers.append(latest.format(now)["answer"])
+    assert answers == [None] * 15 + [21.0] * 5
+    assert latest.format(now + 1400)["error"] == STALE
+
+
+def test_backlog_is_not_taken_for_a_wrong_clock():
+    latest = LatestPrediction()
+    for minute in range(60):
+        now = NOW + 60 * minute
+        latest.update(predict(NOW - 48 * HOUR_S + 120 * minute), now)
+        assert latest.format(now)["error"] == STALE
