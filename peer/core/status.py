@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection
+from contextlib import suppress
 from typing import Any
 
+from protocol.cards.task_drafts import replace_task
 from protocol.cards.task_revisions import list_categories
 from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId, format_short_id
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
+from protocol.wire import WireError
 
 from ..consent.short_forms import describe_participants
 from ..learning.local_statistics import uses_stored_statistics
@@ -471,10 +474,14 @@ def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId,
 
 
 def list_storage_messages(task: Task) -> list[MessageFields]:
-    """Return a warning if a task with categories cannot store its statistics, as its card asks."""
+    """Return a warning if a task's categories keep it from storing statistics, as its card asks."""
     categories = list_categories(task)
     if not categories or not task.stores_statistics or uses_stored_statistics(task):
         return []
+    others = tuple(column for column in task.columns if column.origin not in categories)
+    with suppress(WireError):  # The task may have no other columns.
+        if not uses_stored_statistics(replace_task(task, columns=others)):
+            return []
     name = max(categories, key=lambda column: len(categories[column]))
     statement = (
         f"With the {len(categories[name])} values of {name}, the statistics are too large to be stored, "

@@ -74,10 +74,14 @@ def test_data_check_names_the_option_only_for_a_target(source, tmp_path, capsys)
 
 
 @pytest.mark.parametrize(
-    ("n_values", "stores_statistics", "n_messages"), [(45, True, 0), (150, True, 1), (150, None, 0)]
+    ("n_numbers", "n_values", "stores_statistics", "n_messages"),
+    [(1, 45, True, 0), (1, 150, True, 1), (0, 150, True, 1), (1, 150, None, 0), (130, 2, True, 0)],
 )
-def test_status_warns_if_categories_end_stored_statistics(n_values, stores_statistics, n_messages):
+def test_status_warns_if_categories_end_stored_statistics(
+    n_numbers, n_values, stores_statistics, n_messages
+):
     values = [str(k) for k in range(n_values)]
-    columns = (Column("flow", False), *make_one_hot_columns("series", values, ()))
+    numbers = [Column(f"flow {k}", False) for k in range(n_numbers)]
+    columns = (*numbers, *make_one_hot_columns("series", values, ()))
     task = draft_task(columns, Target("y", ()), "ridge", stores_statistics=stores_statistics)
     assert len(list_storage_messages(task)) == n_messages
