@@ -22,6 +22,7 @@ from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
 from ..events import Action, Notify, Persist, TaskId, Trained
 from ..gossip.state.gossip_average import EPOCH_S
+from ..gossip.state.stored_statistics import StoredStatistics
 from ..gossip.state.weights import WeightsPart
 from ..jobs import JobFailed, LoadRows, RowsOpened, ScoreModel
 from ..model_state import Part, TaskContext
@@ -296,7 +297,9 @@ class Participation:
         """True if the model is computed from stored statistics, which a withdrawal or a revocation
         changes even after the end of the task.
         """
-        return bool(self.statistics.stored) and has_exact_unlearning(self.task)
+        # A device that restarts during a pause does not combine the cards again.
+        uses_cards = isinstance(self.statistics, StoredStatistics) and self.statistics.uses_cards
+        return uses_cards and has_exact_unlearning(self.task)
 
     @property
     def would_contribute(self) -> bool:

@@ -1,9 +1,12 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+import pytest
 
 from peer.home.store import Store
 
@@ -44,3 +47,20 @@ def test_status_shows_pause_and_suggests_resume(chinwag: Run, daemon: Any, sampl
     ran = chinwag("status")
     assert "sharing is paused since 2026-09-2" in ran.out
     assert "next: chinwag resume" in ran.out
+
+
+@pytest.mark.parametrize(
+    ("own_rows", "changes"),
+    [("current", []), ("outdated", ["has changed"]), ("unknown", ["may have changed"])],
+)
+def test_resume_says_that_a_file_has_changed_only_if_it_knows(
+    chinwag: Run, daemon: Any, sample: Any, own_rows: str, changes: list[str]
+) -> None:
+    served = {"phase": "ended", "own_rows": own_rows}
+    closed = sample.task(state="ended", served=served, withdrawal={"state": "heard"})
+    daemon.respond("GET /status", sample.status(tasks=[closed]))
+    daemon.respond("POST /resume", {"paused_since": None})
+    ran = chinwag("resume")
+    assert ran.code == 0
+    assert re.findall("The file (.*) since", ran.err) == changes
+    assert ran.err.count("chinwag leave 12121212") == len(changes)

@@ -53,3 +53,18 @@ def test_copy_is_deleted_with_the_consent_to_it(cause):
     device.feed(ev.SetGrant(network.id, Grant()))
     network.run()
     assert 2 not in list_known(network, author)
+
+
+@pytest.mark.parametrize(("kind", "state"), [("stored", "heard"), ("wide", "kept")])
+def test_restart_during_the_pause_does_not_change_its_report(kind, state):
+    """`resume` warns of a changed file only for a withdrawal that is reported as heard."""
+    network = converge(kind)
+    author, _, device = network.devices
+    command(network, author, "close")
+    device.feed(ev.PauseSharing())
+    network.run(1.0)
+    before = network.read_status(device).withdrawal
+    network.skip_days(0.5)
+    network.run()
+    assert before.state == state
+    assert network.read_status(device).withdrawal == before
