@@ -31,18 +31,23 @@ def format_publication_problems(
 
 def warn_of_ended_publications(out: CommandOutput) -> None:
     """Name the publications whose broker is no longer used. The daemon need not run."""
-    from ..client.task_lookup import has_saved_task, load_saved_task
+    from ..client.task_lookup import open_task
     from ..consent.signed_grant import SignedGrant
-    from ..home.mqtt_settings import load_brokers
-    from ..relay.retained_topics import RetainedTopics
+    from ..core.tasks.owner_decision import OwnerDecision
+    from ..home.mqtt_settings import RETAINED_FILE, load_brokers
+    from ..home.store import read_saved
 
+    if not (out.home / RETAINED_FILE).exists():
+        return
     brokers = [broker.url for broker in load_brokers(out.home)]
-    names = {entry.task for entry in RetainedTopics(out.home).list_known()}
-    for name in sorted(name for name in names if has_saved_task(out.home, name)):
-        task_id, _, saved = load_saved_task(out.home, name)
+    saved = read_saved(out.home)
+    for task_id, stored in saved.tasks.items():
         record = saved.grants.get(task_id)
-        target = record.grant(task_id).publish if isinstance(record, SignedGrant) else None
+        if stored.decision != OwnerDecision.ACCEPTED or not isinstance(record, SignedGrant):
+            continue
+        target = record.grant(task_id).publish
         if target is not None and target.broker not in brokers:
+            name = open_task(stored.card).name
             out.note(f"warning: {describe_ending(name, target.broker)}")
             for command in suggest_move(name, brokers, is_asked=target.is_asked):
                 out.next(command)
