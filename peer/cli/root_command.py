@@ -457,7 +457,7 @@ def discard_unwritable_output() -> None:
     """Drop the output that a full disk refuses. Python would otherwise replace the exit code by
     120.
     """
-    for stream in (sys.stdout, sys.stderr):
+    for stream in filter(None, (sys.stdout, sys.stderr)):  # A closed stream is None.
         try:
             stream.flush()
         except OSError:

@@ -11,7 +11,7 @@ from typing import Any
 import click
 import pytest
 
-from peer.cli.root_command import COMMANDS, Root
+from peer.cli.root_command import COMMANDS, Root, discard_unwritable_output
 
 ROOT = Path(__file__).parents[3]
 
@@ -166,3 +166,13 @@ def test_every_command_accepts_yes_once():
             ), command.name
 
     check(Root("chinwag"))
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs a device that is always full")
+def test_unwritable_output_is_discarded_beside_a_closed_stream(monkeypatch):
+    with Path("/dev/full").open("w") as full, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdout", full)
+        patch.setattr(sys, "stderr", None)
+        full.write("The daemon has stopped.")
+        discard_unwritable_output()
+        assert os.path.samestat(os.fstat(full.fileno()), Path(os.devnull).stat())
