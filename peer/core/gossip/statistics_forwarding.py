@@ -82,8 +82,6 @@ class CardTable:
     is_changed: bool = True
     """True if the cards have changed since the result was computed."""
     was_away: bool = False
-    paused_values: bytes | None = None
-    """The values of this device's last shared card, from a pause until it signs another."""
 
     def get_version(self, peer: PeerId) -> Version:
         card = self.cards.get(peer)
@@ -111,7 +109,7 @@ class StatisticsForwarding(Extension):
                 table.cards[signer] = StoredCard(card, content)
         for task, values in saved.values.get(PAUSED_NAMESPACE, {}).items():
             if table := self._tables.get(TaskId(bytes.fromhex(task))):
-                table.paused_values = values
+                table.part.paused_values = values
 
     def on_link_up(self, link: Link, now: Seconds) -> list[Action]:
         self._schedule(now)
@@ -153,8 +151,8 @@ class StatisticsForwarding(Extension):
                 table.informed.clear()
                 self._schedule(now)
             table.was_away = table.participation.sharing.is_away
-            if table.paused_values is not None:
-                actions += self._restore_paused_card(table, table.paused_values, now)
+            if table.part.paused_values is not None:
+                actions += self._restore_paused_card(table, table.part.paused_values, now)
             actions += self._update_own_card(table, now)
             is_accepted = table.participation.decision == OwnerDecision.ACCEPTED
             if revocation_count != self._revocation_count or not is_accepted:
@@ -441,7 +439,7 @@ def _make_key(table: CardTable, signer: PeerId) -> str:
 
 def _keep_paused_values(table: CardTable, values: bytes | None) -> tuple[StoreValue, ...]:
     """Set or delete the copy of a withdrawn card's values, and return the records to persist."""
-    if values == table.paused_values:
+    if values == table.part.paused_values:
         return ()
-    table.paused_values = values
+    table.part.paused_values = values
     return (StoreValue(PAUSED_NAMESPACE, table.participation.task_id.hex(), values),)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from ...consent.grants import DenialReason
+from ..gossip.state.stored_statistics import StoredStatistics
 from ..release_rule.ledger_state import LedgerState
 from ..secagg.statistics import SecureStatistics
 from .owner_decision import OwnerDecision
@@ -160,7 +160,7 @@ class WithdrawalReporter:
             return WithdrawalState.KEPT, [removal]
         if holder.revision is not participation:
             return WithdrawalState.KEPT, [EARLIER_MODEL]
-        if self._has_ended and participation.denial is DenialReason.PAUSED:
+        if self._has_ended and _has_paused_copy(participation):
             return WithdrawalState.HEARD, [removal, RESTORED_BY_RESUME]
         if self._has_ended:
             return WithdrawalState.HEARD, [removal]
@@ -204,6 +204,11 @@ class WithdrawalReporter:
         if task.has_private_sums:
             return task.updates in PROMPT_POLICIES and self._find_obstacle() is None
         return self._participation.unlearning.is_unlearned is False
+
+
+def _has_paused_copy(revision: Participation) -> bool:
+    part = revision.statistics
+    return isinstance(part, StoredStatistics) and part.paused_values is not None
 
 
 def _has_sent(revision: Participation) -> bool:

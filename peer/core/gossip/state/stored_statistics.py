@@ -53,6 +53,8 @@ class StoredStatistics(StatisticsPart):
         self.contributions: dict[PeerId, Arrays] = {}
         """Each device's statistics in the latest result that came from the cards."""
         self._outdated_epoch: Epoch | None = None
+        self.paused_values: bytes | None = None
+        """The values of this device's last shared card, from a pause until it signs another."""
         self.is_forwarding: Callable[[], bool] = lambda: False
         """Tells whether a card has yet to be signed, received or combined."""
 

@@ -5,6 +5,7 @@ import pytest
 from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.gossip.statistics_forwarding import PAUSED_NAMESPACE
+from peer.core.tasks.withdrawal import RESTORED_BY_RESUME
 from tests.soak.statements.network import ADDED_GROUP, DELETED_GROUP
 from tests.soak.statements.setups import command, converge, list_known
 
@@ -53,6 +54,17 @@ def test_copy_is_deleted_with_the_consent_to_it(cause):
     device.feed(ev.SetGrant(network.id, Grant()))
     network.run()
     assert 2 not in list_known(network, author)
+
+
+@pytest.mark.parametrize("has_copy", [True, False])
+def test_status_promises_a_restoration_only_with_a_copy(has_copy):
+    """A pause under release 0.13.0 has kept no copy."""
+    network, _, device = pause_after_close()
+    if not has_copy:
+        device.disk.values[PAUSED_NAMESPACE].clear()
+    network.skip_days(0.5)
+    network.run()
+    assert (RESTORED_BY_RESUME in network.read_status(device).withdrawal.why) == has_copy
 
 
 @pytest.mark.parametrize(("kind", "state"), [("stored", "heard"), ("wide", "kept")])
