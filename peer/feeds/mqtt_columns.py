@@ -75,6 +75,11 @@ class ColumnNamer:
             name = shorten_label(f"{stem}_{number}")
         return name
 
+    def list_columns(self, topic: str, path: tuple[str, ...]) -> list[str]:
+        """Return the columns that a topic has filled from the keys `path`, or from below them."""
+        prefix = (topic, *path)
+        return [name for source, name in self._names.items() if source[: len(prefix)] == prefix]
+
     def reserve(self, name: str, topic: str, path: tuple[str, ...]) -> None:
         """Keep a column for the field that it was found for."""
         if name not in self._sources:

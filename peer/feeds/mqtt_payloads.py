@@ -10,7 +10,13 @@ import re
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-MISSING_TEXTS: Final = frozenset({"", "nan", "-nan", "none", "null", "unknown", "unavailable"})
+FAILURE_TEXT: Final = "unavailable"
+"""The cell that records the failure of a sensor."""
+
+PLACEHOLDER_TEXTS: Final = frozenset({"", "nan", "-nan", "none", "null"})
+"""Beside other values, these may only mean that a sensor has nothing new to report."""
+
+MISSING_TEXTS: Final = PLACEHOLDER_TEXTS | {"unknown", FAILURE_TEXT}
 
 SWITCH_TEXTS: Final = frozenset({"on", "off", "true", "false", "open", "closed"})
 """The only plain texts that are readings. Others are log lines, commands or availability
@@ -62,6 +68,10 @@ class Field:
     text: str
     is_number: bool
 
+    @property
+    def is_missing(self) -> bool:
+        return self.text.lower() in MISSING_TEXTS
+
 
 @dataclass(slots=True)
 class Payload:
@@ -104,9 +114,9 @@ def _has_time(node: Any) -> bool:
 
 
 def _parse_plain(text: str) -> Payload:
-    if text.lower() in MISSING_TEXTS:
+    if not text:  # This only clears a retained message.
         return Payload()
-    if text.lower() in SWITCH_TEXTS:
+    if text.lower() in SWITCH_TEXTS | MISSING_TEXTS:
         return Payload([[Field((), text, is_number=False)]], is_plain=True)
     number = text
     path: tuple[str, ...] = ()
@@ -139,11 +149,11 @@ def _collect_fields(node: Any, path: tuple[str, ...], payload: Payload) -> None:
             _collect_fields(child, (*path, key), payload)
     elif isinstance(node, bool):
         payload.records[-1].append(Field(path, str(node).lower(), is_number=False))
-    elif node is not None:
-        text = node.strip()
+    else:
+        text = (node or "").strip()
         if len(text) > MAX_TEXT_CHARS or not text.isprintable():
             problem = "a long or unprintable text"
-        elif text.lower() not in MISSING_TEXTS:
+        else:
             payload.records[-1].append(Field(path, text, _is_number(text)))
     if problem is None:
         return

@@ -18,7 +18,7 @@ from typing import Final
 
 from ..learning.forecasting.error_codes import ERROR_CODES, RESTART_CODES, is_far_outside
 from ..tabular.series.reading_kinds import interpret_name
-from .mqtt_payloads import Field
+from .mqtt_payloads import FAILURE_TEXT, Field
 
 SENSOR_KEY: Final = re.compile(
     r"((sensor|device|node)_?)?id|channel|sensor|device|model", re.IGNORECASE
@@ -181,6 +181,7 @@ class PeriodMerger:
                 self._on_skip(topic, f"the error code {each.text} in {name}")
             else:
                 number.add(each.text, now, self._start)
+                sensor.texts.pop(name, None)
 
     def close(self, now: float, *, is_final: bool = False) -> list[Row]:
         """Return the rows of the periods that have ended by `now`. If `is_final` is true, the
@@ -220,6 +221,8 @@ class PeriodMerger:
             sensor.texts = {}
             for name, number in sensor.numbers.items():
                 if number.is_pending:
+                    if cells.get(name) == FAILURE_TEXT:  # It came last, so the next row has it.
+                        sensor.texts[name] = FAILURE_TEXT
                     cells[name] = number.close(end)
             if cells:
                 rows.append((start, sensor.identity | cells))

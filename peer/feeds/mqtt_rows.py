@@ -11,7 +11,7 @@ from typing import Final
 
 from ..tabular.io.output_format import OutputFormat
 from .mqtt_columns import TIME_COLUMN, ColumnNamer
-from .mqtt_payloads import Field, parse_payload
+from .mqtt_payloads import FAILURE_TEXT, PLACEHOLDER_TEXTS, Field, parse_payload
 from .mqtt_periods import PeriodMerger
 from .storage import FeedState, MqttSettings
 
@@ -70,6 +70,7 @@ class RowAssembler:
         self._unusable_topic: str | None = None
         self._rejection: tuple[str, float] | None = None
         """The reason for which a value was last rejected, and when."""
+        self._failed_columns: set[str] = set()
 
     def admit(self, now: float) -> bool:
         """Count a message against the rate limit. Return False if it is part of a flood."""
@@ -88,7 +89,10 @@ class RowAssembler:
             self.skip(topic, description)
         self._unusable_topic = topic
         for record in parsed.records:
-            fields = self._name_fields(topic, record, now, is_plain=parsed.is_plain)
+            values = [field for field in record if not field.is_missing]
+            fields = self._name_fields(topic, values, now, is_plain=parsed.is_plain)
+            self._failed_columns.difference_update(fields)
+            fields = self._record_failures(topic, record, has_values=bool(values)) | fields
             if not fields:
                 continue
             self._unusable_topic = None
@@ -157,6 +161,25 @@ class RowAssembler:
             else:
                 self.skip(topic, f"a value of {name}")
         return dict(reversed(fields.items()))
+
+    def _record_failures(
+        self, topic: str, record: list[Field], *, has_values: bool
+    ) -> dict[str, Field]:
+        """Return a cell for each numeric column whose sensor newly reports a failure.
+
+        A published prediction is then withdrawn. One cell suffices for that, so a dead sensor does
+        not fill the log. In a column of text, the word would become a category.
+        """
+        failures = {}
+        for field in record:
+            is_placeholder = has_values and field.text.lower() in PLACEHOLDER_TEXTS
+            if not field.is_missing or is_placeholder:
+                continue
+            for name in self._namer.list_columns(topic, field.path):
+                if name in self._state.numeric_columns and name not in self._failed_columns:
+                    failures[name] = Field((), FAILURE_TEXT, is_number=False)
+        self._failed_columns.update(failures)
+        return failures
 
     def _accept(self, name: str, now: float, *, is_number: bool) -> bool:
         """Return True if a value fits the table, and register its column if it is new."""

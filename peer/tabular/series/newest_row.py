@@ -103,15 +103,17 @@ class NewestRow:
             self._add_times(self.clock, block, rows)
 
     def _is_of_other_sensor(self, block: Block) -> bool:
-        """Return True if the last row of a block, which has no input, holds other values.
+        """Return True if the last row of a block, which has no input, holds another sensor's
+        values or its failure.
 
         A text in a column that the last row with inputs has filled too is a name or a label.
         """
         for place, earlier in enumerate(self.cells):
-            cell = block.columns[place][-1]
-            if place in self.own_places or cell.lower() in NUMERIC_MISSING:
+            cell = block.columns[place][-1].lower()
+            if place in self.own_places or cell in NUMERIC_MISSING - {"unavailable"}:
                 continue
-            if earlier.lower() in PLACEHOLDERS or parse_float(cell.replace(",", ".")) is not None:
+            value = earlier if cell == "unavailable" else cell
+            if earlier.lower() in PLACEHOLDERS or parse_float(value.replace(",", ".")) is not None:
                 return True
         return False
 
