@@ -115,8 +115,14 @@ def _collect_settings(out: CommandOutput) -> tuple[dict[str, Any], list[Check]]:
         ]
         peers = routes.PEERS.call(control, timeout_s=3.0)
         arguments["members"] = msgspec.convert(unwrap_response(peers), MemberTable)
-    except ControlError:
-        pass  # Without the daemon, only the certificate's expiry is known.
+    except ControlError as error:
+        # Without the daemon, only the certificate's expiry is known. One that hangs keeps its port.
+        if error.exit == Exit.TIMEOUT:
+            arguments["daemon"] = control.pid
+            remedy = (
+                f"wait if it is busy; otherwise, end process {control.pid} and run chinwag start"
+            )
+            failures.append(Check("daemon", False, error.sentence, remedy))
     for problem in problems:
         remedy = f"{problem.next} ({problem.hint})" if problem.hint else problem.next
         name = FAILED_CHECKS.get(problem.kind, WARNING)

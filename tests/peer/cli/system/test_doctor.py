@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -71,6 +72,16 @@ def test_checks_receive_config_certificate_and_daemon(
     )
     assert asked["validity"][1] - asked["validity"][0] > 86_400
     assert len(asked["tag"]) == 16
+
+
+@pytest.mark.parametrize(("code", "n_failed"), [(8, 1), (3, 0)], ids=["hangs", "has stopped"])
+def test_hanging_daemon_is_named_as_the_holder_of_its_port(
+    chinwag: Run, checks: Any, daemon: Any, code: int, n_failed: int
+) -> None:
+    daemon.respond("GET /status", {"error": "No answer.", "next": None, "exit": code}, 503)
+    found = chinwag("doctor", "--json").json["checks"]
+    assert sum(check["name"] == "daemon" and not check["is_ok"] for check in found) == n_failed
+    assert checks.asked.get("daemon") == (os.getpid() if n_failed else None)
 
 
 def test_invalid_config_is_a_failed_check(chinwag: Run, checks: Any, home: Path) -> None:
