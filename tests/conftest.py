@@ -1,13 +1,14 @@
-"""Shared test configuration: Hypothesis profiles, the markers that come from lists of tests, and
-the rule that CI skips nothing.
+"""Shared test configuration: Hypothesis profiles, the isolation of tests, the markers that come
+from lists of tests, and the rule that CI skips nothing.
 """
 
 from __future__ import annotations
 
 import gc
+import logging
 import os
 import signal
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
@@ -45,6 +46,22 @@ settings.register_profile(
     "long", max_examples=5000, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
+
+
+@pytest.fixture(autouse=True)
+def restore_process_state() -> Iterator[None]:
+    """Undo the changes that a daemon makes to the process in which it starts.
+
+    Its log handler would keep a closed stream, and print errors into the output of later tests.
+    """
+    root = logging.getLogger()
+    handlers = root.handlers[:]
+    level = root.level
+    on_interrupt = signal.getsignal(signal.SIGINT)
+    yield
+    root.handlers[:] = handlers
+    root.setLevel(level)
+    signal.signal(signal.SIGINT, on_interrupt)
 
 
 def load_node_ids(name: str) -> set[str]:
