@@ -30,7 +30,7 @@ def read_table(pump, table, notes):
     # The table repeats the row, so one dead sensor shows beside the answer.
     missing = [name for name in INPUTS if not rows[1][name][:1].isdigit()]
     shown = missing if len(missing) < len(INPUTS) else None
-    return judge(pump, rows[1]["prediction"], "line 3" in notes or shown)
+    return judge(pump, rows[1]["prediction"], "line 3 of " in notes or shown)
 
 
 def cut_log(pump):
@@ -67,9 +67,11 @@ def predict_in_python(device, convert):
             [answer] = model.predict(frame)
         except ValueError as error:
             return Reading(None, error)
+    # Other threads and the garbage collector can warn at the same time.
+    problems = [each for each in caught if each.filename == __file__]
     # The caller has made the NaN, and knows of it while another input is there.
     missing = _parse_numbers(pd.DataFrame([device.pump.sent])).isna().sum(axis=1).item()
-    return judge(device.pump, answer, caught or 0 < missing < len(INPUTS))
+    return judge(device.pump, answer, problems or 0 < missing < len(INPUTS))
 
 
 def _parse_numbers(frame):

@@ -181,7 +181,7 @@ def observe(folder, name, *layers):
         for table, settings in layer.items():
             tables[table] = tables.get(table, {}) | settings
     with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
+        warnings.simplefilter("always", UserWarning)
         try:
             [cell] = Scenario(seeds=[1], folder=folder, **tables).run(folder / name).results.cells
         except ScenarioError as error:

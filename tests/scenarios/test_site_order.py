@@ -119,7 +119,7 @@ def imitate_networkx(edges):
 def test_named_nodes_have_the_same_order(tmp_path, convert, release, hub):
     star = convert([["site-10", "site-1"], ["site-10", "site-2"]])
     with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
+        warnings.simplefilter("always", UserWarning)
         scenario = define(tmp_path, release, peers={"topology": star})
     assert all(hub in edge for edge in get_cell(scenario, tmp_path).graph.edges)
     assert len(caught) == (release == OLD)
@@ -129,7 +129,7 @@ def test_named_nodes_have_the_same_order(tmp_path, convert, release, hub):
 @pytest.mark.parametrize(("release", "expected"), [(NEW, NAMES), (OLD, AS_TEXT)])
 def test_run_names_the_sites_and_warns_only_of_an_older_order(folder, release, expected):
     with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
+        warnings.simplefilter("always", UserWarning)
         run = define(folder, release, data=SOURCES["column"]).run(folder / "run")
     assert sum("'site-10' becomes peer 1" in str(w.message) for w in caught) == (release == OLD)
     assert json.loads((run.folder / "result.json").read_text())["cells"][0]["sites"] == expected
