@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -10,7 +9,7 @@ from pathlib import Path
 from scenarios.lan import Host, Lan
 from scenarios.testbed.devices import Device, until
 
-MANUAL = (Path(__file__).parents[2] / "docs/reference/rest.md").read_text("utf-8")
+from .remote_page import configure_device
 
 VISIT = """
 import json, ssl, sys, urllib.error, urllib.request
@@ -31,22 +30,6 @@ status, cookie, _ = ask("/api/v1/session", {"X-Chinwag": "me"}, {"password": pas
 assert status == 200, status
 print(json.loads(ask("/api/v1/status", {"Cookie": cookie})[2])["name"])
 """
-
-
-def configure_device(here: Host, home: Path) -> Device:
-    device = Device(here, home)
-    device.chinwag("init", "--name", "pi")
-    [settings] = re.findall(r"`\[control\]`.*?```toml\n(.*?)```", MANUAL, re.DOTALL)
-    [command] = re.findall(r"^openssl req .*$", MANUAL, re.MULTILINE)
-    config = device.home / "config.toml"
-    config.write_text(
-        config.read_text().replace(
-            "[control]\n", "[control]\n" + settings.replace("192.168.1.20", here.address), 1
-        )
-    )
-    here.run(command.replace("192.168.1.20", here.address).split(), check=True, cwd=device.home)
-    (device.home / "password").write_text("correct horse\n")
-    return device
 
 
 def assert_page_opens(visitor: Host, address: str, device: Device) -> None:

@@ -1,4 +1,4 @@
-// The banners on Home that point to waiting requests, and to those that standing consent has accepted.
+// The banners on Home: the device's warnings, waiting requests, and those that standing consent has accepted.
 
 import { h } from "./dom.js";
 import { isOwnTask } from "./request-card.js";
@@ -8,6 +8,9 @@ const ACCEPTANCE_NOTICE_S = 86_400; // How long Home announces a request that st
 
 export const renderNotice = (who, what, href, act) =>
 	h("div", { class: "ask" }, h("p", {}, h("strong", {}, who), what), href && h("a", { class: "button plain", href }, act));
+
+export const renderDeviceWarnings = () =>
+	(state.status.device_warnings ?? []).map(({ message, next, hint }) => renderNotice("", `${message} Next: ${next} (${hint}).`));
 
 const renderRequestNotice = (form, requester = form.requester, href = "#/sharing") =>
 	renderNotice(`${requester} asks you `, `to ${form.request}.`, href, "See request");
