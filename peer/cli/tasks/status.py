@@ -235,7 +235,11 @@ def _describe_rows(task: TaskStatus, served: ModelReport | None) -> str:
         is_ahead = coverage and coverage.missing and len(coverage.devices) < count
         facts.append(f"{'statistics' if is_ahead else 'made'} of {peers}, {rows} ({epoch})")
     if task.rows is not None:
-        facts.append(f"own rows {task.rows:,}")
+        record = read_served(task)
+        # A running task explains this with a wait.
+        is_left_out = record.phase == "ended" and record.own_rows == "absent"
+        remark = " (not included)" if is_left_out and record.origin == "joint" else ""
+        facts.append(f"own rows {task.rows:,}{remark}")
     if model := describe_served_model(task, served):
         facts.append(model)
     return "   ".join(facts)

@@ -10,6 +10,7 @@ from protocol.release_rule.statements import Status
 from ...status.waits import BLOCKED_CAUSES, WaitCause
 from ...text.user_messages import get_cause
 from ..gossip.state.served_weights import ServedPhase
+from ..gossip.state.stored_statistics import StoredStatistics
 from ..gossip.state.training_pace import CHECK_EXCHANGES
 from ..jobs import NO_SOURCE
 from ..release_rule import ledger_waits
@@ -160,7 +161,10 @@ class ServedRecorder:
         if not (served.sharing.is_allowed and served.rows.are_enough):
             return OwnRows.UNKNOWN
         weights = served.gossip_weights
-        is_behind = served.statistics.lacks_own_rows
+        part = served.statistics
+        if weights is None and isinstance(part, StoredStatistics) and part.omits_own_card:
+            return OwnRows.ABSENT
+        is_behind = part.lacks_own_rows
         is_behind |= weights is not None and weights.state.pace.n_due > CHECK_EXCHANGES
         return OwnRows.OUTDATED if is_behind or served.refit.holds_deleted_rows else OwnRows.CURRENT
 

@@ -78,6 +78,11 @@ class StoredStatistics(StatisticsPart):
         return self._me in self.contributions
 
     @property
+    def omits_own_card(self) -> bool:
+        """True if the result holds only the cards of others, and no paused copy will return."""
+        return bool(self.stored) and not self.has_own_card and self.paused_values is None
+
+    @property
     def lacks_own_rows(self) -> bool:
         signed = self.stored.get(self._me)
         if signed is None or self.own is None:

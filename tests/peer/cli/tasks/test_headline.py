@@ -163,6 +163,13 @@ def test_status_counts_the_earlier_revision_that_answers(chinwag, daemon, sample
     assert "made of 3 peers, 323 rows (an earlier revision)" in chinwag("status").out
 
 
+@pytest.mark.parametrize("own_rows", ["absent", "current"])
+def test_ended_task_says_that_its_model_lacks_the_own_rows(chinwag, daemon, sample, own_rows):
+    served = {"origin": "joint", "own_rows": own_rows, "phase": "ended"}
+    daemon.respond("GET /status", sample.status(tasks=[sample.task(served=served)]))
+    assert ("own rows 330 (not included)" in chinwag("status").out) == (own_rows == "absent")
+
+
 @pytest.mark.parametrize(("why", "n_lines"), [("The update is blocked: too few.", 1), ("", 2)])
 def test_blocked_removal_is_explained_once(sample, why, n_lines):
     withdrawal = {"finding": "The rows are still in the model.", "why": why}
