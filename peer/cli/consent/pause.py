@@ -91,12 +91,18 @@ def resume() -> None:
     out.print_result({"paused_since": None}, "Sharing has resumed.")
     out.print_info(*describe_sharing(out.home, "Sharing again"))
     for task in _list_changed_tasks(out.home, restored):
-        is_outdated = task.served and task.served.own_rows == "outdated"
-        change = "has changed" if is_outdated else "may have changed"
-        out.note(
-            f"Warning: {task.name} has ended, and its model holds this device's rows as they were last shared. "
-            f"The file {change} since. To withdraw those rows, run: chinwag leave {task.id[:8]}"
-        )
+        out.note(f"Warning: {task.name} has ended, and {_describe_own_rows(task)}")
+
+
+def _describe_own_rows(task: TaskStatus) -> str:
+    own_rows = task.served and task.served.own_rows
+    if own_rows == "absent":
+        return "its model does not hold this device's rows. Resuming cannot add them."
+    change = "has changed" if own_rows == "outdated" else "may have changed"
+    return (
+        "its model holds this device's rows as they were last shared. "
+        f"The file {change} since. To withdraw those rows, run: chinwag leave {task.id[:8]}"
+    )
 
 
 def _is_restored_by_resume(task: TaskStatus) -> bool:

@@ -51,7 +51,12 @@ def test_status_shows_pause_and_suggests_resume(chinwag: Run, daemon: Any, sampl
 
 @pytest.mark.parametrize(
     ("own_rows", "changes"),
-    [("current", []), ("outdated", ["has changed"]), ("unknown", ["may have changed"])],
+    [
+        ("current", []),
+        ("outdated", ["has changed"]),
+        ("unknown", ["may have changed"]),
+        ("absent", []),
+    ],
 )
 def test_resume_says_that_a_file_has_changed_only_if_it_knows(
     chinwag: Run, daemon: Any, sample: Any, own_rows: str, changes: list[str]
@@ -64,3 +69,4 @@ def test_resume_says_that_a_file_has_changed_only_if_it_knows(
     assert ran.code == 0
     assert re.findall("The file (.*) since", ran.err) == changes
     assert ran.err.count("chinwag leave 12121212") == len(changes)
+    assert ("does not hold this device's rows" in ran.err) == (own_rows == "absent")
