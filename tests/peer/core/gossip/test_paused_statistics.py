@@ -57,23 +57,7 @@ def test_copy_is_deleted_with_the_consent_to_it(cause):
 
 
 @pytest.mark.parametrize("has_copy", [True, False])
-def test_rows_are_absent_after_a_resume_without_a_copy(has_copy):
-    network, _, device = pause_after_close()
-    if not has_copy:
-        device.disk.values[PAUSED_NAMESPACE].clear()
-    network.skip_days(0.5)
-    network.run()
-    device.feed(ev.ResumeSharing())
-    if has_copy:
-        # The command reads the status at once, and would warn of a changed file.
-        assert network.read_status(device).served.own_rows != "absent"
-    network.run()
-    assert (2 in list_known(network, device)) == has_copy
-    assert network.read_status(device).served.own_rows == ("current" if has_copy else "absent")
-
-
-@pytest.mark.parametrize("has_copy", [True, False])
-def test_status_promises_a_restoration_only_with_a_copy(has_copy):
+def test_status_promises_and_reports_a_restoration_only_with_a_copy(has_copy):
     """A pause under release 0.13.0 has kept no copy."""
     network, _, device = pause_after_close()
     if not has_copy:
@@ -81,6 +65,14 @@ def test_status_promises_a_restoration_only_with_a_copy(has_copy):
     network.skip_days(0.5)
     network.run()
     assert (RESTORED_BY_RESUME in network.read_status(device).withdrawal.why) == has_copy
+
+    device.feed(ev.ResumeSharing())
+    if has_copy:
+        # The command reads the status at once, and would warn of a changed file.
+        assert network.read_status(device).served.own_rows != "absent"
+    network.run()
+    assert (2 in list_known(network, device)) == has_copy
+    assert network.read_status(device).served.own_rows == ("current" if has_copy else "absent")
 
 
 @pytest.mark.parametrize(("kind", "state"), [("stored", "heard"), ("wide", "kept")])
