@@ -52,10 +52,9 @@ from .tasks.participation_status import (
     describe_status,
     find_earlier_model_wait,
     find_earlier_rows_wait,
-    find_removal_wait,
-    find_restore_wait,
     find_stall,
     find_state,
+    list_refit_waits,
 )
 from .tasks.served_record import Origin, ServedRecord
 from .tasks.served_recorder import ServedRecorder
@@ -164,8 +163,7 @@ class StatusReporter:
         )
         if task.has_private_sums and state == "listening" and participation.rows.are_enough:
             waits.append(find_legacy_shortage(secagg.ledger.context, participation))
-        waits.append(find_removal_wait(participation, self._view, now))
-        waits.append(find_restore_wait(participation, self._view, now))
+        waits += list_refit_waits(participation, self._view, now)
         if not participation.sharing.has_ended(now):
             waits.append(secagg.ledger.open_revisions.find_wait(participation))
         if state == "ended" and own_wait is not None:

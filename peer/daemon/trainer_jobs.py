@@ -415,7 +415,7 @@ class TrainerJobs:
             is_trial=is_trial,
             is_new_source=is_trial and not self._runs_on(task, table),
             former_ids=self._node.lineage.list_former(task),
-            with_fingerprints=self._node.participations[task].refit.earlier_model.is_served,
+            with_fingerprints=self._node.participations[task].earlier_model.is_served,
         )
         self._reading.add(task)
         try:

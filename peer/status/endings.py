@@ -66,6 +66,7 @@ def describe_ending(cause: WaitCause) -> str | None:
             | WaitCause.WAIVING
             | WaitCause.REMOVAL
             | WaitCause.RESTORED_RUN
+            | WaitCause.NEW_DEVICE
             | WaitCause.EARLIER_MODEL
             | WaitCause.EARLIER_ROWS
             | WaitCause.PARTY_OFFLINE

@@ -75,6 +75,9 @@ class WaitCause(StrEnum):
     # This device was restored from a backup, and the fresh run would lose a sleeping device.
     RESTORED_RUN = "restored-run"
 
+    # An iterative model lacks a new device, and the fresh fit would lose a sleeping one.
+    NEW_DEVICE = "new-device"
+
     ALONE = "alone"
 
     # These accompany a task's other waits, and do not compete with them.
@@ -303,6 +306,8 @@ class Wait(NamedTuple):
     n_devices: int | None = None
     cluster: str | None = None
     """The declared cluster that the wait concerns, or "" for the devices outside all clusters."""
+    is_suspended: bool = False
+    """True if this device takes no gradient steps while it waits."""
     is_kept: bool = False
     """True if earlier rows or an earlier model stay in use."""
     is_final: bool = False

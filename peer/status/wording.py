@@ -147,7 +147,11 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.FROZEN: "{done} of {total} peers are here: until there are more, the model stays as it is, including departed devices' data",
     WaitCause.REMOVAL: (
         "rows that were deleted or edited here are still in the model: fitting it afresh would lose the rows of "
-        "{devices} (away)[, so it waits for up to {remaining} more]; keep this device on"
+        "{devices} (away)[, so it waits for up to {remaining} more][{if_suspended}, and so do any new rows here]; keep this device on"
+    ),
+    WaitCause.NEW_DEVICE: (
+        "the model has to be fitted afresh for a device that has joined. That would lose the rows of "
+        "{devices} (away)[, so it waits for up to {remaining} more]"
     ),
     WaitCause.EARLIER_MODEL: (
         "the shared model is still the one from before the task was revised, without newer classes or rows: the new one "
@@ -567,6 +571,8 @@ def _format_fields(wait: Wait, subject: Subject, now: float | None) -> dict[str,
     if "total" not in values:
         values["unless_total"] = ""
     values["if_kept" if wait.is_kept else "unless_kept"] = ""
+    if wait.is_suspended:
+        values["if_suspended"] = ""
     if wait.is_final:
         values["if_final"] = ""
     if wait.precedes_approval:

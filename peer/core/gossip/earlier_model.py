@@ -46,9 +46,7 @@ def carry_model(old: Participation, new: Participation, now: float) -> list[Any]
     )
     if model is None:
         return []
-    assert old.refit.removal_wait is not None
-    assert new.refit.removal_wait is not None
-    records = new.refit.removal_wait.take_over(old.refit.removal_wait)
+    records = new.refit.take_over(old.refit)
     deadline = earlier.served.deadline or now + DEFAULT_WAIT_FOR_ABSENT_S
     later.served.carry_over(model, earlier.served, deadline)
     return [*records, later.result, later.make_state_record()]

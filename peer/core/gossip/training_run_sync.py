@@ -56,6 +56,9 @@ REFRESH_TOLERANCE: Final = 1e-4
 takes its row count from it.
 """
 
+MIN_SLEEPER_SPREAD: Final = 0.5
+"""The share of its deviation below which a column keeps its scaling while a contributor sleeps."""
+
 RESTART_DELAY_S: Final = 5.0
 """Seconds from noticing a departure to the next run. By then the statistics have begun an epoch
 without the departed device.
@@ -234,9 +237,8 @@ class TrainingRunSync(Extension):
 
     def _replace_lost_state(self, tracker: RunTracker, now: Seconds) -> None:
         """Ask for the next run. An erasure has withdrawn rows, but a restore can wait."""
-        wait = tracker.participation.refit.restore_wait
-        if wait is not None and self.context.membership.restored_at is not None:
-            wait.begin(now)
+        if self.context.membership.restored_at is not None:
+            tracker.participation.refit.on_run_forgotten(now)
         else:
             tracker.weights.served.request_refit()
 
@@ -468,12 +470,20 @@ class TrainingRunSync(Extension):
         tolerance = shared_scaling.REVISION_TOLERANCE
         if now >= tracker.adopted_at + REFRESH_AFTER_S:
             tolerance = REFRESH_TOLERANCE
-        if not estimate.is_converged:
-            revised = shared_scaling.widen(task, current.arrays, estimate.arrays)
-        elif not run.is_converged or shared_scaling.is_outdated(
-            task, current.arrays, estimate.arrays, tolerance
+        pooled = estimate.arrays
+        if (
+            tracker.weights.sleepers.lacks_contributor
+            and not tracker.participation.statistics.stored
         ):
-            revised = shared_scaling.fill_gaps(task, estimate.arrays, current.arrays)
+            # An average lacks the sleeper. In a column that only its rows vary, a narrow scaling
+            # would let the noise of the others' steps overwrite what it has taught.
+            pooled = shared_scaling.fill_gaps(task, pooled, current.arrays, MIN_SLEEPER_SPREAD)
+        if not estimate.is_converged:
+            revised = shared_scaling.widen(task, current.arrays, pooled)
+        elif not run.is_converged or shared_scaling.is_outdated(
+            task, current.arrays, pooled, tolerance
+        ):
+            revised = shared_scaling.fill_gaps(task, pooled, current.arrays)
         else:
             return []
         if revised is current.arrays:

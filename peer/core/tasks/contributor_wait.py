@@ -33,10 +33,6 @@ class ContributionMark(msgspec.Struct, frozen=True):
     def from_statistics(cls, statistics: Arrays) -> ContributionMark:
         return cls(float(statistics["rows"]), hash_arrays(statistics))
 
-    def may_lack_rows_of(self, earlier: ContributionMark) -> bool:
-        """Return True if the statistics have changed without gaining rows."""
-        return self != earlier and self.n_rows <= earlier.n_rows
-
 
 class WaitState(msgspec.Struct, frozen=True):
     """The stored state of a `ContributorWait`."""
@@ -46,7 +42,7 @@ class WaitState(msgspec.Struct, frozen=True):
     deadline: float | None = None
     """The time at which the wait ends in any case, or None if it has ended."""
     marks: dict[bytes, ContributionMark] = {}
-    """The latest known statistics of each contributor to the earlier model."""
+    """The statistics of each contributor to the earlier model."""
 
 
 class ContributorWait:
@@ -74,10 +70,9 @@ class ContributorWait:
         """
         earlier = self.state.marks
         marks = mark_contributions({peer: joined[peer] for peer in joined if peer in earlier})
-        has_lost_rows = any(mark.may_lack_rows_of(earlier[peer]) for peer, mark in marks.items())
-        if has_lost_rows or not self.list_awaited(joined):
-            return self.end()
-        return self.change(msgspec.structs.replace(self.state, marks=earlier | marks))
+        # More rows than before do not prove that none were deleted.
+        has_changed = any(mark != earlier[peer] for peer, mark in marks.items())
+        return self.end() if has_changed or not self.list_awaited(joined) else []
 
     def end(self) -> list[HoldState]:
         """Stop waiting on this device alone, and return the records to persist."""

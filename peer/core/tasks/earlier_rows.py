@@ -7,11 +7,16 @@ joint model at once, and so the device waits as it does for a sleeper.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from protocol.stored_statistics import MAX_CONTRIBUTORS
+from protocol.tensors import Arrays
 
 from ..gossip.state.statistics import StatisticsPart
 from ..model_state import TaskContext
+from ..persisted_records import HoldState
 from .removal_wait import EARLIER_STORAGE_NAME, RemovalWait
+from .removed_rows import RowChange
 
 
 class EarlierModel:
@@ -29,6 +34,12 @@ class EarlierModel:
 
     def note_serving(self, *, is_served: bool) -> None:
         self.is_served = is_served
+
+    def on_rows_loaded(self, loaded: Arrays, change: RowChange, now: float) -> list[HoldState]:
+        """Begin or cancel the wait while the model is served. Return the records to persist."""
+        if not self.is_served:
+            return []
+        return self.wait.on_rows_loaded(loaded, replace(change, may_roll=False), now)
 
     def request_refit(self) -> None:
         self.is_given_up = True

@@ -262,11 +262,8 @@ class TaskLifecycle(Extension):
         if verb == "start" and (ended := self._exchanges.secagg.end_wait(task_id)):
             # Any member can end the wait for absent devices, because the author may be among them.
             return ended
-        if verb == "start":
-            waiting = self._tasks[task_id]
-            records = [*waiting.contributor_wait.end(), *waiting.refit.end_waits(now)]
-            if records:
-                return [Persist(tuple(records))]
+        if verb == "start" and (records := self._tasks[task_id].end_waits(now)):
+            return [Persist(tuple(records))]
         author_name = self.context.view.name(PeerId(task.author))
         if verb == "take-over":
             if not self.context.membership.is_known_revoked(PeerId(task.author)):
@@ -431,7 +428,7 @@ class TaskLifecycle(Extension):
                 )
                 if revision.contributor_wait.state.revision is None:
                     self._announce_at = now
-            if revision.statistics.number == 0 or revision.refit.earlier_model.is_served:
+            if revision.statistics.number == 0 or revision.earlier_model.is_served:
                 records += review_earlier_model(self.context, revision, now)
         for revision in list_replaced_revisions(self.context):
             self._exchanges.gossip.forget(revision.task_id)

@@ -36,6 +36,7 @@ from ..notifications import (
 from ..persisted_records import Saved, StoredRecord, StoreValue
 from .consent_text import has_exact_unlearning
 from .contributor_wait import ContributorWait, WaitState
+from .earlier_rows import EarlierModel
 from .epoch_schedule import EpochSchedule
 from .local_rows import LocalRows
 from .own_class_history import OwnClassHistory
@@ -111,7 +112,10 @@ class Participation:
         self.unlearning = UnlearningTracker(is_exact=has_exact_unlearning(task))
         self.own_classes = OwnClassHistory(context)
         self.epochs = EpochSchedule(self.statistics, random)
-        self.refit = choose_refit_policy(context, self.statistics, self.gossip_weights, self.epochs)
+        self.earlier_model = EarlierModel(context, self.statistics)
+        self.refit = choose_refit_policy(
+            context, self.statistics, self.gossip_weights, self.earlier_model, self.epochs
+        )
         self.contributor_wait = ContributorWait(context)
         self._by_precedence = sorted(self.parts.values(), key=lambda part: part.precedence)
         self.fetches = ResultFetches(
@@ -185,9 +189,17 @@ class Participation:
         for part in self.parts.values():
             part.erase()
         self.refit.erase()
+        self.earlier_model.wait.erase()
         self.contributor_wait.change(WaitState())
         self.scoring.forget()
         self.is_erased = True
+
+    def end_waits(self, now: float) -> list[StoredRecord]:
+        """Go on without absent devices. Return the records to persist, if anything was waiting."""
+        records: list[StoredRecord] = [*self.contributor_wait.end()]
+        if self.earlier_model.is_served and (ended := self.earlier_model.wait.end(now)):
+            return [*records, *ended]
+        return [*records, *self.refit.end_waits(now)]
 
     def remember_sharing(self) -> list[StoreValue]:
         """Return the records that keep `has_shared` when the task's state is erased."""
@@ -414,7 +426,7 @@ class Participation:
             self.epochs.cancel()
             return False
         # An epoch without a partner would count as the departure of all others from this revision.
-        awaits_partner = partners == 0 and self.refit.earlier_model.is_served
+        awaits_partner = partners == 0 and self.earlier_model.is_served
         is_cut_off |= awaits_partner and not self.statistics.needs_epoch
         return not self.sharing.is_away and self.epochs.is_due(partners, now, is_cut_off=is_cut_off)
 
@@ -526,7 +538,7 @@ class Participation:
             actions.append(Persist(tuple(records)))
         has_shared_scaling = self._model.scale is not None
         has_partners = partners > 0 or (awaits_partners and has_shared_scaling)
-        if not self.sharing.has_ended(now):
+        if not self._has_ended:
             actions += [
                 job
                 for part in self.parts.values()

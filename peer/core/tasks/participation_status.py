@@ -58,26 +58,16 @@ def find_state(participation: Participation, partners: int, now: float) -> TaskS
     return TaskState("running")
 
 
-def find_removal_wait(participation: Participation, view: View, now: float) -> Wait | None:
-    """Return the reason why rows that this device has deleted are still in the model, if any."""
-    removal = participation.refit.removal_wait
-    if removal is None or not removal.is_waiting(now) or participation.sharing.has_ended(now):
-        return None
+def list_refit_waits(participation: Participation, view: View, now: float) -> list[Wait]:
+    """Return the reasons why a fresh fit has not begun, such as one that removes deleted rows."""
+    if participation.sharing.has_ended(now):
+        return []
     action = Remedy(RemedyKind.START_WITHOUT)
-    if now < removal.progress.not_before:
-        return Wait(WaitCause.ROLLING_LOG, deadline=removal.progress.not_before, action=action)
-    away = list_away(participation, view)
-    return Wait(WaitCause.REMOVAL, away, removal.progress.deadline, action=action)
-
-
-def find_restore_wait(participation: Participation, view: View, now: float) -> Wait | None:
-    """Return the reason why a device that was restored has not begun its fresh run, if any."""
-    restore = participation.refit.restore_wait
-    if restore is None or not restore.is_waiting(now) or participation.sharing.has_ended(now):
-        return None
-    away = list_away(participation, view)
-    action = Remedy(RemedyKind.START_WITHOUT)
-    return Wait(WaitCause.RESTORED_RUN, away, restore.progress.deadline, action=action)
+    waits = []
+    for cause, deadline, suspends_training in participation.refit.list_waits(now):
+        away = [] if cause is WaitCause.ROLLING_LOG else list_away(participation, view)
+        waits.append(Wait(cause, away, deadline, action=action, is_suspended=suspends_training))
+    return waits
 
 
 def list_away(participation: Participation, view: View) -> list[str]:
@@ -123,7 +113,7 @@ def find_earlier_model_wait(participation: Participation, view: View) -> Wait | 
 
 def find_earlier_rows_wait(participation: Participation, now: float) -> Wait | None:
     """Return the reason why an earlier revision's model still holds deleted rows, if any."""
-    earlier_model = participation.refit.earlier_model
+    earlier_model = participation.earlier_model
     if not earlier_model.is_served or not earlier_model.wait.is_waiting(now):
         return None
     deadline = earlier_model.wait.progress.deadline

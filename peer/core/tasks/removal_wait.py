@@ -3,8 +3,7 @@
 A fresh fit lacks every device that is away. The device that deleted rows therefore asks for it only
 when an epoch that began after the deletion has reached as many devices as the model holds. Open
 connections would not prove that, because one can look open for a minute after its other end was
-switched off. Training goes on meanwhile, since a frozen model would learn nothing for days. The
-wait is local, so other peers need not know of it.
+switched off. The wait is local, so other peers need not know of it, and go on learning their rows.
 
 Rows that return were not deleted, as after an export that was slow to rewrite the file. The wait is
 therefore cancelled if the table has every row that the model has learned.
@@ -35,6 +34,7 @@ from ...learning.stats.sufficient_statistics import Floats
 from ..gossip.state.statistics import StatisticsPart
 from ..model_state import TaskContext
 from ..persisted_records import HoldState
+from .removed_rows import RowChange
 
 STORAGE_NAME: Final = "removal wait"
 RESTORE_STORAGE_NAME: Final = "restore wait"
@@ -75,17 +75,6 @@ class RemovalProgress:
     not_before: float = 0.0
     deadline: float | None = None
     """The time at which the wait ends in any case, or None if no rows wait for their removal."""
-
-
-@dataclass(frozen=True, slots=True)
-class RowChange:
-    """The difference between two consecutive reads of a table."""
-
-    has_lost_rows: bool
-    may_roll: bool
-    """False if the rows are known to have been edited in place."""
-    learned: Floats | None
-    """The fingerprints of the first read's training rows, if they are comparable."""
 
 
 class RemovalWait:
@@ -133,7 +122,7 @@ class RemovalWait:
         if self._absent is None or learned is None or not self.is_waiting(now):
             self._absent = None
             return
-        # Training goes on during the wait, so rows that arrive and vanish meanwhile count too.
+        # Training may go on during the wait, so rows that arrive and vanish meanwhile count too.
         learned = np.concatenate([self._absent, learned])
         self._absent = list_missing_rows(learned, loaded[TRAINING_ROWS])
         if not len(list_missing_rows(self._absent, loaded[HELD_OUT_ROWS])):
@@ -150,9 +139,9 @@ class RemovalWait:
         elif earliest < self.progress.not_before:
             self.progress = replace(self.progress, not_before=earliest)
 
-    def take_over(self, earlier: RemovalWait) -> list[HoldState]:
+    def take_over(self, earlier: RemovalProgress) -> list[HoldState]:
         """Continue the wait of a revision whose model is still served. Return what to persist."""
-        self.progress = replace(earlier.progress, fit_number=self._model.fit_number)
+        self.progress = replace(earlier, fit_number=self._model.fit_number)
         self._absent = None
         return self._save_progress()
 
@@ -198,14 +187,17 @@ class RemovalWait:
             self._model.request_refit()
         return self._save_progress()
 
+    @property
+    def minds_absences(self) -> bool:
+        """False in a large network, where somebody is always absent and matters little."""
+        return 1 < self._model.n_contributors <= MAX_CONTRIBUTORS
+
     def _lacks_a_device(self) -> bool:
-        n_contributors = self._model.n_contributors
-        # In a larger network somebody is always absent, and a few devices matter little.
-        if not 1 < n_contributors <= MAX_CONTRIBUTORS:
+        if not self.minds_absences:
             return False
         if self._statistics.began < self.progress.not_before:
             return True
-        return self._statistics.count_present() < n_contributors
+        return self._statistics.count_present() < self._model.n_contributors
 
     def _note_refit(self, now: float) -> None:
         if self._model.fit_number != self.progress.fit_number:

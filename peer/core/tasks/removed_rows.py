@@ -13,6 +13,7 @@ digits, because a spreadsheet drops the others when it saves the same rows again
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
@@ -40,6 +41,17 @@ FINGERPRINT_VERSION: Final = 2
 """The version of the stored fingerprints. Those without one are hashes of unrounded values."""
 
 
+@dataclass(frozen=True, slots=True)
+class RowChange:
+    """The difference between two consecutive reads of a table."""
+
+    has_lost_rows: bool
+    may_roll: bool
+    """False if the rows are known to have been edited in place."""
+    learned: Floats | None
+    """The fingerprints of the first read's training rows, if they are of the current version."""
+
+
 class RemovedRowDetector:
     """Compares each read of a task's table with the fingerprints of the previous one.
 
@@ -55,10 +67,12 @@ class RemovedRowDetector:
         self._prefix = EXACT_PREFIX if saved and "version" not in saved.facts else ""
         """The prefix of the loaded fingerprints that can be compared with the known ones."""
 
-    @property
-    def training_rows(self) -> Floats | None:
-        """The fingerprints of the last read, or None if there are none of the current version."""
-        return None if self._prefix else self._known.get(TRAINING_ROWS)
+    def compare(self, loaded: Arrays) -> RowChange:
+        """Return the difference between the last read and the table that was `loaded`."""
+        has_lost_rows = self.has_lost_rows(loaded)
+        may_roll = has_lost_rows and not self.keeps_first_rows(loaded)
+        learned = None if self._prefix else self._known.get(TRAINING_ROWS)
+        return RowChange(has_lost_rows, may_roll, learned)
 
     def has_lost_rows(self, loaded: Arrays) -> bool:
         """Return True if an earlier training row is no longer in the table that was `loaded`."""

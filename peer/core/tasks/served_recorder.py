@@ -36,7 +36,7 @@ SELF_ENDING_CAUSES: Final = (
 )
 """The waits that stand for work under way."""
 
-REFIT_CAUSES: Final = (WaitCause.REMOVAL, WaitCause.RESTORED_RUN)
+REFIT_CAUSES: Final = (WaitCause.REMOVAL, WaitCause.RESTORED_RUN, WaitCause.NEW_DEVICE)
 """The waits that begin with an epoch, which finds out whether all contributors are present."""
 
 PATIENCE_S: Final = 30.0

@@ -24,10 +24,9 @@ from .serving_revision import find_serving_revision, list_live_revisions
 def hand_over_waits(old: Participation, new: Participation) -> list[HoldState]:
     """Begin the waits of a revision that supersedes another, and return the records to persist."""
     records: list[HoldState] = []
-    earlier_model = old.refit.earlier_model
-    removal = earlier_model.wait if earlier_model.is_served else old.refit.removal_wait
-    if removal is not None and removal.holds_deleted_rows:
-        records += new.refit.earlier_model.wait.take_over(removal)
+    removal = old.earlier_model.wait.progress if old.earlier_model.is_served else old.refit.removal
+    if removal is not None and removal.deadline is not None:
+        records += new.earlier_model.wait.take_over(removal)
     state = old.contributor_wait.state
     records += old.contributor_wait.change(WaitState())
     weights = new.gossip_weights
@@ -86,7 +85,7 @@ def review_earlier_model(
     """Tell a newest revision whether an earlier open one answers for it, and advance its wait after
     a deletion of rows. Return the records to persist.
     """
-    earlier_model = revision.refit.earlier_model
+    earlier_model = revision.earlier_model
     served = find_serving_revision(list_live_revisions(context, revision.task_id))
     is_earlier = served.task_id != revision.task_id and not served.task.has_private_sums
     weights = revision.gossip_weights
@@ -124,7 +123,7 @@ def list_replaced_revisions(context: NodeContext) -> list[Participation]:
         is_carried = weights is not None and weights.served.is_frozen
         is_taken_over = (served.has_joint_model or served.is_left_alone) and not is_carried
         newest = context.table.supported[later[0].task_id]
-        if is_taken_over or newest.refit.earlier_model.is_given_up:
+        if is_taken_over or newest.earlier_model.is_given_up:
             replaced.append(revision)
     return replaced
 

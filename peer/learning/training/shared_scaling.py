@@ -57,14 +57,17 @@ def is_usable(statistics: Arrays) -> bool:
     return float(statistics["rows"]) > 1e-9 and not has_negative_count
 
 
-def fill_gaps(task: Task, statistics: Arrays, other: Arrays) -> Arrays:
+def fill_gaps(task: Task, statistics: Arrays, other: Arrays, min_spread: float = 0.0) -> Arrays:
     """Add the classes and varying columns that only `other` has. Return `statistics` itself if
     there are none.
+
+    A column counts as constant if its deviation is at most `min_spread` times that in `other`.
     """
     ratio = float(statistics["rows"]) / float(other["rows"])
     filled: dict[str, Floats] = {}
-    is_constant = compute_scaling(task, statistics).deviation == 0.0
-    lacks_column = is_constant & (compute_scaling(task, other).deviation > 0.0)
+    other_deviation = compute_scaling(task, other).deviation
+    is_constant = compute_scaling(task, statistics).deviation <= min_spread * other_deviation
+    lacks_column = is_constant & (other_deviation > 0.0)
     if lacks_column.any():
         lacks_sum = np.concatenate([lacks_column, lacks_column[nullable_columns(task)]])
         filled["sums"] = np.where(lacks_sum, ratio * other["sums"], statistics["sums"])

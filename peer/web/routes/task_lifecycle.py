@@ -23,6 +23,7 @@ from protocol.stored_statistics import MAX_CONTRIBUTORS
 from protocol.wire import WireError
 
 from ...core.events import AddTask, ExtensionCommand, TaskId
+from ...core.tasks.contributor_wait import changes_only_description
 from ...core.tasks.lifecycle import TaskLifecycle
 from ...core.tasks.participation import Participation
 from ...core.tasks.status_fields import TaskStatus
@@ -30,6 +31,7 @@ from ...core.tasks.summary import check_size, describe
 from ...drafting.network_view import Member, is_abandoned_by
 from ...drafting.planning import warn_of_fixed_settings
 from ...drafting.revision import Revision, warn_of_older_members
+from ...learning.local_statistics import uses_stored_statistics
 from ...local_api.api_client import ControlError, Exit, check_task_supported
 from ...status.waits import WaitCause
 from ...text.formatting import join_names
@@ -44,6 +46,11 @@ from .datasets import Preview
 if TYPE_CHECKING:
     from ...core.tasks.status_fields import TaskStatus
 from ...daemon.process_lifecycle import Daemon
+
+DESCRIPTION_WARNING: Final = (
+    "The present model stays in use until its devices have accepted, for at most three days. If the rows of a device that has accepted "
+    "change meanwhile, even by new ones, the model lacks each device that sleeps or has not accepted, until it joins."
+)
 
 OPEN_REVISION_WARNING: Final = (
     "Gossip lets members work out from an earlier total the statistics of a device that stays out. It therefore begins only when the owner "
@@ -154,6 +161,7 @@ ENDED_BY_START: Final = (
     WaitCause.REMOVAL,
     WaitCause.ROLLING_LOG,
     WaitCause.RESTORED_RUN,
+    WaitCause.NEW_DEVICE,
     WaitCause.EARLIER_MODEL,
     WaitCause.EARLIER_ROWS,
     WaitCause.STALLED,
@@ -304,6 +312,9 @@ class LifecycleEndpoints:
         warnings = tuning_warnings + warn_of_older_members(self._daemon.status(), summary)
         if task.hides_device_totals and not revised.has_private_sums:
             warnings.append(OPEN_REVISION_WARNING)
+        has_exact_model = uses_stored_statistics(task) and "weights" not in task.parts
+        if has_exact_model and changes_only_description(task, revised):
+            warnings.append(DESCRIPTION_WARNING)
         keeps_consent = is_covered_by_consent(task, revised)
         return Revised(revision.hex(), describe(revision, revised), keeps_consent, warnings)
 

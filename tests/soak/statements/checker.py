@@ -23,6 +23,9 @@ QUIET_S = 14.0
 
 MAX_SETTLING_S = 150.0
 
+FIRST_TOTAL_S = 5.0
+"""Seconds from accepting a secure revision after a sleep until the device serves its total."""
+
 SCORE_LAG_S = 10.0
 """Seconds by which a joint score may trail a model that is still changing."""
 
@@ -43,8 +46,7 @@ class Checker:
         self.deleted = set()
         self.excused = {}
         """The groups that a sequence of events may have cost, as `histories.py` explains."""
-        self.approximated = set()
-        """The sleepers that a model still names, although its approximation of them has drifted."""
+        self._awaits_total_since = {}
         self._misscored_since = {}
         self._gone = set()
         """The groups that have been called removed."""
@@ -125,7 +127,6 @@ class Checker:
         for owner, groups in network.groups.items():
             # A count alone does not tell which devices are missing after several events.
             is_unclear = names is None and groups[0] in self.excused
-            is_unclear |= owner in self.approximated
             if owner in self.withdrawn or self._names_loss(status, owner) or is_unclear:
                 continue
             # Only a device's own status tells whether its newest rows have entered.
@@ -169,14 +170,18 @@ class Checker:
 
     def _has_not_joined(self, device):
         """Return True until a device has accepted the newest revision. In a secure task, the one
-        that sleeps has joined only once it has that revision's first total.
+        that sleeps has joined once it has that revision's first total, or `FIRST_TOTAL_S` later.
         """
         network = self.network
         if not device.has_accepted(network.id):
             return True
         if device is not network.devices[-1] or not network.task.has_private_sums:
             return False
-        return network.read_status(device).served.origin == "earlier-revision"
+        if network.read_status(device).served.origin != "earlier-revision":
+            return False
+        now = network.queue.now
+        since = self._awaits_total_since.setdefault(device.resolve(network.id), now)
+        return now < since + FIRST_TOTAL_S
 
     def readmit(self, device):
         self.withdrawn.remove(device)

@@ -25,7 +25,7 @@ class RevisionTrainer(FileTrainer):
             super().build_read(task),
             card=node.card(task),
             former_ids=node.lineage.list_former(task),
-            with_fingerprints=node.participations[task].refit.earlier_model.is_served,
+            with_fingerprints=node.participations[task].earlier_model.is_served,
         )
 
     def run(self, request, now):

@@ -33,11 +33,9 @@ class Loss(Enum):
     DEPARTURE = "A departure or a pause begins a fit, or ends a wait, without the absent devices."
     WAIT_ENDED = "A wait for absent devices has ended, at its deadline or by `task start`."
     AVERAGED = "Averaged statistics and `robust` rounds lack a device until it returns."
-    APPROXIMATED = "Trained weights without stored statistics can lose a sleeper to changed rows."
     REVISED = "Any other revision than that of stored statistics or a run lacks absent devices."
     GROUP = "In a large secure task, a group's first sum waits for all its members to accept."
-    DELETION = "Changed statistics end the wait after a new description, since rows may be gone."
-    WARM_START = "`k-means` keeps its centres when a device rejoins, and may merge its clusters."
+    DELETION = "After a new description, even added rows end the wait, since some may be gone."
     RELEASE_RULE = "A secure sum returns a paused device's rows only when the release rule allows."
 
 
@@ -90,11 +88,6 @@ class History:
         for device in devices:
             self.excused |= dict.fromkeys(self.network.groups[device], loss)
 
-    def note_changed_rows(self):
-        if name_path(self.network.task) == ("open", True, False):
-            self.excuse(self.list_absent(), Loss.APPROXIMATED)
-            self.checker.approximated.update(self.list_absent())
-
     def note_departure(self):
         self.excuse(self.list_absent(), Loss.DEPARTURE)
         self._may_delete = True
@@ -143,9 +136,7 @@ class History:
             self.network.run(NEWS_S)
             self.watch(seconds=None)
             if self.network.task.updates != "batched" and self.network.task.epsilon is None:
-                lasting = (item for item in self.excused.items() if item[1] is Loss.WARM_START)
-                self.excused = dict(lasting)
-            self.checker.approximated.clear()
+                self.excused.clear()
         self.watch()
         self.check_unharmed("in the end")
 
@@ -164,8 +155,6 @@ def pause_and_resume(history):
     history.note_departure()
     if history.network.task.has_private_sums:
         history.excuse([device], Loss.RELEASE_RULE)
-    elif history.network.task.model == "k-means":
-        history.excuse([device], Loss.WARM_START)
     device.feed(ev.PauseSharing())
     history.checker.withdrawn.add(device)
     history.network.run(NEWS_S)
@@ -237,7 +226,7 @@ def add_rows(history):
     device = history.other
     if device in history.list_present() and not history.has_ended:
         history.network.groups[device].append(ADDED_GROUP)
-        history.note_changed_rows()
+        note_changed_statistics(history)
         history.network.rewrite(device)
         history.watch(device)
 
@@ -276,7 +265,6 @@ def delete_rows(history):
         history.checker.deleted.add(DELETED_GROUP)
         history.was_deleted_in_revision = history.is_revised
         history.has_lost_rows = True
-        history.note_changed_rows()
         note_changed_statistics(history)
         history.network.rewrite(history.author)
         history.watch(history.author)

@@ -47,6 +47,10 @@ class DeviceSketch:
         smallest = sorted(distinct)[:MAX_HASHES]
         return DeviceSketch(b"".join(smallest), self.is_partial or other.is_partial)
 
+    def covers(self, other: DeviceSketch) -> bool:
+        """Return True if the sketch has every device that `other` has."""
+        return self.merge(other).hashes == self.hashes
+
     def lacks(self, peer: PeerId) -> bool:
         """Return True if a device is certainly not in the set."""
         wanted = peer[:HASH_BYTES]

@@ -6,8 +6,9 @@ fetches them from a neighbour and has the trainer recompute its statistics. Once
 converges, the epoch's starter begins the next iteration.
 
 The parameters remember the rows from which they were computed: the centre of an empty cluster never
-moves. A departure or a deletion of rows therefore restarts from step 0. Any other epoch keeps the
-parameters. While a device is absent, the model in use is the last one that held its rows.
+moves. A departure or a deletion of rows therefore restarts from step 0, and so does a device that
+enters late (`entry_wait.py`). Any other epoch keeps the parameters. While a device is absent, the
+model in use is the last one that held its rows. After an entry, it stays until the fit has ended.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from ...jobs import ComputeStatistics
 from ...model_state.base import Part, Snapshot, TaskContext
 from ...persisted_records import HoldState, KeepResult
 from ..rounds import Rounds
+from .entry_wait import EntryWait
 from .sgd_replica import select_prefix
 from .statistics import StatisticsPart
 
@@ -43,8 +45,8 @@ class IterationProgress:
     needs_refit: bool = False
     """True if the parameters may derive from rows that were removed since."""
     unbroken_since: int = 0
-    """The number of the epoch since which this peer has entered every epoch, and none at step 0. An
-    earlier result may hold removed rows.
+    """The number of the epoch since which this peer has entered every epoch, and none at step 0
+    except for a new device. An earlier result may hold removed rows.
     """
     waiting_since: float | None = None
     """The beginning of the first epoch that has lacked a device of the model in use."""
@@ -117,6 +119,7 @@ class IterativeStatistics(StatisticsPart):
         saved = context.states.get(PROGRESS_STORAGE_NAME)
         self._progress = IterationProgress(**saved.facts) if saved else IterationProgress()
         self._saved_progress = self._progress
+        self.entry_wait = EntryWait(context)
 
     @property
     def parameters(self) -> dict[str, Array] | None:
@@ -144,6 +147,7 @@ class IterativeStatistics(StatisticsPart):
         has_job = any(
             each is not None for each in (self._pending_parameters, self._job, self._ready)
         )
+        has_job |= self.entry_wait.kept is not None and not self._has_converged()
         return has_job or self._is_recount_due or super().has_work or not self.is_finished
 
     # Epochs
@@ -167,11 +171,11 @@ class IterativeStatistics(StatisticsPart):
     def enter(self, epoch: Epoch, now: float) -> list[Any]:
         """Restart averaging and return the records to persist.
 
-        The epoch starts from step 0 if rows were removed. Otherwise it keeps the model parameters
-        and resets the iteration count.
+        The epoch starts from step 0 if rows were removed or a device has entered. Otherwise it
+        keeps the model parameters and resets the iteration count.
         """
         assert self.own is not None
-        if self.needs_refit and self._initial is not None:
+        if self._awaits_step_0 and self._initial is not None:
             return self.restart(epoch, self._initial, now)
         return self.restart(epoch, {**self.own, "step": np.minimum(self.own["step"], 1.0)}, now)
 
@@ -180,19 +184,33 @@ class IterativeStatistics(StatisticsPart):
         return the records to persist.
         """
         if float(own["step"]) == 0.0:
-            n_refits = self._progress.n_refits
-            if self.needs_refit or (self.own is not None and float(self.own["step"]) > 0.0):
-                n_refits += 1
-            self._progress = IterationProgress(unbroken_since=epoch.number, n_refits=n_refits)
+            self._begin_fit(epoch)
         elif epoch.number > self._epoch.number + 1:
             self._progress = replace(self._progress, unbroken_since=epoch.number)
         self.own = dict(own)
         return [*super().enter(epoch, now), self._make_input_record(), *self.save_progress()]
 
+    def _begin_fit(self, epoch: Epoch) -> None:
+        wait = self.entry_wait
+        # Several peers may begin the same fit at once, and the highest epoch then prevails.
+        is_rival = epoch.number == self._epoch.number and self._is_at_step_0
+        if not (is_rival and self.is_taking_part):
+            wait.begin_fit()
+        progress = self._progress
+        is_refit = self.needs_refit or (self.own is not None and not self._is_at_step_0)
+        # The others may keep their models through a fit for an entry, so it does not count as a
+        # removal. A `RemovalWait` then goes on, and asks for another fit.
+        n_refits = progress.n_refits + int(is_refit and not wait.is_fit_for_entry)
+        is_unbroken = wait.kept is not None and epoch.number <= self._epoch.number + 1
+        since = progress.unbroken_since if is_unbroken else epoch.number
+        self._progress = IterationProgress(unbroken_since=since, n_refits=n_refits)
+
     def withdraw(self) -> None:
         super().withdraw()
         self._pending_parameters = self._ready = self._job = None
         self._is_recount_due = False
+        self.entry_wait.release_model()
+        self.entry_wait.begin_fit()
 
     def get_publishable_arrays(self, *, is_alone: bool) -> Arrays | None:
         """Return the statistics to build the model from: the running average, or the result of a
@@ -200,7 +218,7 @@ class IterativeStatistics(StatisticsPart):
         """
         if is_alone and self.mixed is not None and self.alone is not None:
             return {**self.alone, "starter": self.mixed["starter"]}
-        if self.needs_refit or self._awaits_absent_device():
+        if self.needs_refit or self._awaits_absent_device() or self._awaits_new_fit():
             return None
         return self.mixed
 
@@ -240,13 +258,24 @@ class IterativeStatistics(StatisticsPart):
         """Note that rows were removed, so that the current parameters must not be used further."""
         if self.is_taking_part:
             self._progress = replace(self._progress, needs_refit=True)
+            self.entry_wait.release_model()
 
     def note_departure(self) -> None:
         self.request_refit()
 
     @property
+    def _is_at_step_0(self) -> bool:
+        return self.own is not None and float(self.own["step"]) == 0.0
+
+    @property
+    def _awaits_step_0(self) -> bool:
+        return self.needs_refit or self.entry_wait.is_due
+
+    @property
     def needs_epoch(self) -> bool:
-        return self.needs_refit
+        entry = self.entry_wait.entry
+        # Only an epoch that began after an entry shows which devices are present.
+        return self._awaits_step_0 or (entry is not None and entry.epoch == self._epoch)
 
     @property
     def holds_departed(self) -> bool:
@@ -266,7 +295,37 @@ class IterativeStatistics(StatisticsPart):
         if since is None:
             since = self.began
             self._progress = replace(self._progress, waiting_since=since)
-        return self.began < since + DEFAULT_WAIT_FOR_ABSENT_S
+        if self.began < since + DEFAULT_WAIT_FOR_ABSENT_S:
+            return True
+        if self.rounds.is_settled:
+            self.entry_wait.note_fitted(self.devices)
+            self.entry_wait.release_model()
+        return False
+
+    def _awaits_new_fit(self) -> bool:
+        """Return True from the entry of a device until the fresh fit has converged."""
+        wait = self.entry_wait
+        is_refitting = wait.kept is not None and wait.entry is None
+        if is_refitting and self._has_converged():
+            wait.release_model()
+        return wait.kept is not None
+
+    def _has_converged(self) -> bool:
+        if self.mixed is None or not self.rounds.is_settled:
+            return False
+        return kind_of(self._task).next_step(self._task, self.mixed) is None
+
+    def apply_exchange(self, delta: Arrays, took_s: float, now: float) -> list[Any]:
+        records = super().apply_exchange(delta, took_s, now)
+        wait = self.entry_wait
+        if self._is_at_step_0:
+            wait.note_fitted(self.devices)
+        elif wait.entry is None and wait.has_entrant(self.devices):
+            keeps_model = self.is_shared and self.is_finished and not self.holds_departed
+            wait.begin(self._epoch, now, keeps_model=keeps_model)
+        elif wait.entry is not None and wait.entry.epoch != self._epoch:
+            wait.review(self.devices, self.n_known_devices, now)
+        return [*records, *wait.take_records()]
 
     def _lacks_a_device(self) -> bool:
         result = self.result
@@ -277,7 +336,10 @@ class IterativeStatistics(StatisticsPart):
         if result.epoch.number < self._progress.unbroken_since or n_devices > MAX_CONTRIBUTORS:
             return False
         if self.rounds.is_settled:
+            kept = self.entry_wait.kept
             is_lacking = round(estimate_peer_count(self.mixed) or 1.0) < n_devices
+            # A newcomer can make up the number.
+            is_lacking |= kept is not None and not self.devices.covers(kept)
         else:
             # The number of devices is not known yet, so an earlier wait goes on.
             is_lacking = self._progress.waiting_since is not None
@@ -285,7 +347,7 @@ class IterativeStatistics(StatisticsPart):
         return is_lacking and kind_of(self._task).next_step(self._task, result.arrays) is None
 
     def synchronize(self, now: float) -> list[Any]:
-        return self.save_progress()
+        return [*self.save_progress(), *self.entry_wait.take_records()]
 
     def save_progress(self) -> list[Any]:
         """Return the record of the progress to persist, if it has changed."""
@@ -314,7 +376,7 @@ class IterativeStatistics(StatisticsPart):
             self._job = None, parameters
         elif (
             has_partners
-            and not self.needs_refit
+            and not self._awaits_step_0
             and self._epoch.starter == self._me
             and self.rounds.is_settled
             and self.exchanges_in_epoch

@@ -41,6 +41,8 @@ class LocalUpdates:
         self._state = state
         self._sleepers = sleepers
         self.is_running = False
+        self.is_suspended = False
+        """True while this device exchanges its weights without taking any steps."""
         self._plan = UpdatePlan()
         self.reset()
 
@@ -60,7 +62,7 @@ class LocalUpdates:
     @property
     def is_ready(self) -> bool:
         """True if the weights can be exchanged."""
-        return self.is_done and not self.is_running
+        return (self.is_done or self.is_suspended) and not self.is_running
 
     @property
     def is_solo(self) -> bool:
@@ -85,13 +87,13 @@ class LocalUpdates:
         self.is_done = False
 
     def discard_running(self) -> None:
-        """Ignore the outcome of the running update, because the scaling has changed."""
+        """Ignore the outcome of the running update, whose scaling or rows are outdated."""
         self._start = None
 
     def is_due(self, max_solo: int) -> bool:
         """Return True if an update should start. A peer without a run makes `max_solo` in a row."""
         state = self._state
-        if state.scaling is None or state.rows == 0 or self.is_running:
+        if state.scaling is None or state.rows == 0 or self.is_running or self.is_suspended:
             return False
         return not self.is_done or (self.is_solo and self.n_solo < max_solo)
 

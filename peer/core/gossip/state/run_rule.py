@@ -84,7 +84,7 @@ class RunRule(TrainingRule):
         steps = learner.run_steps
         rate_factor = state.rows / state.averaging_weight
         # More steps would carry the network further along an absent device's last gradient.
-        if steps is not None and self._sleepers.absent.isdisjoint(state.run.contributors):
+        if steps is not None and not self._sleepers.lacks_contributor:
             steps = gossip_sgd.compensate_decay(steps, state.age)
         if not state.task.is_auto_tuned:
             return UpdatePlan(steps, rate_factor)

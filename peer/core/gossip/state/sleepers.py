@@ -44,6 +44,11 @@ class Sleepers:
         self.absent = frozenset(devices)
 
     @property
+    def lacks_contributor(self) -> bool:
+        """True if a device whose rows the run has learned is absent."""
+        return not self.absent.isdisjoint(self._state.run.contributors)
+
+    @property
     def has_missed_rows(self) -> bool:
         """True if an absent device has new rows, which only a partner's weights can now teach."""
         return not self.absent.isdisjoint(self._changes.devices)

@@ -168,6 +168,18 @@ class WeightsPart(Part):
         self.state.pace.add_growth(growth, self.state.age)
         return [] if self.state.scaling is None else [self.make_state_record()]
 
+    def suspend_updates(self, now: float, *, is_suspended: bool) -> list[Record]:
+        """Stop or resume this device's gradient steps, and return the records to persist.
+
+        Exchanges go on, so that the partners can finish their training. Whatever moves these
+        weights then enters the partners' control variates, which pull the model back.
+        """
+        if is_suspended == self.updates.is_suspended:
+            return []
+        self.updates.is_suspended = is_suspended
+        self.updates.discard_running()
+        return [] if is_suspended else self.resume_training(RETRAIN_CHANGE, now)
+
     def stop_waiting(self) -> list[Record]:
         """Let the run's own model replace that of an earlier revision once it is trained. Return
         the records to persist.

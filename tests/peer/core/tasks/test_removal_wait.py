@@ -37,7 +37,7 @@ def delete_a_row(network, row=7):
 
 
 def count_fits(network):
-    return network.devices[0].node._tasks[network.id].refit.removal_wait.progress.fit_number
+    return network.devices[0].node._tasks[network.id].refit.removal.fit_number
 
 
 def get_wait(network):
@@ -119,6 +119,43 @@ def test_rolling_logs_restart_the_model_once_per_interval(model, monkeypatch):
     network.run(35.0)
     assert count_fits(network) == 2
     assert get_wait(network) is None
+
+
+def count_steps(device, monkeypatch):
+    """Return a list that gains an entry for each local update of a device."""
+    [participation] = device.node.participations.values()
+    updates = participation.gossip_weights.updates
+    begin = updates.begin
+    plans = []
+    monkeypatch.setattr(updates, "begin", lambda plan: plans.append(plan) or begin(plan))
+    return plans
+
+
+def test_rolling_log_learns_only_while_all_contributors_are_present(monkeypatch):
+    network = start("logistic")
+    first, _, sleeper = network.devices
+    keep_rows(network, 0, slice(1, 31), n_batches=2)
+    network.run(45.0)
+    steps = count_steps(first, monkeypatch)
+    keep_rows(network, 0, slice(2, 32), n_batches=2)
+    network.run(20.0)
+    assert steps
+    assert get_wait(network)["cause"] == "rolling-log"
+    assert "new rows" not in get_wait(network)["text"]
+
+    sleep(network, sleeper)
+    network.run(5.0)
+    steps.clear()
+    keep_rows(network, 0, slice(3, 33), n_batches=2)
+    network.run(20.0)
+    assert not steps
+    assert get_wait(network)["devices"] == ["c"]
+    assert "new rows" in get_wait(network)["text"]
+
+    network.wake(sleeper)
+    network.run(20.0)
+    assert steps
+    assert count_fits(network) == 1
 
 
 @each_model

@@ -109,6 +109,6 @@ def test_upgrade_neither_invents_nor_misses_a_deletion(n_rows, is_loss):
     later = split(table.take(slice(n_rows)), 0)
     assert detector.has_lost_rows(later) == is_loss
     assert detector.keeps_first_rows(later)
-    assert detector.training_rows is None
+    assert detector.compare(later).learned is None
     assert detector.remember(later)
     assert not detector.has_lost_rows(later)

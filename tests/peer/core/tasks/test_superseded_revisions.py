@@ -95,7 +95,6 @@ def describe_without_third(*, is_asleep, **changes):
 def test_new_description_keeps_the_earlier_model_until_its_contributors_have_joined(is_asleep):
     network = describe_without_third(is_asleep=is_asleep)
     author, other, third = network.devices
-    network.groups[other].append(ADDED_GROUP)
     network.rewrite(other)
     network.run(10.0)
     other.feed(ev.AcceptTask(network.revise(network.devices, about="Newer")))
@@ -110,8 +109,23 @@ def test_new_description_keeps_the_earlier_model_until_its_contributors_have_joi
     third.feed(ev.AcceptTask(third.resolve(network.id)))
     network.run(10.0)
     for device in network.devices:
-        assert list_known(network, device) == {*ALL_GROUPS, ADDED_GROUP}
+        assert list_known(network, device) == ALL_GROUPS
         assert (network.id, "statistics") not in device.disk.results
+
+
+def test_deletion_among_more_new_rows_ends_the_wait_for_contributors():
+    network = describe_without_third(is_asleep=True)
+    author, other, third = network.devices
+    network.groups[author] = [0, ADDED_GROUP, ADDED_GROUP]
+    network.rewrite(author)
+    network.run(1.0)
+    assert list_known(network, author) == list_known(network, other) == {0, 1, ADDED_GROUP}
+
+    network.wake(third)
+    network.run(10.0)
+    third.feed(ev.AcceptTask(third.resolve(network.id)))
+    network.run(10.0)
+    assert list_known(network, other) == {0, 1, 2, ADDED_GROUP}
 
 
 def test_any_other_revision_does_not_wait():

@@ -13,6 +13,7 @@ from scenarios.upkeep.secagg_test_network import (
     Consortium,
 )
 from tests.peer.core.gossip import test_corrections as corrections
+from tests.peer.core.gossip.clustered_network import enter_beside_sleeper
 from tests.peer.core.gossip.test_earlier_model import add_class_beside_sleeper
 from tests.peer.core.release_rule.test_lifecycle import start
 from tests.peer.core.secagg import test_absent_devices as fleet
@@ -157,6 +158,11 @@ def roll_log_twice():
         removal.keep_rows(network, 0, slice(first, 30 + first), n_batches=2)
         network.run(13)
     return watch_removal(network)
+
+
+@produces(WaitCause.NEW_DEVICE, RemedyKind.START_WITHOUT)
+def enter_while_a_device_sleeps():
+    return watch_removal(enter_beside_sleeper())
 
 
 @produces(WaitCause.RESTORED_RUN, RemedyKind.START_WITHOUT)
