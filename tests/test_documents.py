@@ -14,9 +14,11 @@ import msgspec
 import pytest
 
 from peer.core import signed_document_sync
-from peer.core.overlay import partial_view, reputation
+from peer.core.overlay import membership, partial_view, reputation
+from peer.core.tasks import table
 from peer.learning.model_plugins import GROUP as ENTRY_POINT_GROUP
 from peer.links import handshake_limits
+from protocol.membership import peer_records
 from scenarios.settings import TABLES
 
 ROOT = Path(__file__).parents[1]
@@ -158,10 +160,22 @@ LIMITS: dict[str, tuple[ModuleType, list[float]]] = {
         [reputation.MESSAGES_PER_S, reputation.MESSAGES_BURST],
     ),
     "signature checks": (reputation, [reputation.SIGNED_PER_S, reputation.SIGNED_BURST]),
-    "task cards": (signed_document_sync, [signed_document_sync.MAX_TASKS]),
     "neighbours, candidate addresses": (partial_view, [partial_view.MAX_NEIGHBOURS]),
 }
 """Maps rows of docs/reference/limits.md to the defining module and the row's leading values."""
+
+
+GROWING_LISTS = {
+    "running tasks": peer_records.MAX_TASKS,
+    "unfinished tasks, including offers": signed_document_sync.MAX_TASKS,
+    "all tasks and revisions": table.MAX_STORED_TASKS,
+    "revocations": membership.MAX_REVOCATIONS,
+}
+
+
+@pytest.mark.parametrize(("name", "limit"), GROWING_LISTS.items())
+def test_documented_sizes_of_lists_match_constants(name, limit):
+    assert f"| {name} | {limit:,} |" in read_document("docs/reference/limits.md")
 
 
 @pytest.mark.parametrize("limit", LIMITS)

@@ -162,6 +162,14 @@ def create_task(
 ) -> str:
     """Create a custom task, accept it on this device, and return its id."""
     control = Control.of(home)
+    closed = [card for card in control.get("/tasks")["tasks"] if card["is_closed"]]
+    namesakes = [card for card in closed if card["name"] == request["name"]]
+    if namesakes and not request["settings"].get("earlier_rounds"):
+        reference = max(namesakes, key=lambda card: card["created"])["id"][:8]
+        reporter.warn(
+            "the task of this name is closed, so this script starts a new one from its initial "
+            f"weights. The closed model stays: chinwag model export {reference} -o FILE"
+        )
     task_id: str = control.post("/custom-tasks?newest=true&exact=true", dict(request))["id"]
     control.post(f"/tasks/{task_id}/accept", {"cluster": cluster})
     card = next(card for card in control.get("/tasks")["tasks"] if card["id"] == task_id)

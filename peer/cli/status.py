@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -23,12 +24,17 @@ from .root_command import Command
 from .tasks.resolve import decode_activities, fetch_studies
 
 if TYPE_CHECKING:
-    from ..web.responses import Status
+    from ..web.responses import Status, TaskStatus
     from ..web.responses.device_status import ForwardingStatus
 
 
+MAX_IDLE_TASKS: Final = 4
+"""The number of ended tasks that the status shows, and likewise that of unanswered ones."""
+
+
 @click.command(cls=Command)
-def status() -> None:
+@click.option("--all", "shows_all", is_flag=True, help="Also show older ended and offered tasks.")
+def status(shows_all: bool) -> None:
     """Show this peer's connections, tasks and scores."""
     out = get_output()
     control = Control.of(out.home)
@@ -42,15 +48,19 @@ def status() -> None:
     now = time.time()
     studies = fetch_studies(control)
     activities = decode_activities(device, device.tasks, studies)
+    omitted = set() if shows_all else _list_old_tasks(device.tasks)
     blocks = [
         create_handler(out, control, activity).format_status()
         for activity in activities
-        if not activity.is_over
+        if not activity.is_over and activity.id not in omitted
     ]
     blocks += [format_block(out, block) for block in build_offer_blocks(device)]
     problems = find_membership_problems(device, now)
     lines = _format_status(out, device, now)
     lines += [line for block in blocks for line in block]
+    if omitted:
+        older = plural(len(omitted), "older task that is", "older tasks that are")
+        lines += [f"  and {older} not running", *format_commands(out, ["chinwag status --all"])]
     lines += _format_update_notice(device)
     lines += [f"  {out.bad('warning')}: {problem.message}" for problem in problems]
     waiting = list_waiting(control, device, studies)
@@ -69,6 +79,18 @@ def status() -> None:
         out.next("chinwag task new NAME --target COLUMN", "or wait for another device's task")
     elif not device.known_peers and device.may_invite:
         out.next("chinwag invite", "to add a device")
+
+
+def _list_old_tasks(tasks: Sequence[TaskStatus]) -> set[str]:
+    """Return the ids of the tasks that do not run, except the newest and those that need the owner.
+
+    A departure that is under way or waits for an approval is never omitted.
+    """
+    newest = sorted(tasks, key=lambda task: task.created or 0, reverse=True)
+    idle = [task for task in newest if not task.approval and task.is_forgotten is not False]
+    ended = [task.id for task in idle if task.state in ("ended", "left")]
+    offered = [task.id for task in idle if task.state == "offered"]
+    return {*ended[MAX_IDLE_TASKS:], *offered[MAX_IDLE_TASKS:]}
 
 
 def _suggest_standing_consent(out: CommandOutput, control: Control) -> None:

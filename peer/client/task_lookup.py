@@ -183,10 +183,14 @@ def describe_model_caveat(saved: Saved, task_id: TaskId, task: Task) -> str | No
     """Return a warning if a stored model was trained only on local data or belongs to an earlier
     task revision, or None otherwise.
     """
+    from protocol.cards.tasks import open_built_in_task
+
     from ..core.tasks.revisions import TaskLineage
     from ..core.tasks.serving_revision import RevisionState
 
-    if not RevisionState.from_saved(saved, task_id, task).has_joint_model:
+    # The model of a single target has a `task` of its own, which expects other results.
+    whole = open_built_in_task(saved.tasks[task_id].card)
+    if not RevisionState.from_saved(saved, task_id, whole).has_joint_model:
         return describe_local_model(task.name)
     if TaskLineage(saved).is_superseded(task_id):
         earlier = "revision or cluster" if task.cluster else "revision"

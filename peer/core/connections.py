@@ -54,6 +54,7 @@ from .notifications import DialFailure, FrameRefused, PeerConnected, PeerDisconn
 from .overlay.connection_table import SIMULTANEOUS_DIAL_S, Link
 from .overlay.membership import INVITER
 from .protocol_extension import NodeContext
+from .tasks.announced_tasks import list_announced
 
 MAX_LINKS: Final = 64
 """Maximum number of open connections in both directions, sized for the sockets and buffers of a
@@ -299,6 +300,9 @@ class ConnectionManager:
         """
         is_open = self._gate.paused_since is None
         tasks = self._table.list_gossiped()
+        # A neighbour that reaches its limit drops the rest, which must not be the running ones.
+        running = self._membership.announced
+        tasks.sort(key=lambda known: known.task_id not in running)
         cards = [known.card for known in tasks if is_open or known.task.author != self._me]
         return self._links.send_cards(link, TASK, cards)
 
@@ -306,15 +310,7 @@ class ConnectionManager:
         """Sign and broadcast the record that advertises this peer's name, addresses and tasks, if
         it has changed.
         """
-        tasks: list[bytes] = [
-            p.task_id for p in self._table.supported.values() if p.is_announced(now)
-        ]
-        # A device that has not answered a new description has not left (SPEC 19.3.1).
-        waits = (p.contributor_wait.state for p in self._table.supported.values())
-        tasks += [wait.revision for wait in waits if wait.revision is not None]
-        if self._table.custom:
-            tasks += [task for task, run in self._table.custom.items() if run.takes_part]
-        actions = self._membership.sign_record(tasks, now)
+        actions = self._membership.sign_record(list_announced(self._table, now), now)
         return (
             actions + self._links.broadcast_card(RECORD, self._membership.record) if actions else []
         )

@@ -43,6 +43,7 @@ from .tasks.lifecycle import TaskLifecycle
 from .tasks.participation import Participation
 from .tasks.serving_revision import RevisionState, find_serving_revision, list_live_revisions
 from .tasks.status_fields import ServedFields
+from .tasks.task_visits import TaskVisits
 
 __all__ = [
     "HOUSEKEEPING_S",
@@ -98,6 +99,7 @@ class Node:
         self.forwarding = parts.forwarding
         self.pacer = parts.pacer
         self._is_started = False
+        self._visits = TaskVisits(self._tasks)
         self._partner_counts: dict[TaskId, int] = {}
         """Number of partners in each task as of the last event."""
         self._now = Seconds(0.0)
@@ -175,10 +177,7 @@ class Node:
             if self._count_dial_slots() > 0:
                 waits.append(self._find_next_dial_time(self._now))
             waits += self.extensions.list_deadlines()
-            waits += [
-                p.next_deadline(self._partner_counts.get(p.task_id, 0))
-                for p in self._tasks.values()
-            ]
+            waits += self._visits.list_deadlines(self._partner_counts)
         for wait in waits:
             if wait is not None and wait < due:
                 due = wait
@@ -251,7 +250,7 @@ class Node:
         # Consent is enforced first, so that no work starts under a grant that has just ended.
         actions = self._parts.commands.enforce_grants(now) + self._connections.announce_record(now)
         room = self._count_dial_slots()
-        for participation in self._tasks.values():
+        for participation in self._visits.begin(now):
             is_alone = not self._view.partners(participation.task_id, with_lost=True)
             partners = self._partner_counts[participation.task_id] = self._view.count_present(
                 participation.task_id
@@ -312,6 +311,10 @@ class Node:
     def peers(self, now: Seconds) -> list[NeighbourFields]:
         """Return the neighbour list shown by `chinwag peers`, as JSON values."""
         return self._parts.status.describe_peers()
+
+    def find_task_limit(self, now: Seconds) -> str | None:
+        """Return the reason why this device can store no further task, or None if it can."""
+        return self._parts.cards.find_task_limit(now)
 
     def guests(self) -> list[KeepGuest]:
         """Return the newly joined devices whose identity this device's owner has yet to confirm, in

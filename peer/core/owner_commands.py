@@ -26,6 +26,7 @@ from .notifications import (
 from .persisted_records import EraseTask, KeepName, KeepPause, KeepTask, StoredRecord
 from .protocol_extension import NodeContext
 from .signed_document_sync import CardSync
+from .tasks.announced_tasks import TOO_MANY_TASKS, has_room
 from .tasks.owner_decision import OwnerDecision
 
 
@@ -74,6 +75,8 @@ class OwnerCommands:
                 ]
             # A proposal arrived while the rows were checked.
             return self.accept(newest.task_id, now, at_once=at_once, grant=grant)
+        if not has_room(self._table, participation, now):
+            return [CommandRejected(TOO_MANY_TASKS)]
         record: tuple[StoredRecord, ...] = (
             KeepTask(task, participation.card, OwnerDecision.ACCEPTED),
             self._gate.allow(participation, grant, now),

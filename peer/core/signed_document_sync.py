@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from protocol.backward_compat import is_offence
-from protocol.cards.tasks import TASK
+from protocol.cards.tasks import TASK, Task, UnsupportedTask
 from protocol.membership.identity import PeerId, raw_public_key
 from protocol.membership.peer_records import RECORD, is_newer, open_record
 from protocol.membership.revocations import REVOCATION
@@ -35,6 +35,7 @@ from .overlay.membership import SELF_REVOKED
 from .overlay.reputation import RECORDS_PER_S
 from .persisted_records import KeepName, KeepRecord, KeepTask, Saved
 from .protocol_extension import NodeContext
+from .tasks.known_task import KnownTask
 from .tasks.owner_decision import OwnerDecision
 from .tasks.table import check_definition, open_usable_task
 
@@ -44,7 +45,7 @@ no genuine one is higher.
 """
 
 MAX_TASKS: Final = 256
-"""Maximum number of tasks that are neither closed nor superseded."""
+"""Maximum number of tasks that have not finished."""
 
 MAX_ORPHANS: Final = 64
 """Maximum number of revoked authors' task definitions that are held in memory in case a member
@@ -161,10 +162,8 @@ class CardSync:
             return []
         assert neighbour.record is not None
         old = neighbour.former
-        for task in old.tasks if old is not None else ():
-            if task not in neighbour.record.tasks and (
-                participation := self._table.supported.get(TaskId(task))
-            ):
+        for task, participation in self._table.supported.items():
+            if old is not None and not old.excludes(task) and neighbour.has_left(task):
                 participation.on_departure(now)
         for task in neighbour.record.tasks:
             if participation := self._table.supported.get(TaskId(task)):
@@ -201,6 +200,38 @@ class CardSync:
             return actions
         return actions + self._connections.close_all(self._links, CloseCode.NORMAL, now)
 
+    def find_task_limit(self, now: Seconds) -> str | None:
+        """Return the reason why no further task can be stored, or None if there is room."""
+        if self._table.is_full:
+            return (
+                "This device holds as many tasks as it can store. Further ones need a new network."
+            )
+        if len(self._list_open(now)) >= MAX_TASKS:
+            return f"This device holds {MAX_TASKS} unfinished tasks, so it takes no further one until some are closed or left."
+        return None
+
+    def _has_room(self, task: Task | UnsupportedTask, now: Seconds) -> bool:
+        """Return True if the card of a new task may be stored."""
+        if self.find_task_limit(now) is None:
+            return True
+        # A revision has the author and the name of the task that it is about to close.
+        names = [(each.task.author, each.task.name) for each in self._list_open(now)]
+        return names.count((task.author, task.name)) == 1 and not self._table.is_full
+
+    def _list_open(self, now: Seconds) -> list[KnownTask]:
+        return [known for known in self._table.list_newest() if self._is_open(known, now)]
+
+    def _is_open(self, known: KnownTask, now: Seconds) -> bool:
+        """Return False if a task has finished, as far as this device can tell."""
+        if known.task_id in self._table.closed or known.is_over(now):
+            return False
+        author = self._view.neighbours.get(PeerId(known.task.author))
+        if known.decision is OwnerDecision.ACCEPTED or author is None or author.record is None:
+            return True
+        # Only its participants see a custom model finish, and their records then drop it.
+        is_informed = author.record.sequence > known.task.created
+        return not is_informed or bool(self._view.list_participants(known.task_id))
+
     def adopt_task(self, task_id: TaskId, now: Seconds) -> list[Action]:
         """Add the task of a revoked author because a member has taken it over. Neighbours send its
         definition before that notice.
@@ -221,7 +252,7 @@ class CardSync:
             # Neighbours send every task definition they know, so skip verifying duplicates.
             return []
         signer, task = open_usable_task(card)
-        if known is not None or self._table.count_open() >= MAX_TASKS or self._table.is_full:
+        if known is not None or not self._has_room(task, now):
             return []
         if task.author != signer or not self._membership.identity.belongs_to(task.network):
             return []

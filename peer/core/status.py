@@ -252,6 +252,7 @@ class StatusReporter:
             find_label_wait(participation, shortage.name_maintainer()),
             shortage.find_alternative(wait, self._lifecycle.versions, now),
             open_revisions.find_alternative(participation, wait),
+            shortage.find_overload(now),
             shortage.find_missing(wait, self._lifecycle.versions, now),
         ]
         return wait, list(filter(None, others))

@@ -217,6 +217,8 @@ class Daemon:
         warnings = self._server.list_warnings()
         if was_upgraded():
             warnings.append(UPGRADED)
+        if limit := self.node.find_task_limit(self.clock.now()):
+            warnings.append(DeviceWarning("task-limit", limit, "chinwag task list", "to see them"))
         own = {
             "name": self.sources.config.peer.name,
             "version": self._version,

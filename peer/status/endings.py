@@ -27,6 +27,8 @@ def describe_ending(cause: WaitCause) -> str | None:
             return "the problem is repaired"
         case WaitCause.KEPT_ROWS | WaitCause.KEPT_MODEL:
             return "the file has its rows again, or the task is erased"
+        case WaitCause.MANY_TASKS:
+            return "fewer tasks run on those devices"
         case WaitCause.UNKNOWN_LABELS:
             return "the labels are added, mapped or corrected"
         case (

@@ -89,6 +89,7 @@ class WaitCause(StrEnum):
     NO_GOSSIP = "no-gossip"
     STAYING_OUT = "staying-out"
     NOT_JOINED = "not-joined"
+    MANY_TASKS = "many-tasks"
     UNKNOWN_LABELS = "unknown-labels"
     FILE_CHANGED = "file-changed"
     KEPT_ROWS = "kept-rows"

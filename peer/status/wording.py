@@ -196,6 +196,9 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
         "which exposes that device's totals for good. No owner has to: the last secure model, with all its rows, stays in use"
     ),
     WaitCause.NOT_JOINED: "not taking part: {devices}[ (offline now: {offline})]",
+    WaitCause.MANY_TASKS: (
+        "32 other tasks run on {devices}, and no device can announce more; close or leave some there, so that this one is announced"
+    ),
     WaitCause.UNKNOWN_LABELS: "{detail}",
     WaitCause.FILE_CHANGED: "the data file is being read again, so this status may be about to change",
     WaitCause.KEPT_ROWS: (

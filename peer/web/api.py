@@ -65,7 +65,7 @@ from .responses import (
 )
 from .routes import activities, devices
 from .routes.grant_schemas import Terms, describe_grant, parse_full_id
-from .routing import json_route, resolve_task, submit_command
+from .routing import explain_task_limit, json_route, resolve_task, submit_command
 from .standing_acceptance import StandingAcceptor
 
 if TYPE_CHECKING:
@@ -278,9 +278,7 @@ class Api:
         await submit_command(self._daemon, AddTask(card))
         task_id = card_id(card).hex()
         if all(summary["id"] != task_id for summary in self._daemon.tasks()):
-            raise ControlError(
-                "This device has reached its limit on the number of tasks.", None, Exit.FAILED
-            )
+            raise explain_task_limit(self._daemon)
         await task_lifecycle.supersede_abandoned(self._daemon, card_id(card), task)
         return TaskNamed(id=task_id)
 

@@ -143,6 +143,12 @@ async def submit_command(daemon: Daemon, event: Event) -> None:
             raise ControlError(message, None, Exit.REFUSED)
 
 
+def explain_task_limit(daemon: Daemon) -> ControlError:
+    """Return the error for a new task whose card the core has not stored."""
+    sentence = daemon.node.find_task_limit(daemon.clock.now()) or "The task could not be stored."
+    return ControlError(sentence, "chinwag task list", Exit.FAILED)
+
+
 def find_task_status(daemon: Daemon, task_id: TaskId) -> Mapping[str, Any]:
     """Return the status of a task, which is empty if the task is no longer listed."""
     return next((task for task in daemon.status()["tasks"] if task["id"] == task_id.hex()), {})

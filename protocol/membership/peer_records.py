@@ -26,7 +26,7 @@ families and limits wasted dials.
 """
 
 MAX_TASKS: Final = 32
-"""Maximum tasks per record. A device with more tasks can still be found through the listed ones."""
+"""Maximum tasks per record. A device with more lists those with the lowest ids."""
 
 ADDRESS: Final = Text(80)
 """Field type of an address. An IPv6 literal needs 47 bytes, and LAN host names do not exceed 74."""
@@ -67,6 +67,14 @@ class PeerRecord(Structure):
     addresses: tuple[str, ...] = wire(Many(ADDRESS, MAX_ADDRESSES))
     tasks: tuple[bytes, ...] = wire(Many(DIGEST, MAX_TASKS))
     expires: int = wire(UInt(0, 2**40))
+
+    def is_too_full_for(self, task: bytes) -> bool:
+        """Return True if the record cannot tell whether its peer takes part in a task."""
+        return len(self.tasks) == MAX_TASKS and task > max(self.tasks)
+
+    def excludes(self, task: bytes) -> bool:
+        """Return True if the record shows that its peer takes no part in a task."""
+        return task not in self.tasks and not self.is_too_full_for(task)
 
     def validate(self) -> None:
         for text in self.addresses:

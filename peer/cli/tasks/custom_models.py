@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,7 +15,7 @@ from ...client.responses import unwrap_response
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, sparkline
 from ...terminal.short_form import format_request
-from ...text.formatting import format_bytes, plural
+from ...text.formatting import escape_unprintable, format_bytes, plural
 from .display import format_custom_card, name_requester, require_consent
 
 if TYPE_CHECKING:
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
     from protocol.custom_models.task_definition import CustomTask
 
+    from ...core.events import TaskId
     from ...web.responses import Task, TaskStatus
     from ...web.responses.task_status import DeviceShare
     from .option_records import AcceptOptions
@@ -117,7 +118,6 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
     from ...client.output_files import OutputWriter
     from ...core.custom_models.training_run import describe_missing_devices
     from ...home.store import read_saved
-    from ...local_api.training_script_client import request_checkpoint
 
     tasks = {
         task_id: task
@@ -139,15 +139,14 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
             "-o FILE.safetensors",
             Exit.USAGE,
         )
-    task_id = max(
-        matches, key=lambda match: (tasks[match].created, tasks[match].training.earlier_rounds or 0)
-    )
+    task_id = _choose_namesake(out.home, {match: tasks[match] for match in matches})
     task = tasks[task_id]
     if task.app is not None:
         tensors, facts = _read_app_model(out.home, task_id, name, is_best=is_best)
     else:
-        request_checkpoint(out.home, task_id.hex())
         tensors, completed = _read_shared_tensors(out, task_id, task, is_best=is_best)
+        if not completed:
+            _warn(f"{task.name} has completed no round here, so these are its untrained weights")
         facts = {
             "task": task.name,
             "id": task_id.hex(),
@@ -166,6 +165,37 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
     summary = f"Wrote {plural(len(tensors), 'shared tensor')} of {task.name} ({task_id.hex()[:8]}) after round {facts['round']} to {target}."
     out.print_result(facts | {"path": str(target)}, summary)
     return True
+
+
+def _choose_namesake(home: Path, tasks: Mapping[TaskId, CustomTask]) -> TaskId:
+    """Return the newest of `tasks` that has completed a round here, or else the newest of all."""
+
+    def rank(task_id: TaskId) -> tuple[int, int]:
+        return tasks[task_id].created, tasks[task_id].training.earlier_rounds or 0
+
+    ids = sorted(tasks, key=rank, reverse=True)
+    chosen = next((each for each in ids if _is_trained(home, each, tasks[each])), ids[0])
+    if chosen != ids[0]:
+        newer = f"the newer task {ids[0].hex()[:8]} of this name has completed no round here"
+        _warn(f"{newer}, so this is the model of {chosen.hex()[:8]}")
+    return chosen
+
+
+def _is_trained(home: Path, task_id: TaskId, task: CustomTask) -> bool:
+    """Bring a task's checkpoint up to date, and return True if a round has changed it."""
+    from ...home.model_checkpoints import locate_checkpoint, read_checkpoint
+    from ...local_api.training_script_client import request_checkpoint
+
+    if task.app is not None:
+        return locate_checkpoint(home, task_id, "model").exists()
+    request_checkpoint(home, task_id.hex())
+    checkpoint = read_checkpoint(home, task_id, with_values=False)
+    return checkpoint is not None and checkpoint.progress.round > 0
+
+
+def _warn(warning: str) -> None:
+    # --quiet and --json must not hide it.
+    click.echo(escape_unprintable(f"warning: {warning}"), err=True)
 
 
 def _sort_metadata(file: bytes) -> bytes:
@@ -201,7 +231,7 @@ def _read_shared_tensors(
         )
     offset = task.training.earlier_rounds or 0
     if is_best and (warning := describe_missing_best(out.home, task_id, checkpoint, offset)):
-        click.echo(f"warning: {warning}", err=True)  # --quiet and --json must not hide it.
+        _warn(warning)
     tensors = task.tensors
     if is_grouped(tensors):
         path = locate_checkpoint(out.home, task_id, "tensors")

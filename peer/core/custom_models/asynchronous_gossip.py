@@ -137,7 +137,9 @@ class AsynchronousGossip(RoundProtocol):
         included = {contributor.peer for contributor in self._models.table.list_contributors()}
         omitted = {peer for peer in participants if peer not in included}
         if n_averaged <= len(included) < MAX_CONTRIBUTORS:
-            return omitted
+            # A device that lost contact early may have gone on to finish a model of its own.
+            absent = self._models.table.list_underrepresented() - self._present
+            return omitted | participants.intersection(absent)
         # After missed exchanges, the others' announcements count only if their number fits.
         silent = omitted - self._seen_training
         return silent if len(silent) == len(participants) - n_averaged else omitted & {self.me}

@@ -119,6 +119,8 @@ class RoundProtocol(ABC):
         """The requests that wait for the weights to be loaded, by participant and part."""
         self._too_few_examples_in: int | None = None
         """The round in which the last submission was discarded, if it was."""
+        self._finals: set[tuple[PeerId, bytes | None]] = set()
+        """The digests of the final models that this device and the participants have announced."""
         self._missed: dict[PeerId, int] = {}
         """The turn in which each straggler missed a deadline."""
         self._deadline: tuple[object, float] | None = None
@@ -432,7 +434,8 @@ class RoundProtocol(ABC):
             self.update = self.published = None
         self.due = min(self.due, self.transfers.next_deadline)
         # The status goes first, because a peer serves only the participants that it knows.
-        return self._announce(now) + self._save(now) + actions + self._load_or_unload(now)
+        actions = self._announce(now) + self._compare_finals() + self._save(now) + actions
+        return actions + self._load_or_unload(now)
 
     def _fetch_best(self, now: Seconds) -> list[Action]:
         sources = [] if self.transfers.downloads else self._list_best_sources()
@@ -678,7 +681,7 @@ class RoundProtocol(ABC):
 
     @property
     def _is_finished(self) -> bool:
-        return self.run.checkpoint is not None and self.run.checkpoint.progress.stopped is not None
+        return self.run.is_finished
 
     @property
     def _quorum(self) -> int:
@@ -738,7 +741,26 @@ class RoundProtocol(ABC):
         # The cluster of a device that is offline is unknown.
         if not self.run.cluster and not any(each.cluster for each in channel.received.values()):
             participants.update(channel.context.view.list_participants(self.run.task_id))
-        missing = tuple(channel.list_names(self._list_omitted(participants)))
+        omitted = self._list_omitted(participants) | self._list_finished_apart()
+        return self._set_missing(tuple(channel.list_names(omitted)))
+
+    def _compare_finals(self) -> list[Action]:
+        """Add the devices that have finished with another model to the run's `missing` ones."""
+        # Apps have no common digest, and noise can end one line of models at several points.
+        if not self._is_finished or self.task.app is not None or self.settings.is_private:
+            return []
+        self._finals.add((self.me, self._digest))
+        statuses = self.channel.peers.items()
+        self._finals |= {(peer, each.digest) for peer, each in statuses if each.phase == "finished"}
+        names = {*self.run.missing, *self.channel.list_names(self._list_finished_apart())}
+        records = self._set_missing(tuple(sorted(names)))
+        return [Persist(tuple(records))] if records else []
+
+    def _list_finished_apart(self) -> set[PeerId]:
+        """Return the devices whose own final model, from the other side of a partition, is lost."""
+        return {peer for peer, digest in self._finals if digest != self._digest}
+
+    def _set_missing(self, missing: tuple[str, ...]) -> list[StoreValue]:
         if missing == self.run.missing:
             return []
         self.run.missing = missing

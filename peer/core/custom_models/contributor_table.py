@@ -24,6 +24,9 @@ and at fewer rounds the devices across a ring would often seem to be gone.
 SILENT_TURNS: Final = 3.0
 """A slower device counts as absent only after this multiple of its last training time."""
 
+MIN_RELATIVE_SHARE: Final = 0.25
+"""The fraction of its share of the examples below which a model lacks an absent device."""
+
 
 @dataclass(slots=True)
 class _Entry:
@@ -73,6 +76,19 @@ class ContributorTable:
             if is_recent or not is_due or member.peer == self._me:
                 present.append(member)
         return present
+
+    def list_underrepresented(self) -> set[bytes]:
+        """Return the members whose share of the model is far below that of their examples."""
+        members = self.list_members()
+        masses = {each.peer: max(self._entries[each.peer].mass, 0.0) for each in members}
+        n_examples = max(sum(member.examples for member in members), 1)
+        least_mass = MIN_RELATIVE_SHARE * sum(masses.values()) / n_examples
+        return {each.peer for each in members if masses[each.peer] < least_mass * each.examples}
+
+    def forget_masses(self) -> None:
+        """Note that the weights were replaced by others, whose composition is unknown."""
+        for entry in self._entries.values():
+            entry.mass = 0.0
 
     def count_solo_rounds(self, round: int) -> int:
         """Return the number of rounds since another device's update last became known."""

@@ -186,6 +186,10 @@ class GossipCheckpoints:
             return False
         self._end_training()
         self.common = None
+        self.table.forget_masses()
+        if self._run.is_finished:
+            # The table describes the other side of a partition than the model does.
+            self.table = ContributorTable(self._channel.context.me)
         return True
 
     def describe(self) -> GossipState:

@@ -111,7 +111,7 @@ class Channel:
         if self.context.membership.is_known_revoked(peer):
             return True
         neighbour = self.context.view.neighbours.get(peer)
-        return neighbour is not None and neighbour.record is not None and not self.is_listed(peer)
+        return neighbour is not None and neighbour.has_left(self.task_id)
 
     @property
     def has_same_audience(self) -> bool:
@@ -125,10 +125,14 @@ class Channel:
         before = self._informed
         is_changed = status != self._status
         self._informed = self._allowed
+        if status.phase == "finished" and self.task_id not in self.context.membership.announced:
+            # Hundreds of old tasks would exceed a neighbour's limit on messages. A late device
+            # announces its own status, and is then answered.
+            self._informed = self._allowed & {*before, *self.received}
         self._status = status
         actions: list[Action] = []
         for link in self.extension.links.values():
-            if link.id in self._allowed and (is_changed or link.id not in before):
+            if link.id in self._informed and (is_changed or link.id not in before):
                 actions.append(self.extension.send(link, status))
             elif link.id in before and link.id not in self._allowed:
                 actions.append(self.extension.send(link, RunWithdrawal(task=status.task)))

@@ -115,7 +115,7 @@ class CustomRun:
     gossip_record: bytes | None = None
     """The encoded state of asynchronous gossip that was stored with the checkpoint."""
     missing: tuple[str, ...] = ()
-    """The names of the participants whose updates the stored checkpoint is known to lack."""
+    """The names of the participants whose training the stored checkpoint is known to lack."""
 
     @property
     def warning(self) -> str | None:
@@ -159,6 +159,19 @@ class CustomRun:
         record.
         """
         return self.is_active or self.is_away
+
+    @property
+    def is_finished(self) -> bool:
+        """True if this device holds the final model."""
+        return self.checkpoint is not None and self.checkpoint.progress.stopped is not None
+
+    def is_over(self, now: float) -> bool:
+        return self.decision is OwnerDecision.LEFT or self.is_finished
+
+    def has_withdrawn(self, now: float) -> bool:
+        """Return True if the others must learn from the record that this device has departed."""
+        is_running = not (self.is_closed or self.is_finished)
+        return is_running and self.decision is not OwnerDecision.OFFERED and not self.takes_part
 
     @property
     def is_budget_spent(self) -> bool:
@@ -313,8 +326,8 @@ class CustomRun:
 def describe_missing_devices(names: Sequence[str]) -> str:
     """Return the warning about the participants that a model lacks, with the remedy."""
     return (
-        f"the model holds no update from {join_names(names)}; start every script in time, and train "
-        "fewer steps per round or set a longer deadline in a new task"
+        f"the model lacks training from {join_names(names)}; in a new task, start every script in time, "
+        "keep the devices connected, and train fewer steps per round or set a longer deadline"
     )
 
 

@@ -359,7 +359,7 @@ class TrainingRunSync(Extension):
         neighbour = self.context.view.neighbours.get(peer)
         if neighbour is None or neighbour.record is None:
             return False
-        return neighbour.record.sequence > entry.sequence and not neighbour.takes_part_in(
+        return neighbour.record.sequence > entry.sequence and neighbour.has_left(
             tracker.participation.task_id
         )
 

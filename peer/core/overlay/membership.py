@@ -33,7 +33,6 @@ from protocol.membership.membership_rules import (
     must_sign_own_leaf,
 )
 from protocol.membership.peer_records import (
-    MAX_TASKS,
     PeerRecord,
     open_record,
     select_advertised_addresses,
@@ -85,6 +84,10 @@ MAX_REVOCATIONS: Final = 4096
 """Maximum number of revocations stored (4 KiB each at most, 16 MiB in total). A network that
 exceeds this needs a new root.
 """
+
+TOO_MANY_REVOCATIONS: Final = (
+    "this network cannot hold another revocation; found a new one, and invite the other devices"
+)
 
 INVITE_RECORD_GAP_S: Final = 30.0
 """Minimum seconds between records that are signed only because an invite was used. Neighbours
@@ -163,9 +166,14 @@ class Membership:
 
     # Own record
 
+    @property
+    def announced(self) -> tuple[bytes, ...]:
+        """The ids of the tasks in this peer's latest record."""
+        return open_record(self.record)[1].tasks if self.record else ()
+
     def sign_record(self, tasks: Sequence[bytes], now: Seconds) -> list[Action]:
         """Sign a new advertisement of this peer's name, addresses and tasks if they have changed or
-        the last one is old.
+        the last one is old. `tasks` must be sorted.
 
         Return the database write that must precede sending it, or [] if nothing was signed.
         """
@@ -181,7 +189,7 @@ class Membership:
             sequence=self._sequence,
             name=self._name,
             addresses=select_advertised_addresses(self.addresses),
-            tasks=tuple(sorted(tasks)[:MAX_TASKS]),
+            tasks=tuple(tasks),
             expires=int(now) + RECORD_LIFE_S,
         )
         self.record = sign_record(record, self.identity.key)
@@ -293,6 +301,8 @@ class Membership:
         """
         if self.is_self_revoked:
             raise MayNotRevoke(SELF_REVOKED)
+        if len(self.revocations) >= MAX_REVOCATIONS:
+            raise MayNotRevoke(TOO_MANY_REVOCATIONS)
         subjects = [peer]
         if self.identity.may_make_inviters:
             subjects += self.register.list_dependents(peer)[: self.count_spare_revocations()]

@@ -136,6 +136,10 @@ class Neighbour:
     def takes_part_in(self, task: bytes) -> bool:
         return self.record is not None and task in self.record.tasks
 
+    def has_left(self, task: bytes) -> bool:
+        """Return True if the neighbour's record shows that it takes no part in a task."""
+        return self.record is not None and self.record.excludes(task)
+
     def describe(
         self, name: str, tasks: Mapping[TaskId, str], *, is_revoked: bool
     ) -> NeighbourFields:

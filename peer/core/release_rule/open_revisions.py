@@ -175,7 +175,7 @@ class OpenRevisionGuard:
         ]
 
     def _list_namesakes(self, participation: Participation) -> list[Participation]:
-        return [each for each in self._tasks.values() if each.task.name == participation.task.name]
+        return self._context.table.by_name[participation.task.name]
 
     def _hides_others(self, scope: bytes) -> bool:
         dataset = self._ledger.datasets.by_scope.get(scope)

@@ -37,6 +37,9 @@ class KnownTask(Protocol):
     @property
     def decision(self) -> OwnerDecision: ...
 
+    def is_over(self, now: float) -> bool:
+        """Return True if the owner has left the task, or if it has run its course."""
+
     def leave(self, now: float, *, erase: bool) -> None:
         """Stop contributing, and discard the task's model if `erase` is true."""
 

@@ -296,8 +296,22 @@ class Participation:
         That outlasts the end date. A device whose clock is slow would otherwise take the end for
         the departure of all others, and replace the joint model by its own.
         """
-        is_over = self.task.ends is not None and now >= self.task.ends + EPOCH_SLACK_S
-        return self.would_contribute and not self.is_closed and not is_over
+        return self.would_contribute and not self._is_past(now)
+
+    def _is_past(self, now: float) -> bool:
+        has_expired = self.task.ends is not None and now >= self.task.ends + EPOCH_SLACK_S
+        return self.is_closed or has_expired
+
+    def is_over(self, now: float) -> bool:
+        return self.decision is OwnerDecision.LEFT or self._is_past(now)
+
+    def is_starting(self, now: float) -> bool:
+        """Return True if the task has been accepted, and its rows are still being read."""
+        return self.sharing.is_allowed and self.rows.is_reading and not self._is_past(now)
+
+    def has_withdrawn(self, now: float) -> bool:
+        """Return True if the others must learn from the record that this device has departed."""
+        return self.has_shared and not (self.would_contribute or self._is_past(now))
 
     @property
     def has_shared(self) -> bool:

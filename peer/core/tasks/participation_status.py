@@ -149,6 +149,7 @@ def describe_status(participation: Participation, in_doubt: int) -> TaskStatus:
         "id": participation.task_id.hex(),
         "name": task.name,
         "model": task.model,
+        "created": task.created,
         "rows": None if opened is None else opened.train_rows,
         "test_rows": None if opened is None else opened.test_rows,
         "epoch": participation.statistics.number,

@@ -72,11 +72,30 @@ class ShortageAdvisor:
     def _list_undecided(self) -> set[PeerId]:
         """Return the members that are not known to have accepted, declined or left the task."""
         participants = self._view.list_participants(self._participation.task_id)
+        # The offers of a secure task tell who has accepted it, even if a record is full.
+        unknown = [] if self._participation.task.has_private_sums else self._list_overloaded()
         return self._view.neighbours.keys() - {
             *self._offers,
             *self._participation.excused,
             *participants,
+            *unknown,
         }
+
+    def _list_overloaded(self) -> list[PeerId]:
+        """Return the other devices whose records have no room for the task."""
+        task_id = self._participation.task_id
+        records = {peer: each.record for peer, each in self._view.neighbours.items()}
+        return [peer for peer, each in records.items() if each and each.is_too_full_for(task_id)]
+
+    def find_overload(self, now: float) -> Wait | None:
+        """Return the wait of a task that some devices cannot announce."""
+        participation = self._participation
+        if participation.task.has_private_sums or not participation.is_announced(now):
+            return None
+        peers = self._list_overloaded()
+        if participation.task_id not in self._ledger.context.membership.announced:
+            peers.append(self._ledger.context.me)
+        return Wait(WaitCause.MANY_TASKS, self._view.list_names(peers)) if peers else None
 
     def find_missing(self, wait: Wait | None, versions: MemberVersions, now: float) -> Wait | None:
         """Tell the maintainer which members have not joined, unless `wait` names them already."""

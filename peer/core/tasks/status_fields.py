@@ -136,6 +136,7 @@ class TaskStatus(TypedDict, total=False):
     id: str
     name: str
     model: str
+    created: int
     cluster: str
     served: ServedFields
     served_id: str

@@ -49,6 +49,9 @@ class UnsupportedTaskOffer:
     def original_id(self) -> TaskId:
         return self.task_id
 
+    def is_over(self, now: float) -> bool:
+        return self.decision is OwnerDecision.LEFT
+
     def leave(self, now: float, *, erase: bool) -> None:
         self.decision = OwnerDecision.LEFT
 
@@ -129,6 +132,7 @@ def build_empty_status(
         "id": task_id.hex(),
         "name": task.name,
         "model": task.model,
+        "created": task.created,
         "state": state,
         "wait": explanation["wait"],
         "why": explanation["why"],

@@ -73,10 +73,10 @@ def has_departed(context: NodeContext, task: TaskId, peer: PeerId) -> bool:
     if context.membership.is_barred(peer):
         return True
     neighbour = context.view.neighbours.get(peer)
-    if neighbour is None or neighbour.record is None:
+    if neighbour is None:
         return False
     revisions = (task, *context.table.lineage.list_former(task))
-    return not any(map(neighbour.takes_part_in, revisions))
+    return all(map(neighbour.has_left, revisions))
 
 
 def review_earlier_model(

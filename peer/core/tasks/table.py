@@ -96,6 +96,8 @@ class TaskTable:
         """Tasks that their author has closed or revised."""
         self._me, self._period_s, self._random = me, period_s, random
         self.supported: dict[TaskId, Participation] = {}
+        self.by_name: dict[str, list[Participation]] = {}
+        """The tasks of `supported` that have each name."""
         self.custom: dict[TaskId, CustomRun] = {}
         """Tasks whose model a user script trains."""
         self.unsupported: dict[TaskId, UnsupportedTaskOffer] = {}
@@ -150,6 +152,7 @@ class TaskTable:
             stream,
             saved,
         )
+        self.by_name.setdefault(task.name, []).append(self.supported[record.task])
         for on_task in self._subscribers:
             on_task(self.supported[record.task])
 
@@ -178,14 +181,13 @@ class TaskTable:
         return [known for known in self.list_all() if not self.lineage.is_superseded(known.task_id)]
 
     def list_gossiped(self) -> list[KnownTask]:
-        """Return the tasks to advertise to neighbours, open ones first. Amended copies are omitted,
-        because each peer computes its own.
+        """Return the tasks to advertise to neighbours, the newest open ones first. Amended copies
+        are omitted, because each peer computes its own.
         """
         originals = [known for known in self.list_all() if known.original_id == known.task_id]
-        return sorted(originals, key=lambda known: known.task_id in self.closed)
-
-    def count_open(self) -> int:
-        return sum(known.task_id not in self.closed for known in self.list_newest())
+        return sorted(
+            originals, key=lambda known: (known.task_id in self.closed, -known.task.created)
+        )
 
     @property
     def is_full(self) -> bool:

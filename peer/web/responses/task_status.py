@@ -449,6 +449,7 @@ class TaskStatus(ResponseModel, frozen=True):
     history_alone: list[tuple[float, float]]
     history_now: list[tuple[float, float]]
     joined: list[tuple[float, str]]
+    created: int | UnsetType = UNSET
     training_progress: float | UnsetType = UNSET
     """The completed share of the gossip training that is under way. `is_settled` is then false."""
     withdrawal_warning: str | UnsetType = UNSET

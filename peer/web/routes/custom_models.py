@@ -47,6 +47,7 @@ from ..requests import RequestModel, parse_body
 from ..responses import TaskNamed
 from ..routing import (
     ApiRoute,
+    explain_task_limit,
     json_route,
     parse_query,
     resolve_task,
@@ -303,9 +304,7 @@ class ScriptApi:
             raise ControlError(f"The task cannot be created: {error}.", None, Exit.SCHEMA) from None
         await submit_command(self._daemon, AddTask(card))
         if card_id(card) not in self._models.runs:
-            raise ControlError(
-                "This device has reached its limit on the number of tasks.", None, Exit.FAILED
-            )
+            raise explain_task_limit(self._daemon)
         return TaskNamed(id=card_id(card).hex())
 
     async def attach(self, request: Request, query: AttachQuery) -> Response:

@@ -39,7 +39,7 @@ from ...worker.requests import ProposeCategories
 from ..requests import RequestModel
 from ..responses import ResponseModel, TaskNamed
 from ..responses.tasks import ProposedValues
-from ..routing import json_route, resolve_task, submit_command
+from ..routing import explain_task_limit, json_route, resolve_task, submit_command
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Preview
 
@@ -303,11 +303,7 @@ class LifecycleEndpoints:
         if not params.is_preview:
             await submit_command(self._daemon, AddTask(card))
             if all(known["id"] != revision.hex() for known in self._daemon.tasks()):
-                raise ControlError(
-                    "This device has reached its limit on the number of tasks.",
-                    "chinwag task close TASK",
-                    Exit.FAILED,
-                )
+                raise explain_task_limit(self._daemon)
             await send_notice(self._daemon, "close", task_id, successor=revision)
         warnings = tuning_warnings + warn_of_older_members(self._daemon.status(), summary)
         if task.hides_device_totals and not revised.has_private_sums:

@@ -23,6 +23,7 @@ from tests.peer.status.causes.situation_registry import (
     produces,
     watch_task,
 )
+from tests.soak.many_tasks import Laboratory
 from tests.soak.statements.setups import converge, delete_group
 
 
@@ -101,6 +102,17 @@ def gossip_without_partner(min_peers):
     a.accept(card, task)
     world.run()
     return watch_task(world, task, a, lambda wait: b.feed(ev.AcceptTask(task)))
+
+
+@produces(WaitCause.MANY_TASKS, then=WaitCause.ALONE)
+def accept_many_tasks_during_a_pause():
+    lab = Laboratory(1)
+    [device] = lab.devices
+    device.feed(ev.PauseSharing())
+    lowest, *_, highest = sorted(lab.create("averaged", [device]) for _ in range(33))
+    device.feed(ev.ResumeSharing())
+    lab.run()
+    return watch_task(lab, highest, device, lambda wait: lab.finish(lowest, [device]))
 
 
 @produces(WaitCause.LOADING, viewer=0)
