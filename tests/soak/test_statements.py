@@ -78,6 +78,7 @@ KNOWN_SEQUENCES = (
     ("stored", 698, "delete-rows leave pause-and-resume"),
     ("k-means", 0, "sleep add-rows"),
     ("targets", 0, "delete-rows"),
+    ("network", 12, "sleep pause-and-resume save-again delete-rows"),
     ("wide-weights", 0, "sleep delete-rows add-rows"),
 )
 """Sequences that once cost a model, or in which a statement was untrue."""

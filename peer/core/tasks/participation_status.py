@@ -71,9 +71,15 @@ def list_refit_waits(participation: Participation, view: View, now: float) -> li
 
 
 def list_away(participation: Participation, view: View) -> list[str]:
-    """Return the names of the participants that are not connected."""
+    """Return the names of the participants that are not connected, and that a fresh fit would
+    lose.
+    """
     partners = view.partners(participation.task_id, with_lost=True)
-    return sorted(view.name(partner.peer) for partner in partners if not partner.links)
+    away = {partner.peer for partner in partners if not partner.links}
+    weights = participation.gossip_weights
+    if weights is not None and participation.refit.is_in_training_run:
+        away &= {*weights.state.run.contributors, *weights.served.awaited}
+    return sorted(map(view.name, away))
 
 
 def find_stall(participation: Participation, view: View, maintainer: Sequence[str]) -> Wait | None:
