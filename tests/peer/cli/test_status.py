@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable
 from typing import Any
@@ -23,6 +24,19 @@ def test_status_shows_federated_and_local_scores(chinwag: Run, daemon: Any, samp
     assert "last exchange 4 s ago with laptop" in ran.out
     assert "peers 2 of 3 live" in ran.out
     assert "made of 3 peers, 1,236 rows (epoch 4)" in ran.out
+
+
+def test_status_omits_only_old_tasks_that_need_nothing(chinwag, daemon, sample):
+    def make_task(number, **fields):
+        return sample.task(id=f"{number:064x}", name=f"try-{number}", created=number, **fields)
+
+    ended = [make_task(number, state="ended") for number in range(10, 20)]
+    tasks = [make_task(1), make_task(2, state="left", is_forgotten=False), *reversed(ended)]
+    daemon.respond("GET /status", sample.status(tasks=tasks))
+    shown = chinwag("status").out
+    assert re.findall(r"task try-(\d+)", shown) == ["1", "2", "19", "18", "17", "16"]
+    assert "6 older tasks" in shown
+    assert chinwag("status", "--all").out.count("task try-") == len(tasks)
 
 
 def test_json_status_is_the_daemon_response(chinwag: Run, daemon: Any, sample: Any) -> None:

@@ -272,6 +272,29 @@ def test_finished_task_names_the_device_that_it_lacks(protocol, slowest_s, missi
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("cut_at", [1.5, 4.0])
+def test_halves_that_finish_apart_name_the_devices_whose_training_is_lost(cut_at):
+    scripts = [make_counter(0.1 + 0.001 * number) for number in range(4)]
+    faults = [Fault(cut_at, "partition", (0, 1), 30.0)]
+    run = simulate(scripts, protocol="gossip", rounds=60, deadline=1, faults=faults, seconds=150)
+    assert len({get_checkpoint(run, host).progress.digest for host in range(4)}) == 1
+    [missing] = set(list_missing(run))
+    assert missing in (("peer-0", "peer-1"), ("peer-2", "peer-3"))
+    for host in run.hosts:
+        shares = [device.share for device in run.get_protocol(host).list_devices()]
+        assert any(shares) == (host.config.name not in missing)
+
+
+@pytest.mark.slow
+def test_device_that_sleeps_only_at_the_end_is_not_called_missing():
+    scripts = [make_counter(0.1) for _ in range(4)]
+    faults = [Fault(5.0, "partition", (3,), 30.0)]
+    run = simulate(scripts, protocol="gossip", rounds=60, deadline=1, faults=faults, seconds=150)
+    assert get_checkpoint(run, 3).progress.history[-1].devices == 3
+    assert list_missing(run) == [()] * 4
+
+
+@pytest.mark.slow
 def test_metric_of_a_stopped_script_is_not_counted_again():
     scripts = [Script(lambda w, k=k: (w + 1, {"loss": k // 2}), seconds=0.1) for k in range(3)]
     run = build(scripts, protocol="gossip", rounds=30, seconds=12)

@@ -7,8 +7,11 @@ import pytest
 from peer.core import events as ev
 from peer.core import signed_document_sync
 from peer.core.custom_models.training_coordinator import CustomModels
+from peer.core.overlay import membership
 from protocol.membership.peer_records import MAX_TASKS, PeerRecord
 from tests.soak.many_tasks import Laboratory, play
+from tests.soak.statements.kinds import KINDS
+from tests.soak.statements.network import Network
 
 pytestmark = pytest.mark.slow
 
@@ -96,6 +99,28 @@ def test_finished_tasks_leave_room_for_new_cards(monkeypatch):
     *members, bystander = lab.devices
     ids = lab.run_experiments(["gossip"] * 40, members)
     assert bystander.node.extensions.get(CustomModels).runs.keys() == set(ids)
+
+
+def test_full_list_of_cards_refuses_a_new_task_but_not_a_revision(monkeypatch):
+    monkeypatch.setattr(signed_document_sync, "MAX_TASKS", 1)
+    network = Network(KINDS["stored"], 0)
+    network.run()
+    author = network.devices[0]
+    assert author.node.find_task_limit(author.now())
+    other = network.create_task(network.devices)
+    assert other not in author.node.participations
+    revision = network.revise(network.devices, about="New")
+    assert all(revision in device.node.participations for device in network.devices)
+
+
+def test_revocation_beyond_the_limit_is_refused(monkeypatch):
+    monkeypatch.setattr(membership, "MAX_REVOCATIONS", 1)
+    lab = Laboratory(3)
+    founder, *others = lab.devices
+    for device in others:
+        founder.feed(ev.RevokePeer(device.peer))
+        lab.run()
+    assert list_refusals(lab) == [membership.TOO_MANY_REVOCATIONS]
 
 
 def test_last_of_many_tasks_trains_like_the_first():
