@@ -165,9 +165,9 @@ class CardSync:
         for task, participation in self._table.supported.items():
             if old is not None and not old.excludes(task) and neighbour.has_left(task):
                 participation.on_departure(now)
-        for task in neighbour.record.tasks:
-            if participation := self._table.supported.get(TaskId(task)):
-                participation.on_partner_seen(now, is_new=old is None or task not in old.tasks)
+        for task in map(TaskId, neighbour.record.tasks):
+            if shared := self._table.supported.get(task):
+                shared.on_partner_seen(now, is_new=old is None or task not in old.tasks)
         self._dissemination.add(card, neighbour.peer, source, now)
         return self._deferred.defer(Persist((KeepRecord(neighbour.peer, card),)))
 
