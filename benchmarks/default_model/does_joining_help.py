@@ -3,8 +3,7 @@
     python -m benchmarks.default_model.does_joining_help
 
 This needs the extra `bench`. A score is accuracy or R² in points, and at least 0. Every Chinwag
-score is that of `auto`. Gossip takes most of the time, so it runs on every third table of each
-list.
+score is that of `auto`. The small sites are dealt from every third table of the second list.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from .joining import TOLERANCE, score_variants
 from .joining_trials import JoiningTrial
 from .site_tables import list_site_tables
 
-GOSSIP_EVERY: Final = 3
+SMALL_SITES_EVERY: Final = 3
 
 HEADER: Final = (
     "sites",
@@ -42,20 +41,20 @@ class Result:
     """The scores on one table."""
 
     alone: float
-    gossip: float | None
+    gossip: float
     secure: float
     forest_alone: float
     forest_pooled: float
 
 
-def measure(trial: JoiningTrial, *, with_gossip: bool) -> Result:
+def measure(trial: JoiningTrial) -> Result:
     def score_auto(train: shared_network.Training) -> float:
         return score_variants(trial, train(trial), ["auto"])["auto"]
 
     assert trial.files is not None
     result = Result(
         alone=score_auto(shared_network.train_alone),
-        gossip=score_auto(shared_network.train_by_gossip) if with_gossip else None,
+        gossip=score_auto(shared_network.train_by_gossip),
         secure=score_auto(shared_network.train_by_secure_aggregation),
         forest_alone=raw_forests.score_alone(trial.files),
         forest_pooled=raw_forests.score_pooled(trial.files),
@@ -72,23 +71,17 @@ def count_changes(changes: Sequence[float]) -> str:
 
 
 def format_row(title: str, results: Sequence[Result]) -> str:
-    """Format the means of some tables. Gossip is shown only if it has run on all of them."""
-    gossip = [each.gossip for each in results if each.gossip is not None]
-    gossip_mean = gossip_changes = "–"
-    if len(gossip) == len(results):
-        gossip_mean = f"{fmean(gossip):.1f}"
-        pairs = zip(gossip, results, strict=True)
-        gossip_changes = count_changes([score - each.alone for score, each in pairs])
+    """Format the means of some tables, and their numbers of gains and losses."""
     cells = [
         title,
         str(len(results)),
         f"{fmean(each.alone for each in results):.1f}",
-        gossip_mean,
+        f"{fmean(each.gossip for each in results):.1f}",
         f"{fmean(each.secure for each in results):.1f}",
         f"{fmean(each.forest_alone for each in results):.1f}",
         f"{fmean(each.forest_pooled for each in results):.1f}",
         count_changes([each.secure - each.alone for each in results]),
-        gossip_changes,
+        count_changes([each.gossip - each.alone for each in results]),
         count_changes([each.secure - each.forest_alone for each in results]),
     ]
     return f"| {' | '.join(cells)} |"
@@ -101,19 +94,14 @@ def main() -> None:
     parser.parse_args()
     print(f"| {' | '.join(HEADER)} |\n{'|---' * len(HEADER)}|")
 
-    names = [table.name for table in list_site_tables()]
-    real = [
-        measure(trial, with_gossip=trial.name in names[::GOSSIP_EVERY])
-        for trial in joining_trials.list_real_site_trials()
-    ]
-    print(format_row("real sites", real))
-    third = [each for each in real if each.gossip is not None]
-    print(format_row("real sites, a third", third), flush=True)
+    real = [measure(trial) for trial in joining_trials.list_real_site_trials()]
+    print(format_row("real sites", real), flush=True)
 
-    trials = joining_trials.list_held_out_small_site_trials(every=GOSSIP_EVERY)
-    small = [measure(trial, with_gossip=True) for trial in trials]
+    trials = joining_trials.list_held_out_small_site_trials(every=SMALL_SITES_EVERY)
+    small = [measure(trial) for trial in trials]
     print(format_row("ten small sites, a third", small))
-    print(f"\nChinwag refuses {len(names) - len(real)} of the {len(names)} tables with real sites.")
+    n_tables = len(list_site_tables())
+    print(f"\nChinwag refuses {n_tables - len(real)} of the {n_tables} tables with real sites.")
 
 
 if __name__ == "__main__":

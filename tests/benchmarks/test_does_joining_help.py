@@ -26,9 +26,8 @@ def test_pooled_forest_knows_the_site_and_the_categories_of_others():
     assert raw_forests.score_alone(unseen) == 0.0
 
 
-def test_gossip_is_shown_only_for_tables_that_all_have_it():
-    results = [Result(50, 53, 55, 54, 60), Result(50, None, 47, 54, 60)]
-    assert format_row("all", results).startswith(
-        "| all | 2 | 50.0 | – | 51.0 | 54.0 | 60.0 | 1, 1 |"
+def test_row_has_the_means_and_counts_gains_and_losses():
+    results = [Result(50, 53, 55, 54, 60), Result(50, 49, 47, 54, 60)]
+    assert format_row("all", results) == (
+        "| all | 2 | 50.0 | 51.0 | 51.0 | 54.0 | 60.0 | 1, 1 | 1, 0 | 0, 1 |"
     )
-    assert format_row("some", results[:1]).endswith("| 1, 0 | 1, 0 | 0, 0 |")
