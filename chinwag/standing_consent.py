@@ -11,7 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from peer.client.responses import unwrap_response
-from peer.client.standing_grants import GrantLimits, allow_device, revoke_grants
+from peer.client.standing_grants import (
+    GrantLimits,
+    allow_device,
+    describe_uncovered_work,
+    revoke_grants,
+)
 from peer.home.config import Home
 from peer.home.datasets import DatasetRegistry
 from peer.local_api.api_client import Control, ControlError
@@ -119,6 +124,7 @@ def allow(
     lines = format_request(
         CommandOutput(GlobalOptions(is_plain=True)), grant.form, dataset=grant.terms.dataset_name
     )
+    lines += map(describe_uncovered_work, grant.uncovered or ())
     print(escape_unprintable("\n".join(lines)), file=sys.stderr)
     return unwrap_response(grant)
 

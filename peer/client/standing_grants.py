@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..local_api.api_client import Control, ControlError, Exit
+from ..status.references import format_reference
 from . import routes
 
 if TYPE_CHECKING:
-    from ..web.responses.standing_grants import StandingGrantSummary
+    from ..web.responses.standing_grants import StandingGrantSummary, UncoveredWork
 
 
 class GrantLimits(NamedTuple):
@@ -82,6 +83,15 @@ def post_grant(
     if is_dry_run:
         body = body | {"dry_run": True}
     return routes.NEW_STANDING_GRANT.call(control, body=body)
+
+
+def describe_uncovered_work(work: UncoveredWork) -> str:
+    """Say that a task or study goes on beyond the limits of a new grant, and how to leave it."""
+    command = "chinwag study leave" if work.kind == "study" else "chinwag leave"
+    return (
+        f"The {work.kind} {work.name} goes on beyond the new limits, because {work.why}. "
+        f"To end it: {command} {format_reference(work.name, work.id)}"
+    )
 
 
 def revoke_grants(

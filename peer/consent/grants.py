@@ -8,6 +8,7 @@ source and network. `signed_grant.py` defines its stored form.
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from dataclasses import asdict
 from enum import Enum
 from typing import Any, Final, NamedTuple
@@ -72,7 +73,7 @@ class Grant:
     Attributes
     ----------
     until
-        Expiry as a Unix timestamp.
+        The end that the owner has set, as a Unix timestamp.
     hours
         Start and end in minutes since local midnight. The range wraps around if the end precedes
         the start.
@@ -89,6 +90,8 @@ class Grant:
         False if the stored terms are corrupt, in which case they allow nothing.
     standing
         The id of the standing grant that accepted the task, or "" if the owner did.
+    standing_until
+        The end of that standing grant. The earlier of the two ends applies.
     """
 
     until: float | None = None
@@ -100,6 +103,7 @@ class Grant:
     publish: PublishTarget | None = None
     is_whole: bool = True
     standing: str = ""
+    standing_until: float | None = None
 
     def __post_init__(self) -> None:
         """Raise ValueError with a user-facing message if the allowed hours, minimum sending
@@ -116,17 +120,30 @@ class Grant:
                 "at least one device must be allowed; to share with nobody, run chinwag leave"
             )
 
+    @property
+    def end(self) -> float | None:
+        """The Unix time at which the grant expires, or None if it has no end."""
+        ends = [end for end in (self.until, self.standing_until) if end is not None]
+        return min(ends, default=None)
+
+    def has_expired(self, now: float) -> bool:
+        return self.end is not None and not now < self.end
+
     def to_dict(self) -> dict[str, Any]:
         """Return the owner's consent terms (expiry, hours, recipients and other limits) as a
         JSON-compatible dictionary.
+
+        Its `until` is the end that applies, which is the only one that earlier releases read.
         """
         terms = {
             name: value
             for name, value in asdict(self).items()
-            if name not in ("is_whole", "standing")
+            if name not in ("is_whole", "standing", "standing_until")
         }
+        terms["until"] = self.end
         if self.standing:
             terms["standing"] = self.standing
+            terms["ends_apart"] = [self.until, self.standing_until]
         return terms | {
             "only": [peer.hex() for peer in self.only] if self.only is not None else None
         }
@@ -149,8 +166,9 @@ class Grant:
             on_battery = bool(terms.get("not_on_battery", False))
             metered = bool(terms.get("not_metered", False))
             outlet = PublishTarget(**terms["publish"]) if terms.get("publish") else None
+            until, standing_until = read_ends(terms)
             return cls(
-                terms["until"],
+                until,
                 when,
                 float(terms["every_s"]),
                 peers,
@@ -158,12 +176,23 @@ class Grant:
                 metered,
                 outlet,
                 standing=terms.get("standing", ""),
+                standing_until=standing_until,
             )
         except (ValueError, KeyError, TypeError, IndexError):
             return DAMAGED
 
 
 DAMAGED: Final = Grant(is_whole=False)
+
+
+def read_ends(terms: Mapping[str, Any]) -> tuple[float | None, float | None]:
+    """Return the owner's end and the standing grant's from stored terms. Release 0.14.0 stored
+    only the earlier one.
+    """
+    if not terms.get("standing"):
+        return terms["until"], None
+    until, standing_until = terms.get("ends_apart", (None, terms["until"]))
+    return until, standing_until
 
 
 def parse_time_of_day(text: str) -> int:
@@ -228,6 +257,9 @@ _AWAY_REASONS: Final = frozenset(
         DenialReason.POWER_UNKNOWN,
         DenialReason.METERED,
         DenialReason.NETWORK_UNKNOWN,
+        # These two deny a whole task only if it is secure.
+        DenialReason.OTHER_PEERS,
+        DenialReason.TOO_SOON,
     }
 )
 
@@ -278,7 +310,7 @@ def find_denial_reason(grant: Grant | None, request: DisclosureRequest) -> Denia
         return DenialReason.NOT_COMPARED
     if request.is_held:
         return DenialReason.EXPOSES_OTHERS
-    if grant.until is not None and not request.at < grant.until:
+    if grant.has_expired(request.at):
         return DenialReason.OVER
     if (
         grant.hours is not None

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from protocol.light_dataclasses import dataclass
 from protocol.membership.keys import BadKey, public_key, raw_public_key
 
-from .grants import DAMAGED, Grant, PublishTarget, format_time_of_day, parse_time_of_day
+from .grants import DAMAGED, Grant, PublishTarget, format_time_of_day, parse_time_of_day, read_ends
 
 FROM_CARD: Final = ("name", "about", "columns", "leaves", "ends")
 """Fields copied from the task description into a signed grant."""
@@ -56,6 +56,7 @@ class SignedTerms(TypedDict):
     not_metered: NotRequired[bool]
     publish: NotRequired[PublishFields | None]
     standing: NotRequired[str]
+    ends_apart: NotRequired[list[float | None]]
     at: float
     key: str
 
@@ -146,8 +147,9 @@ class SignedGrant:
         if hours is not None:
             window = (parse_time_of_day(hours[0]), parse_time_of_day(hours[1]))
         publish = fields.get("publish")
+        until, standing_until = read_ends(fields)
         return Grant(
-            fields["until"],
+            until,
             window,
             fields["every_s"],
             tuple(bytes.fromhex(peer["id"]) for peer in only) if only is not None else None,
@@ -155,4 +157,5 @@ class SignedGrant:
             fields.get("not_metered", False),
             PublishTarget(**publish) if publish else None,
             standing=fields.get("standing", ""),
+            standing_until=standing_until,
         )

@@ -4,6 +4,7 @@ that its terms cover.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from ..learning.embeddings import summarize_columns
@@ -20,12 +21,16 @@ _AUDIENCES: Final = {
 
 
 def build_standing_form(
-    terms: StandingTerms, last_day: str | None, total_epsilon: float | None = None
+    terms: StandingTerms,
+    last_day: str | None,
+    total_epsilon: float | None = None,
+    moved: Sequence[str] = (),
 ) -> ShortForm:
     """Build the short form of a standing grant.
 
     `last_day` is its end as a local date, or None if it has none. `total_epsilon` is the cap of the
-    dataset's privacy budget, which limits all requests together.
+    dataset's privacy budget, which limits all requests together. `moved` names the running work
+    that the grant takes over from the one that it replaces.
     """
     content = "Encrypted sums and scores; frequent labels unencrypted."
     risk = TRUST_WARNING
@@ -38,6 +43,11 @@ def build_standing_form(
     if terms.updates is not None and columns != list(terms.columns):
         risk = f"{risk} {VECTOR_WARNING}"
     requests = "; ".join(_list_requests(terms, total_epsilon))
+    stop = "Accepted tasks go on until you leave them."
+    if last_day is not None:
+        stop = "Accepted tasks end with its last day."
+    if moved:
+        stop = f"This consent and its end now also apply to {', '.join(moved)}."
     return ShortForm(
         kind="standing",
         name=terms.device_name,
@@ -48,7 +58,7 @@ def build_standing_form(
         also_reads=_describe_later_columns(terms),
         sends=f"{content} {_AUDIENCES[terms.updates]}",
         risk=risk,
-        stop="Accepted tasks go on until you leave them.",
+        stop=stop,
         details=_list_details(terms, last_day),
     )
 

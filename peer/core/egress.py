@@ -12,7 +12,7 @@ tasks, custom models, vertical tasks and studies.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from dataclasses import replace
 from hashlib import sha256
 from typing import Any, NamedTuple
@@ -107,10 +107,8 @@ class EgressGate:
         """
         self._minute_of = config.minute_of
         self._last: dict[Subject, float] = {}
-        self._sums: dict[Subject, tuple[int, float | None]] = {}
-        """Number of each part's current aggregation session, and the time of the last disclosure
-        before it.
-        """
+        self._cohorts: dict[TaskId, Collection[PeerId]] = {}
+        """The other members of each task's latest admitted aggregation session."""
         self._lines: list[AuditEntry] = []
         self._exact_datasets: dict[str, str] = {}
         """The labels of datasets that were used without noise since the last write."""
@@ -277,6 +275,12 @@ class EgressGate:
         self._log(consent, replace(entry, epoch=number, is_own=True))
         return True
 
+    def admit_session(self, task: TaskId, others: Collection[PeerId]) -> None:
+        """Let a session with these members finish, whatever the terms on recipients and intervals
+        then are (`secagg/session_terms.py`).
+        """
+        self._cohorts[task] = others
+
     def release_masked_input(
         self,
         participation: Participation,
@@ -299,11 +303,9 @@ class EgressGate:
         consent = self.get_consent(participation)
         if is_subtraction and self.is_unrestricted(participation.task_id):
             consent = consent._replace(grant=NO_TERMS)
-        if self._sums.get(subject, (-1, None))[0] != number:
-            self._sums[subject] = number, self._last.get(subject, self.started_at)
-        # All members receive the same input, so the rate limit applies between sessions.
-        last = self._sums[subject][1]
-        refusal = self._find_refusal(consent, to, now, last)
+        if consent.grant is not None and to in self._cohorts.get(participation.task_id, ()):
+            consent = consent._replace(grant=replace(consent.grant, only=None, every_s=0.0))
+        refusal = self._find_refusal(consent, to, now, self._last.get(subject, self.started_at))
         if refusal is not None:
             return refusal
         self._mark_exact(participation)

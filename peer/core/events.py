@@ -213,11 +213,12 @@ class DeleteSnapshots:
 @dataclass(frozen=True, slots=True)
 class SetGrant:
     """Event reporting that the device's owner has changed the terms under which a task may share
-    data.
+    data. With `is_in_advance`, the owner is about to accept the task.
     """
 
     task: TaskId
     grant: Grant
+    is_in_advance: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -42,8 +42,8 @@ def route_local_event(
             return [ev.Persist(context.gate.budgets.merge(aliases))]
         case ev.SetBudgetCap(dataset, epsilon, label):
             return [ev.Persist((context.gate.budgets.set_cap(dataset, epsilon, label),))]
-        case ev.SetGrant(task, grant):
-            return parts.commands.set_grant(task, grant, now)
+        case ev.SetGrant(task, grant, is_in_advance):
+            return parts.commands.set_grant(task, grant, now, is_in_advance=is_in_advance)
         case ev.Publish(task, part, facts):
             participation = context.table.supported.get(task)
             messages = (

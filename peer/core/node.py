@@ -17,6 +17,7 @@ from protocol.forwarding.addresses import is_forwarded
 from protocol.membership.identity import Identity, PeerId
 from protocol.tensors import Arrays
 
+from ..consent.grants import Grant
 from ..learning.variants.unsent_statistics import Total
 from . import events as ev
 from .connections import MAX_ANSWERED, MAX_LINKS, TARGET_LINKS
@@ -355,6 +356,17 @@ class Node:
     def list_partners(self, task: TaskId) -> list[PeerId]:
         """Return the other devices that take part in a task, including those that are away."""
         return [partner.peer for partner in self._view.partners(task, with_lost=True)]
+
+    def list_cohort(self, task: TaskId) -> set[PeerId]:
+        """Return the other devices that a session of a secure task may include."""
+        return self._exchanges.secagg.terms.list_cohort(task)
+
+    def get_terms(self, task: TaskId) -> Grant:
+        """Return the terms that the owner last set for a task, even if it is not accepted now.
+        Damaged terms count as none, so that the owner can set them again.
+        """
+        grant = self._gate.get_restrictions(task)
+        return grant if grant is not None and grant.is_whole else Grant()
 
     def get_name(self, peer: PeerId) -> str:
         """Return the name under which a member is shown."""

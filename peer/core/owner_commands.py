@@ -131,10 +131,16 @@ class OwnerCommands:
                 actions += self._links.broadcast_card(TASK, known.card)
         return actions + self.enforce_grants(now)
 
-    def set_grant(self, task: TaskId, grant: Grant, now: Seconds) -> list[Action]:
-        """Replace the owner's consent terms for an accepted task and enforce them immediately."""
+    def set_grant(
+        self, task: TaskId, grant: Grant, now: Seconds, *, is_in_advance: bool = False
+    ) -> list[Action]:
+        """Replace the owner's consent terms for a task and enforce them immediately. The task must
+        be accepted, unless the terms are set in advance.
+        """
         participation = self._table.get_runnable(task)
-        if participation is None or participation.decision != OwnerDecision.ACCEPTED:
+        if participation is None or not (
+            is_in_advance or participation.decision == OwnerDecision.ACCEPTED
+        ):
             return [
                 CommandRejected(
                     "this device takes no part in that task, so it shares nothing for it"
@@ -153,6 +159,7 @@ class OwnerCommands:
             reason = None
             if participation.decision == OwnerDecision.ACCEPTED:
                 reason = self._gate.find_task_denial(participation, now)
+                reason = reason or self._exchanges.secagg.find_absence(participation, now)
             if reason is participation.denial:
                 continue
             if reason is None:

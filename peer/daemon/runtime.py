@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -430,6 +431,9 @@ class PeerRuntime:
             await asyncio.sleep(POLL_S)
 
     async def _poll_once(self) -> None:
+        if sys.platform != "win32":
+            # Sharing hours are in local time, and the C library does not reread the zone by itself.
+            time.tzset()
         if "mdns" not in self._sources.config.peer.discovery:
             self._poll_interfaces()
         tasks = [task for task in self.node.tasks() if task["decision"] == "accepted"]

@@ -4,16 +4,18 @@ task.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Mapping
 
 import msgspec
 
+from ..consent.consent_changes import ConsentChange, ConsentRecord, change_consent
 from ..core.events import TaskId
 from ..core.node import Node
 from ..home.config import TaskTable
 from ..tabular.io.source_spec import Source
 from .data_sources import DataSources, has_chosen_split
-from .dataset_catalog import DatasetCatalog
+from .dataset_catalog import DatasetCatalog, list_task_columns
 
 
 class TaskTables:
@@ -40,7 +42,7 @@ class TaskTables:
         may_end_holdout: bool = False,
     ) -> TaskTable:
         """Return a task's configured data file, column mapping and test split, overridden by the
-        given arguments. Nothing is saved.
+        given arguments. Nothing is saved. A withheld column stays so unless `mapping` names it.
 
         With `may_end_holdout`, a device that joins a task with validation by site holds out no
         rows, unless its owner has chosen a split. Validation can score only rows that the site
@@ -49,10 +51,14 @@ class TaskTables:
         """
         source = source and self._datasets.registry.resolve(source)
         test = test and self._datasets.registry.resolve(test)
-        table = self._sources.apply_overrides(
-            self._sources.table(task, name), source, mapping, test, holdout
-        )
+        table = self._sources.table(task, name)
         known = next((each for each in self._get_node().tasks() if each["id"] == task.hex()), None)
+        # A new task may find the settings of an unrelated one of the same name.
+        if known is not None and (known["decision"] != "offered" or known["former_ids"]):
+            columns = [column.name for column in list_task_columns(known)]
+            change = ConsentChange(mapping=mapping, columns=columns)
+            mapping = change_consent(ConsentRecord(mapping=table.map), change, time.time()).mapping
+        table = self._sources.apply_overrides(table, source, mapping, test, holdout)
         if known is None or known["decision"] == "accepted":
             return table
         card = self._get_node().built_in_tasks.get(task)

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from ..consent.consent_changes import find_withheld, is_number_or_missing
 from ..learning.suspect_cells import OUTLIERS_KEY_SUFFIX
 from ..tabular.mapping.column_names import (
     KIND_KEY_SUFFIX,
@@ -177,6 +178,18 @@ def describe_saved_mapping(mapping: Mapping[str, str], given: Collection[str]) -
     return [f"The dataset's saved mapping applies: {', '.join(entries)}."] if entries else []
 
 
+def describe_kept_columns(
+    before: Mapping[str, str], given: Collection[str], columns: Collection[str]
+) -> list[str]:
+    """Return a note that names the `columns` which stay withheld, because the owner's request does
+    not mention them.
+    """
+    kept = [name for name in find_withheld(before, columns) if name not in given]
+    if not kept:
+        return []
+    return [f"Still withheld: {', '.join(kept)}. To share one, map it to a column of the file."]
+
+
 def _set_entry(entries: dict[str, str], key: str, value: str) -> None:
     if value:
         entries[key] = value
@@ -191,21 +204,13 @@ def _is_usable_alias(
         return alias not in taken
     # NA or a constant stands in for an absent column. It must not hide a column that a later export
     # has gained.
-    return name not in local_columns and _is_number_or_missing(alias)
+    return name not in local_columns and is_number_or_missing(alias)
 
 
 def _is_usable_recode(column: WantedColumn, cell: str, meaning: str) -> bool:
     if column.is_numeric:
         is_setting = f":{cell}" in (KIND_KEY_SUFFIX, OUTLIERS_KEY_SUFFIX)
-        return is_setting or _is_number_or_missing(meaning)
+        return is_setting or is_number_or_missing(meaning)
     # A card that lists the local spelling, but not the recoded one, needs the value as it is.
     listed = {value.strip().casefold() for value in column.values}
     return cell.strip().casefold() not in listed or meaning.strip().casefold() in listed
-
-
-def _is_number_or_missing(text: str) -> bool:
-    try:
-        float(text)
-    except ValueError:
-        return text == "NA"
-    return True

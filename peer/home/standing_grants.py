@@ -17,6 +17,7 @@ import msgspec
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from ..consent.consent_changes import StandingLink
 from ..consent.short_forms import ShortForm
 from ..consent.signed_grant import NAME_DIGITS
 from ..consent.standing_consent import StandingTerms
@@ -78,6 +79,16 @@ class StandingGrant(msgspec.Struct):
     def statement(self) -> Statement:
         """The content of the grant. It is authentic only if `get_state` does not report damage."""
         return msgspec.json.decode(self.text, type=Statement)
+
+    @property
+    def link(self) -> StandingLink:
+        """What the consent record of a task or study stores about this grant."""
+        return StandingLink(self.id, self.statement.terms.until)
+
+    def has_subject_of(self, terms: StandingTerms) -> bool:
+        """Return True if the grant concerns the same device and dataset as other terms."""
+        own = self.statement.terms
+        return (own.device, own.dataset) == (terms.device, terms.dataset)
 
     def get_state(self, key: Ed25519PrivateKey, now: float) -> GrantState:
         """Return whether the grant is in force for the device with this key."""

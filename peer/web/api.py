@@ -13,7 +13,7 @@ import logging
 import math
 import shlex
 from collections.abc import Mapping
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -50,7 +50,7 @@ from .browser_sessions import LOGIN_TOKEN_TTL_S, Sessions
 from .file_access import require_owner
 from .lazy_routes import EmptyListing, LazyRoutes, defer_module, expand_routes
 from .remote_access import TooManyGuesses
-from .requests import Acceptance, Departure, Entry, Newest, NewTask
+from .requests import Departure, Entry, Newest, NewTask
 from .responses import (
     Accepted,
     Entered,
@@ -64,7 +64,7 @@ from .responses import (
     Tasks,
 )
 from .routes import activities, devices
-from .routes.grant_schemas import Terms, describe_grant, parse_full_id
+from .routes.grant_schemas import AcceptanceOnTerms, TermChanges, Terms, describe_grant
 from .routing import json_route, resolve_task, submit_command
 from .standing_acceptance import StandingAcceptor
 
@@ -284,7 +284,7 @@ class Api:
         await task_lifecycle.supersede_abandoned(self._daemon, card_id(card), task)
         return TaskNamed(id=task_id)
 
-    async def accept_task(self, request: Request, params: Acceptance) -> Mapping[str, Any]:
+    async def accept_task(self, request: Request, params: AcceptanceOnTerms) -> Mapping[str, Any]:
         """Accept a task after checking that the local data fits it.
 
         If the data does not fit, the response describes the problem and the task is not accepted.
@@ -296,15 +296,16 @@ class Api:
         return await accept(request, task, summary, params)
 
     async def _accept_custom(
-        self, request: Request, task: TaskId, summary: Mapping[str, Any], params: Acceptance
+        self, request: Request, task: TaskId, summary: Mapping[str, Any], params: AcceptanceOnTerms
     ) -> Mapping[str, Any]:
         from .routes import custom_models
 
+        await self._change_terms(task, params.terms, is_in_advance=True)
         accepted = await custom_models.accept_custom_task(self._daemon, task, params.cluster)
         return accepted.to_dict()
 
     async def _accept_built_in(
-        self, request: Request, task: TaskId, summary: Mapping[str, Any], params: Acceptance
+        self, request: Request, task: TaskId, summary: Mapping[str, Any], params: AcceptanceOnTerms
     ) -> Mapping[str, Any]:
         from .routes import task_lifecycle
 
@@ -349,6 +350,7 @@ class Api:
             )
             task, summary = resolve_task(self._daemon, request)
             table = params.apply(table, summary)
+        await self._change_terms(task, params.terms, is_in_advance=True)
         self._daemon.tables.save(task, summary["name"], table)
         if summary["decision"] == "accepted" and not params.at_once:
             await submit_command(self._daemon, RowsChanged(task))
@@ -373,7 +375,11 @@ class Api:
         for which this device shares.
         """
         names = {peer["id"]: peer["name"] for peer in self._daemon.peers()}
-        grants = [describe_grant(task, names) for task in self._daemon.tasks() if task.get("grant")]
+        grants = []
+        for task in self._daemon.tasks():
+            if task.get("grant"):
+                cohort = self._daemon.node.list_cohort(TaskId(bytes.fromhex(task["id"])))
+                grants.append(describe_grant(task, names, cohort, self._daemon.clock.now()))
         return activities.AllGrants(grants, activities.describe_sharing(self._daemon))
 
     async def set_grant(self, request: Request, params: Terms) -> TaskNamed:
@@ -381,15 +387,20 @@ class Api:
         a task.
         """
         task, _ = resolve_task(self._daemon, request)
-        if params.only is not None:
-            peers = [
-                parse_full_id(reference) or devices.resolve_peer(self._daemon, reference)
-                for reference in params.only
-            ]
-        else:
-            peers = None
-        await submit_command(self._daemon, SetGrant(task, params.to_grant(peers)))
+        await self._change_terms(task, params)
         return TaskNamed(id=task.hex())
+
+    async def _change_terms(
+        self, task: TaskId, changes: TermChanges | None, *, is_in_advance: bool = False
+    ) -> None:
+        if changes is None:
+            return
+        daemon = self._daemon
+        # A member's proposal may have revised the task while its rows were read.
+        task = daemon.node.lineage.find_newest(task) if is_in_advance else task
+        resolve_peer = partial(devices.resolve_peer, daemon)
+        grant = changes.apply(daemon.node.get_terms(task), resolve_peer, daemon.clock.now())
+        await submit_command(daemon, SetGrant(task, grant, is_in_advance))
 
     async def pause(self, request: Request) -> Paused:
         """Pause all sharing of data derived from this device's rows."""

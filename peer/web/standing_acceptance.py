@@ -149,8 +149,9 @@ class StandingAcceptor:
                 try:
                     await self.review()
                     now = self._daemon.clock.now()
-                    ends = [grant.statement.terms.until for grant in self.list_active()]
-                    wait_s = min([wait_s, *(end - now for end in ends if end is not None)])
+                    # The studies of a revoked grant still end on its date.
+                    ends = [grant.link.until or now for grant in self.load()]
+                    wait_s = min([wait_s, *(end - now for end in ends if end > now)])
                     if self._spelling_waits.is_pending:
                         wait_s = min(wait_s, SPELLINGS_POLL_S)
                 except ControlError as error:
@@ -221,14 +222,20 @@ class StandingAcceptor:
             or request.author in self._daemon.declined.authors
         ):
             return "you have left or declined an earlier request of this name or device"
+        if any(request.may_revise(other) for other in self.list_requests()):
+            # A revision can arrive before the notice that gives it the owner's terms.
+            return "it has the name of a task in which this device takes part"
+        if request.has_expired():
+            return "your grant for its earlier revision has expired"
         if self.studies.context.gate.paused_since is not None:
             return "sharing is paused"
         mapping = request.get_mapping(self._get_source(terms))
-        return self._find_excess(terms, request, mapping)
+        return self.find_excess(terms, request, mapping)
 
-    def _find_excess(
+    def find_excess(
         self, terms: StandingTerms, request: OwnerRequest, mapping: dict[str, str]
     ) -> str | None:
+        """Return the reason why the terms do not cover a request with this mapping, or None."""
         subscription = None
         if terms.topics:
             subscription = self.find_subscription(terms)
@@ -264,7 +271,7 @@ class StandingAcceptor:
             raise refuse("the standing consent has ended")
         if request not in self.list_requests():
             raise refuse("it has changed")
-        excess = self._find_excess(grant.statement.terms, request, mapping)
+        excess = self.find_excess(grant.statement.terms, request, mapping)
         if excess is not None:
             raise refuse(excess)
 

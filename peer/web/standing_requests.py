@@ -17,11 +17,12 @@ from protocol.cards.task_revisions import accepts_proposals
 from protocol.cards.tasks import Task
 from protocol.studies.study_definition import StudyCard
 
+from ..consent.consent_changes import ConsentChange, ConsentRecord, change_consent
 from ..consent.grants import Grant
-from ..core.events import AcceptTask, ExtensionCommand, LeaveTask, Seconds, TaskId
+from ..core.events import AcceptTask, ExtensionCommand, LeaveTask, Seconds, SetGrant, TaskId
 from ..core.studies.coordinator import Studies
 from ..core.studies.jobs import PreviewStudy, RegisterStudyFile, StudyFile, UnitsUnknown
-from ..core.studies.stored_state import Enrolment
+from ..core.studies.stored_state import TAKING_PART, Enrolment
 from ..daemon.dataset_catalog import list_study_columns
 from ..home.standing_grants import StandingGrant
 from ..local_api.api_client import ControlError, Exit
@@ -60,6 +61,39 @@ class OwnerRequest(ABC):
         return self.id
 
     @property
+    def known_ids(self) -> tuple[bytes, ...]:
+        """The ids of the request and of its earlier revisions."""
+        return self.id, self.original_id, *self.daemon.node.lineage.list_former(TaskId(self.id))
+
+    def may_revise(self, other: OwnerRequest) -> bool:
+        """Return True if this request may turn out to be a revision of an accepted task."""
+        is_namesake = (other.kind, other.card.name) == (self.kind, self.card.name)
+        is_related = is_namesake and other.author == self.author
+        return is_related and self.kind == "task" and other.decision == "accepted"
+
+    def has_expired(self) -> bool:
+        grant = self.get_grant()
+        return grant is not None and grant.has_expired(self.daemon.clock.now())
+
+    def runs_under(self, standing: StandingGrant) -> bool:
+        """Return True if the device takes part in this request because of a standing grant."""
+        if self.decision not in TAKING_PART:
+            return False
+        grant = self.get_grant()
+        if grant is not None and grant.standing:
+            return grant.standing == standing.id
+        # Release 0.14.0 dropped the link whenever the owner changed a term.
+        return any(bytes.fromhex(each.id) in self.known_ids for each in standing.accepted)
+
+    def ends_with(self, standing: StandingGrant) -> bool:
+        """Return True if the end of a standing grant under which the request runs applies to it."""
+        grant = self.get_grant()
+        if grant is None or not grant.is_whole:
+            return False
+        has_its_date = grant.until is not None and grant.until == standing.link.until
+        return bool(grant.standing) or has_its_date
+
+    @property
     def _studies(self) -> Studies:
         return self.daemon.node.extensions.get(Studies)
 
@@ -78,6 +112,10 @@ class OwnerRequest(ABC):
         """Accept the request with the rows of `source`. Raises ControlError with the reason if the
         owner must decide.
         """
+
+    @abstractmethod
+    async def move(self, earlier: StandingGrant, standing: StandingGrant) -> None:
+        """Continue under a standing grant that replaces an `earlier` one."""
 
     @abstractmethod
     async def leave(self) -> None:
@@ -152,7 +190,17 @@ class TaskRequest(OwnerRequest):
         task_id = TaskId(extension.id)
         confirm(extension, table.map)
         daemon.tables.save(task_id, self.card.name, table)
-        await submit_command(daemon, AcceptTask(task_id, grant=extension._build_grant(standing)))
+        grant = self._link(daemon.node.get_terms(task_id), standing)
+        await submit_command(daemon, AcceptTask(task_id, grant=grant))
+
+    async def move(self, earlier: StandingGrant, standing: StandingGrant) -> None:
+        grant = self.daemon.node.get_terms(TaskId(self.id))
+        # Release 0.14.0 stored one date. It is the owner's unless it is the standing grant's.
+        if not grant.standing:
+            grant = replace(grant, until=None)
+        elif grant.standing_until not in (None, earlier.link.until):
+            grant = replace(grant, until=grant.end)
+        await submit_command(self.daemon, SetGrant(TaskId(self.id), self._link(grant, standing)))
 
     async def leave(self) -> None:
         await submit_command(self.daemon, LeaveTask(TaskId(self.id), False))
@@ -169,15 +217,10 @@ class TaskRequest(OwnerRequest):
                 return current
         raise refuse("it has changed")
 
-    def _build_grant(self, standing: StandingGrant) -> Grant:
-        """Return terms that end with the standing grant, and keep the restrictions of an earlier
-        revision.
-        """
-        earlier = self.get_grant() or Grant()
-        until = standing.statement.terms.until
-        if earlier.until is not None and not earlier.standing:
-            until = earlier.until if until is None else min(until, earlier.until)
-        return replace(earlier, until=until, standing=standing.id)
+    def _link(self, grant: Grant, standing: StandingGrant) -> Grant:
+        """Return the owner's terms under a standing grant and its end."""
+        change = ConsentChange(standing=standing.link)
+        return change_consent(ConsentRecord(grant=grant), change, self.daemon.clock.now()).grant
 
 
 @dataclass
@@ -206,8 +249,6 @@ class StudyRequest(OwnerRequest):
         return self._studies.members[self.id].consent.grant
 
     async def accept(self, standing: StandingGrant, source: str, confirm: Confirm) -> None:
-        from .study_reports import StudyReporter
-
         self._require_spellings()
         mapping = self.get_mapping(source)
         card = self.card.encode()
@@ -221,27 +262,33 @@ class StudyRequest(OwnerRequest):
             raise refuse("your file has values that may be other spellings of the analyst's")
 
         confirm(self, mapping)
-        until = standing.statement.terms.until
         enrolment = Enrolment(
             source,
             mapping | report.settled,
             report.origin,
             report.label,
             dataset=report.dataset,
-            until=until,
-            standing=standing.id,
             settles=True,
         )
-        disclosure = StudyReporter(
-            self._studies, self.id, Seconds(self.daemon.clock.now())
-        ).disclosure
+        change = ConsentChange(standing=standing.link)
+        record = change_consent(enrolment.consent, change, self.daemon.clock.now())
         arguments = {
             "study": self.id,
-            "enrolment": enrolment,
+            "enrolment": enrolment.with_consent(record),
             "is_optional": False,
-            "disclosure": disclosure,
+            "disclosure": self._list_disclosures(),
         }
         await submit_command(self.daemon, ExtensionCommand(Studies.name, "accept", arguments))
+
+    async def move(self, earlier: StandingGrant, standing: StandingGrant) -> None:
+        disclosure = self._list_disclosures()
+        arguments = {"study": self.id, "standing": standing.link, "disclosure": disclosure}
+        await submit_command(self.daemon, ExtensionCommand(Studies.name, "renew", arguments))
+
+    def _list_disclosures(self) -> list[str]:
+        from .study_reports import StudyReporter
+
+        return StudyReporter(self._studies, self.id, Seconds(self.daemon.clock.now())).disclosure
 
     async def leave(self) -> None:
         await submit_command(

@@ -239,6 +239,7 @@ class StudyReporter:
             source=enrolment.source if enrolment else None,
             has_plan=card.plan is not None,
             is_reviewed=enrolment is not None and enrolment.is_reviewed,
+            until=enrolment.until if enrolment else None,
             columns=describe_columns(columns),
             disclosure=self.disclosure,
             form=self.form,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from ...terminal.output import CommandOutput, UserText
+from ...terminal.output import CommandOutput, UserText, format_time
 from .own_columns import label_columns
 
 if TYPE_CHECKING:
@@ -29,6 +29,8 @@ def format_study_grant(
     fields["terms"] = (
         f"answers the questions of {study.analyst}, {review}; {study.asked:,} of {study.questions:,} asked"
     )
+    if study.until:
+        fields["terms"] += f"; until {format_time(study.until)}, under standing consent"
     return format_fields(out, f"study {study.name}", fields)
 
 

@@ -4,10 +4,8 @@ task.
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Mapping
-from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -22,13 +20,12 @@ from ...terminal.output import CommandOutput, format_time, get_output
 from ...terminal.short_form import format_columns
 from ...text.formatting import format_duration
 from ..activity_handlers import create_handler
-from ..duration_option import DurationOption
 from ..root_command import Command
 from ..tasks.resolve import fetch_activities
-from .deadline_option import DeadlineOption
 from .grant_display import describe_disclosure, format_fields
 from .own_columns import fetch_mappings, label_columns
 from .standing_consent import format_standing_requests
+from .term_options import TermOptions, add_term_options
 
 if TYPE_CHECKING:
     from ...consent.short_forms import ShortForm
@@ -52,16 +49,12 @@ def grants(details: bool) -> None:
     response = routes.GRANTS.call(control)
     result = unwrap_response(response)
     activities = list_sharing(fetch_activities(control))
-    if details:
-        forms = {}
-    else:
-        forms = {
-            activity.id: view_response(activity.description.get("form")) for activity in activities
-        }
+    forms = {each.id: view_response(each.description.get("form")) for each in activities}
     mappings = fetch_mappings(control)
     lines = []
     for grant in response.grants:
-        lines += _format_grant(out, grant, forms.get(grant.id), mappings.get(grant.id))
+        form = forms.get(grant.id)
+        lines += _format_grant(out, grant, form, mappings.get(grant.id), has_details=details)
     for activity in activities:
         if activity.collection != "tasks":  # The grants of tasks are in the response already.
             result.setdefault(activity.collection, []).append(activity.description)
@@ -112,13 +105,17 @@ def _format_grant(
     grant: GrantTold,
     form: ShortForm | None = None,
     mapping: Mapping[str, str] | None = None,
+    *,
+    has_details: bool = False,
 ) -> list[str]:
-    names = grant.columns if form is None else [*form.targets, *form.columns]
+    names = [*(grant.targets or ()), *grant.columns]
+    if form is not None:
+        names = [*form.targets, *form.columns]
     columns = ", ".join(label_columns(names, mapping or {})) or "your script's data"
     fields = {
         "for": grant.about or "(no description)",
         "reads": columns,
-        **describe_disclosure(grant.leaves, form),
+        **describe_disclosure(grant.leaves, None if has_details else form),
         "terms": describe_terms(grant),
     }
     if grant.is_whole is False:  # An older daemon does not send the field.
@@ -130,7 +127,18 @@ def _format_grant(
         fields["now"] = f"nothing leaves: {grant.shut}"
     if grant.hours or grant.not_on_battery or grant.not_metered:
         fields["away"] = AWAY_EFFECT
-    return format_fields(out, grant.name, fields)
+    return format_fields(out, grant.name, fields) + _format_warnings(out, grant)
+
+
+def _format_warnings(out: CommandOutput, grant: GrantTold) -> list[str]:
+    return [f"  {out.bad('warning')}: {warning}" for warning in grant.warnings or ()]
+
+
+def print_terms(out: CommandOutput, control: Control, task: str) -> None:
+    """Print the terms of a task that the owner has just accepted on terms."""
+    grant = fetch_grant(control, task)
+    if grant is not None:
+        out.print_info(f"It shares {describe_terms(grant)}.", *_format_warnings(out, grant))
 
 
 def describe_terms(grant: Allowed) -> str:
@@ -154,88 +162,32 @@ def describe_terms(grant: Allowed) -> str:
     return f"{recipients}, {when}{limits}, until {format_time(end) if end is not None else 'you leave the task'}{origin}"
 
 
-class HoursOption(click.ParamType):  # type: ignore[type-arg]  # generic only in click 8.4 and later
-    """A click parameter type for a daily time window such as 22:00-06:00."""
-
-    name = "hours"
-
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> list[str]:
-        if parsed := re.fullmatch(r"(\d{1,2}:\d\d)\s*[-–]\s*(\d{1,2}:\d\d)", str(value).strip()):
-            return [parsed[1], parsed[2]]
-        self.fail(f"{value!r} is not a time window; write 22:00-06:00", param, ctx)
-
-
 @click.command(cls=Command, short_help="Restrict when and with whom a task shares.")
 @click.argument("task")
-@click.option(
-    "--only", multiple=True, metavar="PEER", help="Share only with this device. May be repeated."
-)
-@click.option(
-    "--hours",
-    type=HoursOption(),
-    help="Share only during these hours in local time, e.g. 22:00-06:00.",
-)
-@click.option(
-    "--every",
-    type=DurationOption(),
-    help="Share at most once per interval, e.g. 90s, 10m, 2h or 1d.",
-)
-@click.option(
-    "--until",
-    type=DeadlineOption(["%Y-%m-%d", "%Y-%m-%d %H:%M"]),
-    help="Stop sharing at this time, or at the end of this day.",
-)
-@click.option("--not-on-battery", is_flag=True, help="Do not share while on battery power.")
-@click.option("--not-metered", is_flag=True, help="Do not share over a metered connection.")
-@click.option(
-    "--no-terms", is_flag=True, help="Remove all existing terms first. A publication continues."
-)
-def grant(
-    task: str,
-    only: tuple[str, ...],
-    hours: list[str] | None,
-    every: int | None,
-    until: datetime | None,
-    not_on_battery: bool,
-    not_metered: bool,
-    no_terms: bool,
-) -> None:
+@add_term_options
+def grant(task: str, terms: TermOptions) -> None:
     """Set the terms under which this device shares data for TASK. Terms that you omit are
     unchanged.
 
     The terms apply from the next exchange. While --hours, --not-on-battery or --not-metered forbid
     sharing, this device counts as switched off: nothing leaves it, its rows are not withdrawn, and
-    its model still makes predictions. After --until, its rows are removed as after
+    its model still makes predictions. In a secure task, the same holds while --every or --only
+    forbid a session with all its devices. After --until, its rows are removed as after
     `chinwag leave TASK`.
     """
     out = get_output()
     control = Control.of(out.home)
-    terms: dict[str, Any] = {}
-    if until is not None:
-        terms["until"] = until.timestamp()
-    if every is not None:
-        terms["every_s"] = every
-    named = (
-        ("hours", hours),
-        ("only", only),
-        ("not_on_battery", not_on_battery),
-        ("not_metered", not_metered),
-    )
-    terms |= {name: value for name, value in named if value}
-    if not terms and not no_terms:
+    body = terms.to_body()
+    if not body:
         raise ControlError(
             "Specify at least one term.",
             f"chinwag grant {shlex.quote(task)} --hours 22:00-06:00",
             Exit.USAGE,
         )
     before = fetch_grant(control, task)
-    if before is not None and not no_terms:
-        terms = extract_terms(before) | terms
-    elif before is not None and before.publish:
-        terms["publish"] = unwrap_response(before.publish)
-    routes.SET_GRANT.call(control, task, body=terms)
+    if before is not None:
+        body = extract_terms(before) | body
+    routes.SET_GRANT.call(control, task, body=body)
     updated = fetch_grant(control, task)
     assert updated is not None
     out.print_result(unwrap_response(updated), *_format_grant(out, updated))

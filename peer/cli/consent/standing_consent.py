@@ -17,6 +17,7 @@ from ...client.sources import resolve_storable_source
 from ...client.standing_grants import (
     GrantLimits,
     allow_device,
+    describe_uncovered_work,
     fetch_standing_grants,
     find_grants,
     post_grant,
@@ -33,7 +34,7 @@ from .deadline_option import DeadlineOption
 
 if TYPE_CHECKING:
     from ...consent.standing_consent import StandingTerms
-    from ...web.responses.standing_grants import StandingGrantSummary
+    from ...web.responses.standing_grants import StandingGrantSummary, UncoveredWork
 
 use_option = click.option(
     "--use",
@@ -118,7 +119,8 @@ def allow(
     within the given limits.
 
     Each acceptance is announced and logged. A request beyond the limits, and every waiver, still
-    asks. Running the command again for the same dataset replaces the limits.
+    asks. Running the command again for the same dataset replaces the limits. Running work that
+    they cover moves to the new end date, and work beyond them is named.
 
     \b
     Example:
@@ -155,6 +157,7 @@ def allow(
     draft = allow_device(control, device, limits, is_dry_run=True)
     if is_dry_run:
         form = format_request(out, draft.form, dataset=draft.terms.dataset_name)
+        form += map(describe_uncovered_work, draft.uncovered or ())
         out.print_result(
             unwrap_response(draft), *form, "", *draft.form.details, "Dry run: nothing was allowed."
         )
@@ -167,7 +170,25 @@ def allow(
     require_consent(out, is_sure, "Give this standing consent?")
     grant = allow_device(control, device, limits.restrict_to(draft))
     out.print_result(unwrap_response(grant), *_format_outcome(out, grant))
+    for work in grant.uncovered or ():
+        _offer_to_leave(out, control, work, is_sure=is_sure)
     out.next("chinwag grants", "to see what it accepts")
+
+
+def _offer_to_leave(
+    out: CommandOutput, control: Control, work: UncoveredWork, *, is_sure: bool
+) -> None:
+    """Ask an owner at a prompt whether to leave work beyond the new limits, or else warn of it."""
+    warning = f"{out.bad('warning')}: {describe_uncovered_work(work)}"
+    click.echo(escape_unprintable(out.settings.adapt_message(warning)), err=True)
+    name = escape_unprintable(work.name, is_one_line=True)
+    if is_sure or not out.is_terminal or not click.confirm(f"Leave {name} now?", default=False):
+        return
+    if work.kind == "study":
+        routes.LEAVE_STUDY.call(control, work.id)
+    else:
+        routes.LEAVE_TASK.call(control, work.id, body={"erase": False})
+    out.print_info(f"Left {work.name}.")
 
 
 def propose_best_model(out: CommandOutput, limits: GrantLimits, *, is_sure: bool) -> GrantLimits:
@@ -284,6 +305,8 @@ def _format_outcome(out: CommandOutput, grant: StandingGrantSummary) -> list[str
     terms = grant.terms
     return [
         f"{out.strong(terms.device_name)} has standing consent for {terms.dataset_name}.",
+        *(f"  {'moved':<8}{name}, to this consent and its end" for name in grant.moved or ()),
+        *(f"  {'kept':<8}{name}, on its own terms" for name in grant.kept or ()),
         *format_standing_requests(grant),
     ]
 

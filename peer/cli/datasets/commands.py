@@ -22,6 +22,7 @@ from ...tabular.mapping.column_names import ABSENCE_COST, ABSENT, KIND_KEY_SUFFI
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.formatting import format_list, plural
 from ..activity_handlers import create_handler
+from ..consent.term_options import TermOptions, add_term_options, repeat_typed_terms
 from ..models.daemon_forecast import fetch_summary, print_first_answer
 from ..root_command import Command, Group
 from ..tasks.display import format_acceptance, require_consent
@@ -128,9 +129,15 @@ def check(
     metavar="NAME",
     help="Also declare this device's cluster, as in `chinwag task accept`.",
 )
+@click.option(
+    "--no-propose", is_flag=True, help="On joining, add no classes or categories to the card."
+)
 @add_dataset_options
+@add_term_options
 def map_columns(
     task: str,
+    terms: TermOptions,
+    no_propose: bool,
     cluster: str | None,
     texts: tuple[str, ...],
     units: tuple[tuple[str, str], ...],
@@ -157,8 +164,11 @@ def map_columns(
 
     The mapping is saved in config.toml, and later tasks and studies on the same dataset start from
     it. THEIRS= with an empty right side removes an entry.
+
+    A task that is only offered is joined, on the terms given as in `chinwag task accept`.
     """
     from ...client.proposals import find_proposal, send_proposal
+    from ..consent.grants import print_terms
     from ..tasks.accept import format_proposal
 
     if not texts and not units and not readings:
@@ -172,7 +182,7 @@ def map_columns(
             _refer_to_study(control, task, source, texts, units)
         task_info = find_task(tasks, task)
     except ControlError as error:
-        if error.exit != Exit.NOT_RUNNING or cluster is not None:
+        if error.exit != Exit.NOT_RUNNING or cluster is not None or terms.to_body():
             raise
         card = _load_task_card(out.home, task)
         saved = _save_mapping(
@@ -195,19 +205,25 @@ def map_columns(
     fields = build_dataset_fields(source, test, holdout)
     fields |= {} if cluster is None else {"cluster": cluster}
     if task_info.decision != "accepted":
-        proposal = find_proposal(control, task_info, fields.get("source"), mapping)
+        propose = False if no_propose else None
+        proposal = find_proposal(control, task_info, fields.get("source"), mapping, propose)
         handler = create_handler(out, control, decode_task(unwrap_response(task_info)))
         out.print_info(*handler.format_card(), "", *format_proposal(task_info, proposal))
         require_consent(out, is_sure, "Take part in this task with these columns?")
         send_proposal(control, task_info, proposal)
     else:
         _confirm_absent_columns(out, updates, is_sure=is_sure)
-    answer = accept_task(out, control, task_info.id, task_info.name, fields, mapping, updates)
+    with repeat_typed_terms():
+        answer = accept_task(
+            out, control, task_info.id, task_info.name, fields, mapping, updates, terms
+        )
     out.print_result(
         unwrap_response(answer) | {"map": mapping},
         f"{task_info.name}: {_format_mapping(mapping)}",
         *format_acceptance(answer),
     )
+    if terms.to_body():
+        print_terms(out, control, task_info.id)
     if readings:
         print_first_answer(out, control, task_info.id)
     elif out.is_terminal and not is_sure:

@@ -26,6 +26,7 @@ from .profile_cache import is_large
 
 if TYPE_CHECKING:
     from ...web.responses import Accepted, Task
+    from ..consent.term_options import TermOptions
 
 LAYOUT_OPTIONS: Final = {
     "sheet": ("NAME", "Worksheet, database table or archive member to read."),
@@ -209,16 +210,24 @@ def accept_task(
     fields: dict[str, Any],
     mapping: dict[str, str] | None,
     new: dict[str, str],
+    terms: TermOptions | None = None,
 ) -> Accepted:
     """Ask the daemon to load the local dataset and join a task, and return its response.
 
     Raise ControlError, with a suggested fix, if the data is incompatible with the task.
     """
+    from ...consent.consent_changes import find_withheld
     from ...home.dataset_mappings import describe_saved_mapping
 
     source = fields.get("source") or out.load_config().rows.source
     before = load_mapping(out.home, task_id, name)
-    body = fields if mapping is None else fields | {"map": mapping}
+    body = dict(fields)
+    if mapping is not None:
+        # The daemon keeps a withheld column unless the request names it.
+        cleared = {key: "" for key in find_withheld(before, new) if not new[key]}
+        body["map"] = cleared | mapping
+    if terms is not None and terms.to_body():
+        body["terms"] = terms.to_body()
     try:
         progress: AbstractContextManager[object] = nullcontext()
         if source and is_large(source):

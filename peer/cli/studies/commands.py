@@ -20,6 +20,7 @@ from ...text.formatting import plural
 from ...text.unmatched_labels import format_unmatched
 from ..consent.own_columns import name_own_columns
 from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
+from ..consent.term_options import repeat_typed_terms
 from ..datasets.options import (
     ColumnValueParam,
     data_option,
@@ -257,8 +258,13 @@ def new(
     is_flag=True,
     help="Let questions go on without this device. This waives the release rule.",
 )
-@click.option("--review", is_flag=True, help="Hold each question until you approve it.")
+@click.option(
+    "--review/--no-review",
+    default=None,
+    help="Hold each question until you approve it (default: as before, and at first no review).",
+)
 @yes_option
+@repeat_typed_terms()
 def accept(
     name: str,
     source: str | None,
@@ -266,11 +272,12 @@ def accept(
     mapping: tuple[str, ...],
     units: tuple[tuple[str, str], ...],
     optional: bool,
-    review: bool,
+    review: bool | None,
     is_sure: bool,
 ) -> None:
     """Accept the study NAME. Accept it again to change the file or the options.
 
+    The review and the withheld columns then stay until you change them, and so does an end date.
     The dataset keeps the mapping and the units, and later tasks and studies start from them.
     """
     from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
@@ -322,10 +329,15 @@ def accept(
         )
     own_mapping = (check.map or {}) | entries
     out.print_info(*_format_request(out, offer, check.source, own_mapping))
+    is_reviewed = offer.is_reviewed if review is None else review
+    answering = "Each question waits for you." if is_reviewed else "None; questions do not wait."
+    out.print_info(f"  Review   {answering}")
     if optional and offer.optional_warning:
         out.print_info(out.strong(offer.optional_warning))
     require_consent(out, is_sure, "Contribute your rows to this study?")
-    body = {"source": source, "map": entries, "optional": optional, "review": review}
+    body = {"source": source, "map": entries, "optional": optional}
+    if review is not None:
+        body["review"] = review
     result = routes.ACCEPT_STUDY.call(control, offer.id, body=body)
     _print_acceptance(out, result, "Accepted", result.rows, shown=check.notes)
     offer_standing_consent(out, result.id, is_sure=is_sure)

@@ -46,6 +46,7 @@ def accept_built_in(
     """Show the terms of a task with a built-in model, ask the owner for consent, and join the task
     with local data.
     """
+    from ...home.dataset_mappings import describe_kept_columns
     from ...learning.embeddings import parse_embedding
 
     media = None
@@ -79,6 +80,9 @@ def accept_built_in(
         *format_proposal(card, proposal), *([describe_at_once(card)] if chosen.at_once else [])
     )
     add_local_choices(out, card, fields, chosen)
+    if card.decision != "offered" or card.former_ids:
+        columns = [*card.form.targets, *card.form.columns] if card.form else []
+        out.print_info(*describe_kept_columns(own_mapping, mapping, columns))
     out.print_info(*format_consent_request(out, card, dataset, own_mapping), "")
     if card.epsilon and dataset:
         from .budget_warning import warn_of_budget
@@ -92,7 +96,9 @@ def accept_built_in(
         media.register(out, control)
     may_need_approval = is_prompted and _changes_protected_total(control, card, proposal)
     proposed = send_proposal(control, card, proposal)
-    answer = accept_task(out, control, card.id, card.name, fields, mapping or None, mapping)
+    answer = accept_task(
+        out, control, card.id, card.name, fields, mapping or None, mapping, chosen.terms
+    )
     out.print_result(
         unwrap_response(answer) | proposed,
         f"Joined {out.strong(card.name)}.",

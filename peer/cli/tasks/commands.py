@@ -17,6 +17,7 @@ from ...terminal.status_blocks import format_block
 from ...terminal.vertical_tasks import build_offer_blocks
 from ...web.task_headline import Headline, build_headline
 from ..activity_handlers import create_handler
+from ..consent.term_options import add_term_options, repeat_typed_terms
 from ..datasets.media_options import (
     MEDIA_HEADING,
     encoder_option,
@@ -206,9 +207,11 @@ def show(name: str) -> None:
 @add_dataset_options
 @add_section(MEDIA_HEADING, text_option, encoder_option)
 @add_section("Vertical tasks", *VERTICAL_ACCEPT_OPTIONS)
+@add_section("Terms, as in `chinwag grant`", add_term_options)
 def accept(name: str, **values: Any) -> None:
     """Review TASK and take part in it with local data."""
     from ...learning.embeddings import parse_embedding
+    from ..consent.grants import print_terms
     from .option_records import AcceptOptions
 
     out = get_output()
@@ -221,4 +224,7 @@ def accept(name: str, **values: Any) -> None:
         names = [column.name for column in card.columns or ()]
     if parse_embedding(names) is None:
         reject_media_options(activity.name, chosen.text, chosen.encoder)
-    create_handler(out, control, activity).accept(chosen)
+    with repeat_typed_terms():
+        create_handler(out, control, activity).accept(chosen)
+    if chosen.terms.to_body():
+        print_terms(out, control, activity.id)

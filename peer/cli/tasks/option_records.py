@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
 if TYPE_CHECKING:
+    from ..consent.term_options import TermOptions
     from .series_kinds import KindChoice
 
 Pairs = tuple[tuple[str, str], ...]
@@ -45,6 +46,7 @@ class AcceptOptions(JoinOptions):
 
     texts: tuple[str, ...]
     at_once: bool
+    terms: TermOptions
 
     # Vertical tasks
     predictions: str | None

@@ -10,7 +10,7 @@ rows for a session and records their release, which saves a flush and a round tr
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final, Protocol
 
 from protocol.membership.identity import PeerId
@@ -39,6 +39,7 @@ from ..notifications import ApprovalGiven, CommandRejected, IdentityRestored
 from ..overlay.connection_table import Link
 from ..persisted_records import Saved
 from ..protocol_extension import Extension, NodeContext
+from ..tasks.owner_decision import OwnerDecision
 from ..tasks.status_fields import LedgerStatus
 from . import accounts
 from .approval_notices import ApprovalNotices
@@ -55,6 +56,8 @@ from .owner_approvals import ApprovalKind, PendingApproval, find_pending_approva
 from .restored_backups import recover_releases
 from .scope_state import ComparisonKey, ScopeState
 from .task_turns import update_turn
+
+DELETE_UNUSED_COPIES: Final = "delete-unused-copies"
 
 RESERVATION_S: Final = 20.0
 """Seconds for which one scope has the sole right to put a new snapshot of a dataset into a
@@ -103,6 +106,8 @@ class LedgerCoordinator(Extension):
         self._now = Seconds(0.0)
         self._conditions: object = None
         self._wanted: set[PeerId] = set()
+        self.studies_with_data: set[bytes] = set()
+        """The studies to which this device contributes rows. Their members keep this up to date."""
         self._reporter = LedgerReporter(self.state)
         self._notices = ApprovalNotices(self.state)
         self._interrupted = InterruptedVersions(self.state)
@@ -361,9 +366,23 @@ class LedgerCoordinator(Extension):
         state.record.correctable_view = state.view
         return self._log_approval(scope, ApprovalKind.CORRECTION.value, b"o" + scope, now)
 
-    def delete_copies(self, scope: bytes) -> list[Action]:
-        """Return the job that deletes the stored copies of a scope's data file. The hashes of
-        released rows remain.
+    def delete_unused_copies(self, scope: bytes) -> list[Action]:
+        """Delete the stored copies of a scope's data file, unless the device still takes part in a
+        task or study of its dataset.
+        """
+        readers = self.studies_with_data | {
+            task
+            for task, participation in self.context.table.supported.items()
+            if participation.decision == OwnerDecision.ACCEPTED
+        }
+        dataset = self.state.datasets.by_scope.get(scope)
+        if dataset is None or not readers.isdisjoint(dataset.record.scopes):
+            return []
+        return self.delete_copies(scope, spared=sorted(readers))
+
+    def delete_copies(self, scope: bytes, spared: Sequence[bytes] = ()) -> list[Action]:
+        """Return the job that deletes the stored copies of a scope's data file, except those that
+        the `spared` scopes read. The hashes of released rows remain.
         """
         dataset = self.state.datasets.by_scope.get(scope)
         if dataset is None:
@@ -375,7 +394,7 @@ class LedgerCoordinator(Extension):
         for state in self.state.list_scopes(dataset):
             state.has_current_copy = False
         self.state.is_dirty = True
-        return [Train(TaskId(scope), DeleteCopies(list(dataset.record.scopes)))]
+        return [Train(TaskId(scope), DeleteCopies(list(dataset.record.scopes), spared))]
 
     def _log_approval(self, scope: bytes, kind: str, subject: bytes, now: Seconds) -> list[Action]:
         actions = self._refresh(now)
@@ -389,8 +408,11 @@ class LedgerCoordinator(Extension):
 
     def on_command(self, command: ExtensionCommand, now: Seconds) -> list[Action]:
         """Answer a scope's request for a waiver by moving its dataset to the per-site policy, or
-        else release only its waiting rows.
+        else release only its waiting rows. `DELETE_UNUSED_COPIES` concerns all datasets.
         """
+        if command.verb == DELETE_UNUSED_COPIES:
+            datasets = self.state.datasets.all
+            return [action for each in datasets for action in self.delete_unused_copies(each.id)]
         if command.verb == ApprovalKind.CORRECTION:
             return self._release_early(command.arguments["scope"], now)
         assert command.verb == PER_SITE.name, command.verb

@@ -61,6 +61,9 @@ class CompareRows(Job[RowsCompared | RelatedScopes], frozen=True, kw_only=True):
 
 
 class DeleteCopies(Job[JobDone], frozen=True):
-    """Delete the stored copies of the dataset that `scopes` read."""
+    """Delete the stored copies of the dataset that `scopes` read, unless a `spared` scope reads
+    the same copy.
+    """
 
     scopes: Sequence[bytes]
+    spared: Sequence[bytes] = ()

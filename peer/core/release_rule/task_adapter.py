@@ -262,7 +262,7 @@ class LedgerTasks:
 
     def delete_unused_copies(self, participation: Participation) -> list[Action]:
         """Delete the stored snapshots of a dataset when the device's owner leaves the last task
-        that reads it.
+        or study that reads it.
         """
         task = participation.task_id
         if participation.decision != OwnerDecision.LEFT or task not in self._accepted:
@@ -270,16 +270,9 @@ class LedgerTasks:
                 self._accepted.add(task)
             return []
         self._accepted.remove(task)
-        dataset = self._ledger.state.datasets.by_scope.get(task)
-        readers = [
-            other
-            for other in self._tasks.values()
-            if dataset is not None and other.task_id in dataset.record.scopes
-        ]
-        is_needed = self.has_changed_cluster(participation) or any(
-            other.decision == OwnerDecision.ACCEPTED for other in readers
-        )
-        return [] if is_needed else self._ledger.delete_copies(task)
+        if self.has_changed_cluster(participation):
+            return []
+        return self._ledger.delete_unused_copies(task)
 
     def warn_about_open_tasks(self, participation: Participation) -> str | None:
         """Return a privacy warning if a task without secure aggregation reads the same data file as

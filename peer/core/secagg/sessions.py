@@ -31,6 +31,7 @@ from protocol.secagg.session import (
 )
 from protocol.tensors import BadTensor
 
+from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused
 from ...learning.secagg.multi_step_algorithm import Step, StepFailed
 from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause
@@ -50,6 +51,7 @@ from ..tasks.status_fields import TaskStatus
 from .differential_privacy import NoisyTasks
 from .groups.group_run_status import describe_group_runs, refine_group_wait
 from .session_frames import choose_link, encode_sends, has_capability
+from .session_terms import SessionTerms
 from .statistics import SecureEvaluation, SecureStatistics
 from .trainer_jobs import Failed, Finished
 from .training_run import Roster, TaskRun
@@ -109,6 +111,7 @@ class SecAggCoordinator:
         self.ledger, self._ledger_tasks = ledger, LedgerTasks(ledger, self._tasks)
         self.legacy = LegacyTasks(ledger, self._tasks, saved)
         ledger.attach_migration(self.legacy)
+        self.terms = SessionTerms(ledger.context, ledger.state, saved)
 
     def attach_group_runs(self, group_runs: GroupRuns) -> None:
         """Set the component that adds the totals of several groups. Call this before the first
@@ -207,9 +210,31 @@ class SecAggCoordinator:
         advance = (
             self._advance_with_ledger if participation.task.uses_ledger else self._advance_legacy
         )
-        return advance(participation, part, now) + self._ledger_tasks.delete_unused_copies(
-            participation
-        )
+        actions = advance(participation, part, now)
+        is_idle = not self._is_in_session(participation)
+        if is_idle and (records := self.terms.take_writes(participation, now)):
+            actions.append(Persist(tuple(records)))
+        return actions + self._ledger_tasks.delete_unused_copies(participation)
+
+    def find_absence(self, participation: Participation, now: Seconds) -> DenialReason | None:
+        """Return the term on recipients or intervals that keeps this device away from a secure
+        task, or None.
+        """
+        if not participation.task.has_private_sums or participation.sharing.has_ended(now):
+            return None
+        is_in_session = self._is_in_session(participation)
+        return self.terms.find_absence(participation, now, is_in_session=is_in_session)
+
+    def _is_in_session(self, participation: Participation) -> bool:
+        return self._sums.get_running_cohort(participation.task_id) is not None
+
+    def _must_sit_out(self, participation: Participation, now: Seconds) -> bool:
+        """Return True if the owner's terms forbid the next session, although the device does not
+        count as away yet.
+        """
+        if self._is_in_session(participation):
+            return False
+        return self.terms.find_denial(participation, now) is not None
 
     def _advance_legacy(
         self, participation: Participation, part: SecureStatistics, now: Seconds
@@ -226,6 +251,8 @@ class SecAggCoordinator:
         ):
             part.is_aggregating = False  # The next step would use different data from the first.
             return self.abort(participation.task_id, "its rows changed", now)
+        if state is not None and self._must_sit_out(participation, now):
+            return []
         effects = self._sums.update_participant(participation.task_id, state, now)
         return self._apply_effects(effects, now) + self._submit_scores(participation, part, now)
 
@@ -408,7 +435,7 @@ class SecAggCoordinator:
         participation = self._tasks[TaskId(subject.task)]
         number = participation.statistics.number
         is_subtraction = self._ledger_tasks.get_tracker(participation).subtraction is not None
-        return self._gate.release_masked_input(
+        refusal = self._gate.release_masked_input(
             participation,
             subject.part,
             number,
@@ -417,6 +444,9 @@ class SecAggCoordinator:
             self._now,
             is_subtraction=is_subtraction,
         )
+        if refusal is None:
+            self.terms.record_sending(participation, self._now)
+        return refusal
 
     # Internals
 
@@ -447,7 +477,8 @@ class SecAggCoordinator:
         state = self._ledger_tasks.build_state(
             participation, part, _get_highest_number(participation, now)
         )
-        if state is not None and self._is_disputed(task, now):
+        must_wait = self._is_disputed(task, now) or self._must_sit_out(participation, now)
+        if state is not None and must_wait:
             state = replace(state, permit=None, is_owed=False)
         if (
             state is not None
@@ -641,6 +672,9 @@ class SecAggCoordinator:
         participation = self._tasks[TaskId(agreed.task)]
         part, cohort = participation.statistics, agreed.roster
         assert isinstance(part, SecureStatistics)
+        admission = self.terms.begin(participation, cohort.members, now)
+        if isinstance(admission, DenialReason):
+            return self.abort(participation.task_id, "this device withdrew", now)
         if agreed.permit is not None:
             actions = self.ledger.commit(agreed.task, agreed.permit, cohort.members, announce=False)
             permit = self.ledger.state.scopes[agreed.task].running
@@ -672,7 +706,7 @@ class SecAggCoordinator:
             and self.ledger.state.scopes[agreed.task].reserved_version is not None,
         )
         self._interrupted_at.pop(participation.task_id, None)
-        contribution = Persist(part.begin_contribution(cohort, agreed.basis))
+        contribution = Persist((*part.begin_contribution(cohort, agreed.basis), *admission))
         attendance = Persist(tuple(run.enter(self.ledger.state.offers)))
         actions = merge_persists([*actions, contribution, attendance, notice])
         if permit is not None:

@@ -11,6 +11,7 @@ from protocol.studies.messages import MAX_QUEUED
 from protocol.studies.study_definition import MAX_DEVICES, QUESTION, Question
 from protocol.wire import WireError
 
+from ...consent.consent_changes import ConsentChange, StandingLink, change_consent
 from ..events import Action, Persist, Seconds, merge_persists
 from ..notifications import StudyAsked
 from ..persisted_records import KeepGrant
@@ -42,29 +43,20 @@ def accept(
 
     The analyst also passes the `spellings` that the other owners may see.
     """
-    log, context, card = member.log, member.context, member.log.card
+    log = member.log
+    card = log.card
     if is_optional and card.has_release_groups:
         raise CommandRefused(
             f"a batched study of more than {MAX_DEVICES} sites has no optional devices; accept it without --optional"
         )
     if spellings is not None:
         log.record.spellings = spellings
-    shown: dict[str, Any] = {
-        "name": card.name,
-        "about": card.about,
-        "leaves": " ".join(disclosure),
-        "ends": None,
-    }
-    shown["columns"] = [{"name": column.name} for column in card.columns]
-    grant = context.gate.sign_grant(log.id, shown, enrolment.grant, now)
     is_optional = (
         is_optional and not card.epsilon and not card.is_per_site
     ) or log.record.decision == "optional"
     log.record.decision = "optional" if is_optional else "accepted"
-    log.record.enrolment = enrolment
-    log.record.grant_name = grant.name
     actions = [
-        Persist((KeepGrant(log.id, grant),)),
+        _store_enrolment(member, now, enrolment, disclosure),
         *member.reset_dataset(now),
         *member.advance(now),
     ]
@@ -73,6 +65,37 @@ def accept(
     if is_optional or card.is_per_site:
         actions += member.ledger.approve_in_advance(log.id, now, is_eager=True)
     return merge_persists(actions)
+
+
+def renew(
+    member: Member, now: Seconds, standing: StandingLink, disclosure: list[str]
+) -> list[Action]:
+    """Move a study to another standing grant. Its rows and its running question are unaffected."""
+    enrolment = member.log.record.enrolment
+    if enrolment is None:
+        return []  # The owner has left meanwhile.
+    record = change_consent(enrolment.consent, ConsentChange(standing=standing), now)
+    signed = _store_enrolment(member, now, enrolment.with_consent(record), disclosure)
+    member.is_dirty = True
+    return merge_persists([signed, *member.log.persist()])
+
+
+def _store_enrolment(
+    member: Member, now: Seconds, enrolment: Enrolment, disclosure: list[str]
+) -> Persist:
+    """Put an enrolment in force, and return the action that stores its signed consent record."""
+    log = member.log
+    shown: dict[str, Any] = {
+        "name": log.card.name,
+        "about": log.card.about,
+        "leaves": " ".join(disclosure),
+        "ends": None,
+    }
+    shown["columns"] = [{"name": column.name} for column in log.card.columns]
+    grant = member.context.gate.sign_grant(log.id, shown, enrolment.grant, now)
+    log.record.enrolment = enrolment
+    log.record.grant_name = grant.name
+    return Persist((KeepGrant(log.id, grant),))
 
 
 def keep_binary_columns(member: Member, now: Seconds, names: list[str]) -> list[Action]:
@@ -224,6 +247,7 @@ def _require_queued(member: Member, number: int) -> None:
 
 COMMANDS: Final[Mapping[str, Callable[..., list[Action]]]] = {
     "accept": accept,
+    "renew": renew,
     "keep_binary_columns": keep_binary_columns,
     "leave": leave,
     "review": review,

@@ -87,6 +87,12 @@ class Member:
             self._terms = replace(
                 self._terms, group=find_release_group(card, context.me, ()), floor=1
             )
+        self._report_data_use()
+
+    def _report_data_use(self) -> None:
+        self.ledger.studies_with_data.discard(self.log.id)
+        if self.has_data:
+            self.ledger.studies_with_data.add(self.log.id)
 
     @property
     def has_data(self) -> bool:
@@ -177,12 +183,11 @@ class Member:
         """
         self._read_for, self._view, self.read_error = None, None, None
         actions = self.interrupt("the owner changed the consent", now)
+        self._report_data_use()
         if not self.has_data and self.log.record.enrolment is not None:
             self.log.record.enrolment = None
             actions.append(Train(self.log.id, DeleteStudyRows()))
-            dataset = self.ledger.state.datasets.by_scope.get(self.log.id)
-            if dataset is not None and len(dataset.record.scopes) == 1:
-                actions += self.ledger.delete_copies(self.log.id)
+            actions += self.ledger.delete_unused_copies(self.log.id)
         return actions + self.log.persist()
 
     def close(self, now: Seconds) -> list[Action]:

@@ -14,6 +14,7 @@ from protocol.signed_envelopes import Signed, card_id
 from protocol.studies.study_definition import Question, StudyCard
 from protocol.wire import decode
 
+from ...consent.consent_changes import ConsentRecord
 from ...consent.grants import Grant
 from ..events import Action, Persist, TaskId
 from ..notifications import StudyChanged
@@ -52,7 +53,20 @@ class Enrolment(msgspec.Struct, frozen=True):
 
     @property
     def grant(self) -> Grant:
-        return Grant(until=self.until, standing=self.standing)
+        return Grant(standing=self.standing, standing_until=self.until)
+
+    @property
+    def consent(self) -> ConsentRecord:
+        return ConsentRecord(grant=self.grant, mapping=self.mapping, is_reviewed=self.is_reviewed)
+
+    def with_consent(self, record: ConsentRecord) -> Enrolment:
+        """Return a copy with the review, the standing grant and the end of a consent record."""
+        return msgspec.structs.replace(
+            self,
+            is_reviewed=record.is_reviewed,
+            until=record.grant.end,
+            standing=record.grant.standing,
+        )
 
     @property
     def dataset_id(self) -> str:

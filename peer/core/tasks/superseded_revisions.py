@@ -52,7 +52,7 @@ def review_contributor_wait(
     wait = revision.contributor_wait
     statistics = revision.statistics
     grant = context.gate.get_restrictions(revision.task_id)
-    has_expired = grant is not None and grant.until is not None and now >= grant.until
+    has_expired = grant is not None and grant.has_expired(now)
     is_paused = context.gate.paused_since is not None
     has_refused = is_declined and revision.decision is OwnerDecision.OFFERED
     if has_expired or is_paused or has_refused or revision.decision is OwnerDecision.LEFT:

@@ -22,7 +22,8 @@ class Allowed(ResponseModel, frozen=True, kw_only=True):
     """The terms under which the owner allows a task to share data, with a summary of the task.
 
     `hours` holds start and end times such as "22:00". `every_s` is the minimum number of seconds
-    between exchanges. `standing` is the id of the standing grant that accepted the task.
+    between exchanges. `standing` is the id of the standing grant that accepted the task, and
+    `ends_apart` then holds the owner's end and that grant's. `until` is the earlier one.
     """
 
     id: str
@@ -39,6 +40,7 @@ class Allowed(ResponseModel, frozen=True, kw_only=True):
     not_metered: bool
     publish: Outlet | None
     standing: str | UnsetType = UNSET
+    ends_apart: tuple[float | None, float | None] | UnsetType = UNSET
 
 
 class GrantTold(Allowed, frozen=True, kw_only=True):
@@ -46,11 +48,14 @@ class GrantTold(Allowed, frozen=True, kw_only=True):
 
     `is_whole` is false if the stored terms are corrupt and therefore permit nothing. `record` is
     their id in the audit log. `shut` is the reason why sharing is blocked at the moment, if it is.
+    `targets` are read besides `columns`. `warnings` names the terms that cannot be met.
     """
 
     is_whole: bool
     record: str | None
     shut: str | None
+    targets: list[str] | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
     key_order = (
         "id name about leaves ends columns hours only until every_s not_on_battery not_metered "

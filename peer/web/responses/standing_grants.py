@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 from msgspec import UNSET, UnsetType
 
 from ...consent.short_forms import ShortForm
@@ -20,12 +22,27 @@ class UncoveredRequest(ResponseModel, frozen=True):
     why: str
 
 
+class UncoveredWork(ResponseModel, frozen=True):
+    """A task or study that goes on under an earlier standing grant, and the reason why the new one
+    does not cover it.
+    """
+
+    id: str
+    name: str
+    kind: Literal["task", "study"]
+    why: str
+
+
 class StandingGrantSummary(ResponseModel, frozen=True):
     """A standing grant with the text that the owner saw at the Unix time `at`.
 
     `accepted` lists the requests that it has accepted, and `running` the names of those in which
     the device still takes part under it. In a dry run, `feed_topics` lists the topics of the
     dataset's MQTT feed, which the grant could cover.
+
+    The response to a new grant also divides the device's running work. `moved` names what moves to
+    the grant and its end date, `uncovered` lists what exceeds its limits, and `kept` names what
+    keeps its own terms.
     """
 
     id: str
@@ -37,6 +54,9 @@ class StandingGrantSummary(ResponseModel, frozen=True):
     running: list[str]
     waiting: list[UncoveredRequest]
     feed_topics: list[str] | UnsetType = UNSET
+    moved: list[str] | UnsetType = UNSET
+    uncovered: list[UncoveredWork] | UnsetType = UNSET
+    kept: list[str] | UnsetType = UNSET
 
 
 class StandingGrants(ResponseModel, frozen=True):

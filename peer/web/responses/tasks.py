@@ -96,6 +96,7 @@ class PlainGrant(ResponseModel, frozen=True, kw_only=True):
     record: str | None
     shut: str | None
     standing: str | UnsetType = UNSET
+    ends_apart: tuple[float | None, float | None] | UnsetType = UNSET
 
 
 class Leaving(ResponseModel, frozen=True):

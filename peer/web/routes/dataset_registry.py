@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import msgspec
 from starlette.requests import Request
 
+from ...core.events import ExtensionCommand
+from ...core.release_rule.coordinator import DELETE_UNUSED_COPIES, LedgerCoordinator
 from ...feeds.storage import find_feed
 from ..requests import RequestModel
 from ..responses import ResponseModel
@@ -108,12 +110,13 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
 
     async def remove(request: Request) -> DatasetList:
         """Remove an unused dataset, and delete its file if it is a stored upload. The examples that
-        were taught in the page are deleted too.
+        were taught in the page are deleted too, and so are the stored copies that nothing reads.
         """
         await daemon.datasets.synchronize()
         source = daemon.datasets.require(request.path_params["id"]).source
         feed = find_feed(daemon.home.path, source)
         await daemon.data_file.remove(request.path_params["id"])
+        await daemon.ask(ExtensionCommand(LedgerCoordinator.name, DELETE_UNUSED_COPIES, {}))
         if feed is not None and feed.kind == "media":
             from ...feeds.taught_examples import delete_with_feed
 

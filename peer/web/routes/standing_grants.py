@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
@@ -19,7 +20,6 @@ from ...consent.standing_consent import (
     list_local_columns,
 )
 from ...consent.standing_form import build_standing_form
-from ...core.events import TaskId
 from ...home.config import load_config
 from ...home.datasets import Dataset
 from ...home.standing_grants import StandingGrant, Statement
@@ -30,6 +30,7 @@ from ..responses import ResponseModel
 from ..responses.standing_grants import StandingGrants, StandingGrantSummary, UncoveredRequest
 from ..routing import json_route
 from ..standing_acceptance import StandingAcceptor
+from ..standing_renewal import plan_renewal
 from ..standing_requests import OwnerRequest
 from .default_updates import read_default_updates
 from .devices import resolve_peer
@@ -138,14 +139,22 @@ class StandingGrantApi:
         accept the requests that it covers.
         """
         terms = await self._build_terms(params)
-        grant = self._sign(terms)
+        if not params.dry_run:
+            await self._daemon.datasets.keep(self._daemon.datasets.require(terms.dataset).source)
+
+        grants = self._acceptor.load()
+        renewal = plan_renewal(self._daemon, self._acceptor, terms, grants)
+        moved = [work.card.name for work, _ in renewal.moved]
+        grant = self._sign(terms, moved)
         if params.dry_run:
             subscription = self._acceptor.find_subscription(terms)
             topics = list(subscription.topics) if subscription else []
-            return msgspec.structs.replace(self._describe_draft(grant), feed_topics=topics)
-
-        await self._daemon.datasets.keep(self._daemon.datasets.require(terms.dataset).source)
-        return await self._add(grant, self._acceptor.load())
+            summary = msgspec.structs.replace(self._describe_draft(grant), feed_topics=topics)
+        else:
+            summary = await self._add(grant, grants, renewal.moved)
+        return msgspec.structs.replace(
+            summary, moved=moved, uncovered=renewal.uncovered, kept=renewal.kept
+        )
 
     async def move(self, request: Request, params: StandingMove) -> StandingGrantSummary:
         """Revoke a standing grant and give another device one with the same limits, as after a
@@ -166,17 +175,25 @@ class StandingGrantApi:
         earlier.revoked_at = grant.statement.at
         return await self._add(grant, grants)
 
-    async def _add(self, grant: StandingGrant, grants: list[StandingGrant]) -> StandingGrantSummary:
-        """Store a new grant after the earlier `grants`, and accept the requests that it covers."""
+    async def _add(
+        self,
+        grant: StandingGrant,
+        grants: list[StandingGrant],
+        moved: Sequence[tuple[OwnerRequest, StandingGrant]] = (),
+    ) -> StandingGrantSummary:
+        """Store a new grant after the earlier `grants`, move running work to it, and accept the
+        requests that it covers.
+        """
         terms = grant.statement.terms
         for earlier in grants:
-            before = earlier.statement.terms
-            if (before.device, before.dataset) == (
-                terms.device,
-                terms.dataset,
-            ) and earlier.revoked_at is None:
+            if earlier.statement.terms.device == terms.device:
+                # A revision of a task that the owner has left must not be accepted anew.
+                grant.refused_names = sorted({*grant.refused_names, *earlier.refused_names})
+            if earlier.has_subject_of(terms) and earlier.revoked_at is None:
                 earlier.revoked_at = grant.statement.at
         self._acceptor.save([*grants, grant])
+        for work, earlier in moved:
+            await work.move(earlier, grant)
         self._daemon.publish("standing.changed", {"name": terms.device_name})
         await self._acceptor.review()
         self._acceptor.start()
@@ -194,13 +211,14 @@ class StandingGrantApi:
             return StandingSuggestion(draft=None)
         return StandingSuggestion(draft=self._describe_draft(self._sign(terms)))
 
-    def _sign(self, terms: StandingTerms) -> StandingGrant:
+    def _sign(self, terms: StandingTerms, moved: Sequence[str] = ()) -> StandingGrant:
         if terms.until is None:
             last_day = None
         else:
             last_day = time.strftime("%Y-%m-%d", time.localtime(terms.until - 1))
         budget = self._daemon.datasets.require(terms.dataset).budget
-        form = build_standing_form(terms, last_day, self._daemon.node.budgets.get_cap(budget))
+        cap = self._daemon.node.budgets.get_cap(budget)
+        form = build_standing_form(terms, last_day, cap, moved)
         statement = Statement(terms, form, self._daemon.clock.now())
         return StandingGrant.sign(statement, self._daemon.identity.key)
 
@@ -303,9 +321,7 @@ class StandingGrantApi:
         for request in self._acceptor.list_requests():
             use = uses.get(request.id.hex())
             # Another device may have caused a revision while the owner read the prompt.
-            former_ids = self._daemon.node.lineage.list_former(TaskId(request.id))
-            known_ids = (request.id, request.original_id, *former_ids)
-            if use is None or reference not in map(bytes.hex, known_ids):
+            if use is None or reference not in map(bytes.hex, request.known_ids):
                 continue
             terms = await self._build_default_terms(request.author, use.source)
             terms = derive_limits(terms, request.card)
@@ -366,15 +382,8 @@ class StandingGrantApi:
             raise ControlError(message, None, Exit.USAGE)
 
     def _list_running(self, grant: StandingGrant) -> list[OwnerRequest]:
-        """Return the tasks and studies whose consent record cites the standing grant."""
-        running = []
-        for request in self._acceptor.list_requests():
-            if request.decision != "accepted":
-                continue
-            terms = request.get_grant()
-            if terms is not None and terms.standing == grant.id:
-                running.append(request)
-        return running
+        """Return the tasks and studies in which the device takes part under a standing grant."""
+        return [request for request in self._acceptor.list_requests() if request.runs_under(grant)]
 
     def _describe_draft(self, grant: StandingGrant) -> StandingGrantSummary:
         """Describe a grant that has not been given, and so has no id."""

@@ -28,6 +28,7 @@ from ...analytics.display import format_csv
 from ...analytics.labels import Labels, label_plot
 from ...analytics.queries.query_results import Answer, is_drawable
 from ...analytics.queries.request_schemas import StudyOptions
+from ...consent.consent_changes import ConsentChange, ConsentRecord, change_consent, find_withheld
 from ...consent.short_forms import build_study_form
 from ...consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
 from ...core.events import ExtensionCommand, Seconds
@@ -44,7 +45,7 @@ from ...core.studies.stored_state import Enrolment
 from ...daemon.dataset_catalog import list_study_columns
 from ...expressions.errors import StudyError, require_per_site
 from ...home.config import UpdatePolicy, load_config
-from ...home.dataset_mappings import describe_saved_mapping
+from ...home.dataset_mappings import describe_kept_columns, describe_saved_mapping
 from ...local_api.api_client import ControlError, Exit, match_tasks
 from ...reports.plots import render_svg
 from ...text.reading_doubt import ReadingDoubt
@@ -184,6 +185,21 @@ def _warn_of_few_rows(card: StudyCard, n_rows: int) -> list[str]:
     ]
 
 
+def _get_consent(study: StudyReporter) -> ConsentRecord:
+    enrolment = study.log.record.enrolment
+    return ConsentRecord() if enrolment is None else enrolment.consent
+
+
+def _describe_mapping(
+    study: StudyReporter, mapping: Mapping[str, str], given: Mapping[str, str]
+) -> list[str]:
+    """Return notes on the entries of a mapping that the owner's request does not hold."""
+    before = _get_consent(study).mapping
+    columns = [column.name for column in study.log.card.columns]
+    saved = describe_saved_mapping(mapping, [*given, *find_withheld(before, columns)])
+    return [*saved, *describe_kept_columns(before, given, columns)]
+
+
 def _may_settle(study: StudyReporter) -> bool:
     enrolment = study.log.record.enrolment
     return enrolment is None or enrolment.settles
@@ -315,7 +331,7 @@ class StudyApi:
                 **report.to_json(),
             }
         notes = [
-            *describe_saved_mapping(mapping, params.map),
+            *_describe_mapping(study, mapping, params.map),
             *report.notes,
             *_warn_of_few_rows(study.log.card, report.rows),
         ]
@@ -346,11 +362,14 @@ class StudyApi:
             mapping | report.settled,
             report.origin,
             report.label,
-            params.review,
-            report.dataset,
+            dataset=report.dataset,
             few_rows=few_rows,
             settles=file.settles,
         )
+        change = ConsentChange(is_reviewed=params.review)
+        record = change_consent(_get_consent(study), change, self._daemon.clock.now())
+        enrolment = enrolment.with_consent(record)
+        notes = [*_describe_mapping(study, mapping, params.map), *report.notes, *warnings]
         self._daemon.datasets.remember_mapping(
             source, params.map | mapping | report.units, list_study_columns(log.card)
         )
@@ -369,7 +388,6 @@ class StudyApi:
             disclosure=disclosure,
             spellings=spellings,
         )
-        notes = [*describe_saved_mapping(mapping, params.map), *report.notes, *warnings]
         notes += describe_doubts(study, report.doubts)
         problem = study.member.find_budget_problem(study.member.get_unspent())
         if problem:
@@ -674,12 +692,13 @@ class StudyApi:
     def _complete_mapping(
         self, study: StudyReporter, source: str, given: Mapping[str, str]
     ) -> dict[str, str]:
-        """Return the owner's mapping for a study, completed with the entries that the dataset has
-        saved.
+        """Return the owner's mapping for a study, completed with the columns that stay withheld and
+        the entries that the dataset has saved.
         """
-        return self._daemon.datasets.complete_mapping(
-            source, list_study_columns(study.log.card), given
-        )
+        columns = list_study_columns(study.log.card)
+        change = ConsentChange(mapping=given, columns=[column.name for column in columns])
+        record = change_consent(_get_consent(study), change, self._daemon.clock.now())
+        return self._daemon.datasets.complete_mapping(source, columns, record.mapping)
 
     async def _submit(self, study: StudyReporter, verb: str, **arguments: Any) -> None:
         await submit_command(

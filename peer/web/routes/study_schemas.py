@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Literal
 
-from msgspec import Meta, field
+from msgspec import UNSET, Meta, UnsetType, field
 
 from ...analytics.queries.query_results import Answer
 from ...analytics.queries.request_schemas import QuestionRequest, StudyOptions
@@ -38,13 +38,14 @@ class StudyAcceptance(RequestModel, frozen=True):
     """A request to contribute a local data file to a federated analytics study.
 
     With `review`, each query needs the owner's approval. With `optional`, the owner waives the
-    release rule.
+    release rule. A device that takes part already keeps its review unless `review` is given, and
+    each withheld column unless `map` names it.
     """
 
     source: str | None = None
     map: dict[str, str] = field(default_factory=dict)
     optional: bool = False
-    review: bool = False
+    review: bool | UnsetType = UNSET
 
 
 class StudyStart(RequestModel, frozen=True):
@@ -176,6 +177,8 @@ class StudySummary(StudyProposal, frozen=True):
     decision: Decision
     source: str | None
     is_reviewed: bool
+    until: float | None
+    """The end of the standing consent that accepted the study, as a Unix time."""
     has_plan: bool
     warnings: list[str]
     """The open doubts about this device's file, and the analyst's about other sites' codes."""

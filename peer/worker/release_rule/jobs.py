@@ -47,6 +47,7 @@ def run_ledger_job(store: SnapshotStore, job: CompareRows | DeleteCopies) -> Job
     if isinstance(job, CompareRows):
         return compare_rows(store, job)
     snapshots = {view.snapshot for view in store.views.values() if view.scope in job.scopes}
+    snapshots -= {view.snapshot for view in store.views.values() if view.scope in job.spared}
     store.delete_copies(snapshots & store.copies)
     return JobDone()
 

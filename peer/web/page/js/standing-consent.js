@@ -18,6 +18,8 @@ let form = null; // An open form is kept so that input survives re-rendering.
 
 const preview = (body) => post("/standing-grants", { ...body, dry_run: true });
 const renderTerms = (draft) => renderShortForm(draft.form, draft.terms.dataset_name);
+const renderUncovered = ({ kind, name, why }) =>
+	h("p", { class: "trouble" }, `The ${kind} ${name} goes on beyond these limits, because ${why}. You can leave it under the earlier consent in this list.`);
 
 /** Prepare the offer of standing consent, if the request `id` is the first that the owner has accepted from `author`. */
 export async function offerStandingConsent(id, author) {
@@ -130,7 +132,7 @@ function renderForm(peers) {
 		const draft = await preview(body);
 		const accept = () => post("/standing-grants", { ...body, topics: draft.terms.topics }).then(close);
 		const title = h("h3", {}, `You are about to ${draft.form.request}.`);
-		review.replaceChildren(renderRequestCard(title, renderTerms(draft), renderAnswerButtons(accept, close)));
+		review.replaceChildren(renderRequestCard(title, renderTerms(draft), draft.uncovered.map(renderUncovered), renderAnswerButtons(accept, close)));
 	}
 	showColumns();
 	const element = renderFold(

@@ -128,7 +128,8 @@ export function renderAcceptForm(study, path) {
 		const { source, map } = readFileChoices();
 		// The analyst's spellings can arrive after the invitation, and a note can say what accepting would approve.
 		if (await spellings.update({ source, map })) throw new Error("Read what was found in your file above, then accept again.");
-		const body = { source, map: { ...map, ...spellings.read() }, review: review.checked, optional: optional.checked };
+		const body = { source, map: { ...map, ...spellings.read() }, optional: optional.checked };
+		if (review.checked !== study.is_reviewed) body.review = review.checked;
 		const { notes } = await post(`${path}/accept`, body);
 		acceptanceNotes.set(study.id, notes);
 		if (isInvitation) await offerStandingConsent(study.id, study.analyst);

@@ -1,0 +1,200 @@
+"""A model of one owner's consent, written from `docs/guides/consent.md`.
+
+It imports nothing from Chinwag. All requests come from one device, and standing consent always
+concerns the owner's first file.
+"""
+
+import math
+import time
+from dataclasses import dataclass, field
+
+FIRST_FILE = 0
+
+
+@dataclass(eq=False)
+class Standing:
+    """A standing consent. `extras` holds "exact" and "noise" if it covers such requests."""
+
+    columns: frozenset
+    extras: frozenset
+    end: float
+    is_revoked: bool = False
+    replaces: "Standing | None" = None
+
+    def covers(self, work):
+        return work.columns - work.withheld <= self.columns and work.needs <= self.extras
+
+    def has_replaced(self, other):
+        earlier = self.replaces
+        return earlier is not None and (earlier is other or earlier.has_replaced(other))
+
+
+@dataclass
+class Terms:
+    """The owner's terms. `hours` holds two hours of the day."""
+
+    end: float = math.inf
+    hours: tuple | None = None
+    every_s: float = 0.0
+    only: frozenset | None = None
+
+
+@dataclass(eq=False)
+class Work:
+    """A task or study. `state` is "offered", "accepted" or "left"."""
+
+    name: str
+    is_study: bool
+    columns: frozenset
+    needs: frozenset
+    state: str = "offered"
+    file: int = FIRST_FILE
+    withheld: frozenset = frozenset()
+    is_reviewed: bool = False
+    terms: Terms = field(default_factory=Terms)
+    standing: Standing | None = None
+    standing_end: float = math.inf
+    accepted_by: list = field(default_factory=list)
+    is_refused: bool = False
+    sent_at: float = -math.inf
+    counts_from: float = -math.inf
+    """The start of the daemon from which an interval may count, if nothing was sent since."""
+
+    @property
+    def end(self):
+        return min(self.terms.end, self.standing_end)
+
+
+class Owner:
+    """The decisions of one owner, and what they allow."""
+
+    def __init__(self, others, now):
+        self.others = frozenset(others)
+        self.work = {}
+        self.consents = []
+        self.is_paused = False
+        self.started_at = now
+
+    # The owner's commands
+
+    def accept(self, work, *, file=None, withhold=(), share=(), review=None):
+        work.state = "accepted"
+        work.withheld = work.withheld.union(withhold).difference(share)
+        if file is not None:
+            work.file = file
+        if review is not None:
+            work.is_reviewed = review
+
+    def set_terms(self, work, now, *, is_reset=False, end=None, **terms):
+        own_end = work.terms.end
+        shown_end = work.end
+        if is_reset:
+            work.terms = Terms()
+        for name, value in terms.items():
+            setattr(work.terms, name, value)
+        if end == shown_end:
+            work.terms.end = own_end
+        elif end is not None:
+            work.terms.end = end
+            if work.standing_end <= now:
+                work.standing_end = math.inf
+        work.counts_from = self.started_at
+
+    def leave(self, work):
+        work.state = "left"
+        if work.is_study:
+            work.is_reviewed = False
+            work.withheld = frozenset()
+            work.file = FIRST_FILE
+            work.standing = None
+            work.standing_end = math.inf
+
+    def allow(self, consent, now):
+        """Return the names of the work that moves to a new consent, and of the work beyond it."""
+        if self.consents and not self.consents[-1].is_revoked:
+            consent.replaces = self.consents[-1]
+        self.consents.append(consent)
+        moved = set()
+        beyond = set()
+        for work in self._list_standing_work():
+            if work.end <= now:
+                continue
+            if work.file != FIRST_FILE or not consent.covers(work):
+                beyond.add(work.name)
+            elif consent.has_replaced(work.standing):
+                work.standing = consent
+                work.standing_end = consent.end
+                moved.add(work.name)
+        return moved, beyond
+
+    def disallow(self, *, leave):
+        self.consents[-1].is_revoked = True
+        if leave:
+            for work in self._list_standing_work():
+                self.leave(work)
+
+    @property
+    def may_disallow(self):
+        if not self.consents:
+            return False
+        return not self.consents[-1].is_revoked or bool(self._list_standing_work())
+
+    def _list_standing_work(self):
+        accepted = [work for work in self.work.values() if work.state == "accepted"]
+        return [work for work in accepted if work.standing or work.accepted_by]
+
+    # What happens without the owner
+
+    def revise(self, work, *, asks_again):
+        if asks_again or work.state == "left":
+            work.state = "offered"
+
+    def settle(self, now):
+        """End the studies that have expired, and let standing consent accept what it covers."""
+        for work in self.work.values():
+            if work.is_study and work.state == "accepted" and work.end <= now:
+                self.leave(work)
+            if work.state == "left" and self.consents:
+                work.is_refused = True
+            if self._is_accepted_automatically(work, now):
+                self.accept(work, file=FIRST_FILE)
+                work.standing = self.consents[-1]
+                work.standing_end = work.standing.end
+                work.accepted_by.append(work.standing)
+
+    def _is_accepted_automatically(self, work, now):
+        if not self.consents or self.is_paused or work.state != "offered" or work.is_refused:
+            return False
+        consent = self.consents[-1]
+        return not consent.is_revoked and now < min(consent.end, work.end) and consent.covers(work)
+
+    # What may leave
+
+    def find_ban(self, work, now):
+        """Return the reason why nothing at all may be sent for some work, or None."""
+        if work.state != "accepted":
+            return work.state
+        if self.is_paused:
+            return "paused"
+        if work.end <= now:
+            return "expired"
+        if work.terms.hours is not None:
+            first, last = work.terms.hours
+            if (time.localtime(now).tm_hour - first) % 24 >= (last - first) % 24:
+                return "other hours"
+        return None
+
+    def find_session_ban(self, work, now, recipients):
+        """Return the reason why no secure sum with these devices may begin, or None."""
+        if work.is_reviewed:
+            return "not reviewed"
+        if work.terms.only is not None and not recipients <= work.terms.only:
+            return "other devices"
+        if now < work.sent_at + work.terms.every_s:
+            return "too soon"
+        return self.find_ban(work, now)
+
+    def must_share(self, work, now):
+        """Return True if new rows must reach the others."""
+        is_due = now >= work.counts_from + work.terms.every_s
+        return is_due and self.find_session_ban(work, now, self.others) is None
