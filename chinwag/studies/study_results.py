@@ -20,6 +20,7 @@ from peer.analytics.display import (
 )
 from peer.analytics.labels import Labels, label_plot
 from peer.analytics.plans.plan_run import PlanRun
+from peer.analytics.quantile_intervals import append_intervals
 from peer.analytics.queries.query_results import Answer, Section, is_drawable
 from peer.analytics.statistics.tail_probabilities import compute_chi2_p, compute_wald_statistic
 from peer.client.output_files import OutputWriter
@@ -97,9 +98,10 @@ class StudyResult:
         """Return the result as a pandas DataFrame indexed by group or term. Values that were
         suppressed for privacy are NaN.
 
-        Its `attrs["withheld"]` lists what the answer omits, and why.
+        Its `attrs["withheld"]` lists what the answer omits, and why. Differentially private
+        quantiles are followed by their intervals, such as `median_low` and `median_high`.
         """
-        frame = _to_frame(self.answer)
+        frame = _to_frame(append_intervals(self.answer))
         frame.attrs["withheld"] = list(self.answer.withheld)
         return frame
 
@@ -107,7 +109,7 @@ class StudyResult:
         """Return the table as one list per column, each of one type, which R's `data.frame`
         accepts. Suppressed values are NaN.
         """
-        answer = self.answer
+        answer = append_intervals(self.answer)
         columns: dict[str, list[Any]] = {}
         for index, name in enumerate(answer.columns):
             cells = [row[index] for row in answer.table]

@@ -16,6 +16,7 @@ from ..text.user_messages import UserMessage
 from .disclosure.noise_notes import restore_note
 from .interval_precision import extend_precision, format_inference
 from .labels import Labels
+from .quantile_intervals import append_intervals
 from .queries.query_results import (
     EVENTS,
     HIDDEN,
@@ -455,6 +456,7 @@ def format_csv(answer: Answer) -> str:
     """
     from ..tabular.io.output_format import OutputFormat
 
+    answer = append_intervals(answer)
     statistics = {f"overall_{name}": value for name, value in answer.statistics.items()}
     if answer.withheld:
         statistics["withheld"] = " ".join(answer.withheld)

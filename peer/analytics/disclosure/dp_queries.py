@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, replace
 from itertools import combinations, product
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
@@ -21,6 +21,7 @@ from ...expressions.query_text import format_variable
 from ...learning.secagg.multi_step_algorithm import Algorithm, Step
 from ...privacy.mechanism import UNIT, GaussianMechanism, clip_rows
 from ..dataset_snapshots import PERSON
+from ..quantile_intervals import add_intervals
 from ..queries.category_discovery import tabulate_schema
 from ..queries.query_results import Answer, Series, build_answer
 from ..statistics.descriptive import (
@@ -48,6 +49,14 @@ MIN_SIGNAL: Final = 3.0
 """A ratio is reported only if its noisy denominator exceeds this many standard deviations of the
 noise.
 """
+
+WIDE_SHARE: Final = 0.5
+"""The share of the rows above which a quantile's interval counts as wide. It then says less than
+the two quartiles would.
+"""
+
+FEW_BINS: Final = "Ask with more --bins, or create a study with a narrower --range."
+MUCH_NOISE: Final = "The noise is large for these rows, so use wider groups or a larger --spend."
 
 OCCUPIED_SIGNAL: Final = 4.5
 """The noise threshold for a bin of a range search. One of its 212 bins passes by chance in 0.1% of
@@ -291,47 +300,95 @@ def build_histogram(frame: Frame, query: Query, allowance: Allowance) -> Algorit
     return answer
 
 
+class NoisyQuantiles(NamedTuple):
+    """The quantiles of one group. `bounds` holds the two ends of each one's interval in turn.
+
+    `advice` says how to narrow the intervals if one of them is wide.
+    """
+
+    size: int
+    values: Floats
+    bounds: list[float]
+    advice: str | None
+
+
 def _interpolate_quantiles(
     frame: Frame, variable: Variable, query: Query, allowance: Allowance
-) -> Algorithm[list[list[Any]]]:
-    """Estimate a variable's quantiles from a differentially private histogram. Return [size,
-    *quantiles] for each group.
-    """
+) -> Algorithm[list[NoisyQuantiles]]:
+    """Estimate each group's quantiles of a variable from a differentially private histogram."""
     edges, counts = yield from _count_bins(frame, variable, query, allowance)
-    rows = []
-    for cumulative in np.cumsum(counts, axis=1):
-        if cumulative[-1] > MIN_SIGNAL * allowance.deviation * math.sqrt(len(cumulative)):
-            n = cumulative[-1]
-        else:
-            n = np.nan
-        quantiles = np.interp(
-            n * np.array(query.probabilities or QUARTILES),
-            np.maximum.accumulate(np.append(0, cumulative)),
-            edges,
-        )
-        rows.append([_round_counts(cumulative[-1]), *quantiles])
-    return rows
+    probabilities = np.array(query.probabilities or QUARTILES)
+    return [_read_histogram(edges, group, probabilities, allowance.deviation) for group in counts]
+
+
+def _read_histogram(
+    edges: Floats, counts: Floats, probabilities: Floats, noise_sd: float
+) -> NoisyQuantiles:
+    cumulative = np.append(0, np.cumsum(counts))
+    total = cumulative[-1]
+    size = max(round(total), 0)
+    if total <= MIN_SIGNAL * noise_sd * math.sqrt(len(counts)):
+        unknown = np.full(len(probabilities), np.nan)
+        return NoisyQuantiles(size, unknown, [math.nan] * 2 * len(unknown), None)
+
+    values = np.interp(total * probabilities, np.maximum.accumulate(cumulative), edges)
+    bounds: list[float] = []
+    advice = None
+    for probability in probabilities:
+        first, last = _bracket_quantile(cumulative, probability, noise_sd)
+        bounds += [edges[first], edges[last]]
+        enclosed = counts[first:last]
+        if enclosed.sum() > WIDE_SHARE * total:
+            is_coarse = enclosed.max() > enclosed.sum() / 2
+            advice = FEW_BINS if is_coarse else advice or MUCH_NOISE
+    return NoisyQuantiles(size, values, bounds, advice)
+
+
+def _bracket_quantile(cumulative: Floats, probability: float, noise_sd: float) -> tuple[int, int]:
+    """Return the indices of the two bin edges between which a quantile lies with 95% confidence.
+
+    The edges are tested inwards from each end, up to the first that the noise leaves in doubt. Such
+    a fixed sequence of tests needs no correction for their number.
+    """
+    n_bins = len(cumulative) - 1
+    below = np.arange(n_bins + 1)
+    excess = cumulative - probability * cumulative[-1]
+    variance = (1 - probability) ** 2 * below + probability**2 * (n_bins - below)
+    margin = Z_95 * noise_sd * np.sqrt(variance)
+    n_left = np.cumprod(excess < -margin).sum()
+    n_right = np.cumprod((excess > margin)[::-1]).sum()
+    return int(n_left) - 1, n_bins + 1 - int(n_right)
+
+
+def _warn_of_wide_intervals(name: str, results: list[NoisyQuantiles]) -> list[str]:
+    remedies = sorted({result.advice for result in results if result.advice is not None})
+    return [f"The quantiles of {name} are only roughly known. {remedy}" for remedy in remedies]
 
 
 def estimate_quantiles(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Answer]:
     rows = []
+    intervals = []
+    warnings = []
     for variable in query.values:
+        name = format_variable(variable)
         results = yield from _interpolate_quantiles(
             frame, variable, query, allowance.split(len(query.values))
         )
         groups = product(*map(frame.list_levels, query.by))
-        rows += [
-            [format_variable(variable), *group, *values]
-            for group, values in zip(groups, results, strict=True)
-        ]
-    columns = ["n", *label_quantiles(query.probabilities or QUARTILES)]
+        for group, result in zip(groups, results, strict=True):
+            rows.append([name, *group, result.size, *result.values])
+            intervals.append([name, *group, *result.bounds])
+        warnings += _warn_of_wide_intervals(name, results)
+    labels = label_quantiles(query.probabilities or QUARTILES)
     answer = build_answer(
         "Quantiles interpolated in a noisy histogram",
         ["variable", *list_group_names(query)],
-        columns,
+        ["n", *labels],
         rows,
     )
     answer.notes += [TOO_NOISY] * any(row[-1] is None for row in answer.table)
+    answer.warnings += warnings
+    add_intervals(answer, labels, intervals)
     return answer
 
 
@@ -339,6 +396,8 @@ def describe_variables(frame: Frame, query: Query, allowance: Allowance) -> Algo
     groups = list(product(*map(frame.list_levels, query.by)))
     part = allowance.split(len(query.values))
     rows: list[list[Any]] = []
+    intervals = []
+    warnings = []
     for variable in query.values:
         name = format_variable(variable)
         if is_tabulated(frame, variable):
@@ -354,10 +413,10 @@ def describe_variables(frame: Frame, query: Query, allowance: Allowance) -> Algo
         else:
             moments = yield from _estimate_moments(frame, variable, query, part.split(2))
             quartiles = yield from _interpolate_quantiles(frame, variable, query, part.split(2))
-            rows += [
-                [name, "", *g, m[0], None, *m[1:3], *q[1:4]]
-                for g, m, q in zip(groups, moments, quartiles, strict=True)
-            ]
+            for group, (n, mean, sd, _), result in zip(groups, moments, quartiles, strict=True):
+                rows.append([name, "", *group, n, None, mean, sd, *result.values])
+                intervals.append([name, "", *group, *result.bounds])
+            warnings += _warn_of_wide_intervals(name, quartiles)
     keys = ["variable", "level", *list_group_names(query)]
     answer = build_answer(
         "Noisy moments, quartiles and frequencies",
@@ -370,6 +429,8 @@ def describe_variables(frame: Frame, query: Query, allowance: Allowance) -> Algo
         "noise_sd applies to the frequencies. To compare means, ask for them with mean, whose intervals include the noise."
     )
     answer.notes += [TOO_NOISY] * any(not row[1] and None in row[-5:] for row in answer.table)
+    answer.warnings += warnings
+    add_intervals(answer, DESCRIBE_COLUMNS[-3:], intervals)
     return answer
 
 

@@ -33,6 +33,7 @@ from ...expressions.local_table import Frame
 from ...expressions.query_scope import SITE
 from ...expressions.text_scanner import describe_unknown_column
 from ...text.cell_text import category_key
+from ...text.formatting import join_names
 from ...text.user_messages import UserMessage, add_hint
 from ..disclosure.differencing_guard import MODEL_KINDS
 from ..statistics.descriptive import DEFAULT_BINS, is_tabulated
@@ -68,11 +69,14 @@ SIGNATURES: Final = {
 }
 """The allowed numbers of values and groupings for each kind of question, and their description."""
 
+QUANTILE_KINDS: Final = ("quantiles", "describe")
+"""The kinds of question that read quantiles from a histogram under differential privacy."""
+
 OPTIONS: Final = {
     "terms": ("glm", "cox"),
     "family": ("glm",),
     "probabilities": ("quantiles",),
-    "bins": ("histogram", "km"),
+    "bins": ("histogram", "km", *QUANTILE_KINDS),
     "has_common_baseline": ("cox",),
     "name": ("define", "flow", "glm"),
     "has_no_intercept": ("glm",),
@@ -290,7 +294,7 @@ def _check_options(query: Query) -> None:
     for option, kinds in OPTIONS.items():
         if getattr(query, option) and query.kind not in kinds:
             raise StudyError(
-                f"{query.kind} does not take {OPTION_NAMES.get(option, option)}, which applies only to {' and '.join(kinds)}."
+                f"{query.kind} does not take {OPTION_NAMES.get(option, option)}, which applies only to {join_names(kinds)}."
             )
     for option, others in CONFLICTS.items():
         for other in others:
@@ -333,6 +337,8 @@ def _check_study_terms(card: StudyCard, query: Query) -> None:
                 template.format("that allows exact event times"),
             )
         )
+    if query.bins and query.kind in QUANTILE_KINDS and not card.epsilon:
+        raise StudyError(f"{query.kind} takes bins only in a study with an epsilon.")
     if not card.epsilon or query.kind in ("define", "flow"):
         return
     is_plain_logistic = query.family == "binomial" and not query.values[1:] and not query.by
@@ -471,6 +477,8 @@ def _check_size(frame: Frame, query: Query, max_groups: int) -> int:
     match query.kind:
         case "define":
             size = 1
+        case "describe" | "quantiles" if query.bins:
+            size = len(query.values) * query.bins
         case "describe" | "balance":
             size = sum(
                 len(frame.list_levels(v)) if is_tabulated(frame, v) else QUANTILE_CELLS

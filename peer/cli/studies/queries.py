@@ -27,6 +27,11 @@ by_option = click.option(
     multiple=True,
     help='Group by up to two columns, such as sex or "cut(age,60,70)".',
 )
+quantile_bins_option = click.option(
+    "--bins",
+    type=click.IntRange(2, 256),
+    help="With an epsilon, the intervals from which quantiles are read (default: up to 20).",
+)
 bins_option = click.option(
     "--bins", type=click.IntRange(2, 256), help="Approximate maximum number of intervals."
 )
@@ -172,6 +177,7 @@ def submit_question(
 @add_question
 @click.argument("columns", nargs=-1)
 @by_option
+@quantile_bins_option
 def describe(**options: Any) -> None:
     """Summarize COLUMNS, by default all, as a Table 1."""
     submit_question("describe", **options)
@@ -202,6 +208,7 @@ def mean(**options: Any) -> None:
     help="Probabilities, such as 0.05,0.5,0.95 (default: the quartiles).",
 )
 @by_option
+@quantile_bins_option
 def quantiles(at: str, **options: Any) -> None:
     """Compute medians and other quantiles."""
     submit_question(

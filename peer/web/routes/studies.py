@@ -22,6 +22,7 @@ from protocol.signed_envelopes import card_id, sign_card
 from protocol.studies.messages import STUDIES_3
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import STUDY, Question, StudyCard
+from protocol.versions import parse_version
 from protocol.wire import decode
 
 from ...analytics.display import format_csv
@@ -68,6 +69,9 @@ if TYPE_CHECKING:
     from ..standing_acceptance import StandingAcceptor
 
 POLL_S: Final = 0.02
+
+QUANTILE_BINS_VERSION: Final = (0, 15, 0)
+"""The first release that answers private quantiles with a chosen number of bins."""
 
 ACCEPTANCE_WAIT_S: Final = 3.0
 """Seconds for which a request to start a study waits for acceptances that may still be in
@@ -435,6 +439,7 @@ class StudyApi:
         only estimates the error of the result.
         """
         from ...analytics.queries.query_builder import build_question, predict_error
+        from ...analytics.queries.query_validation import QUANTILE_KINDS
 
         study = self.find_started_study(request)
         log = study.log
@@ -450,6 +455,8 @@ class StudyApi:
         )
         with _convert_study_errors():
             question = await asyncio.to_thread(build_question, *arguments)
+            if question.query.bins and question.query.kind in QUANTILE_KINDS:
+                self._require_quantile_bins(study)
             if params.dry_run:
                 return describe_answer(
                     question,
@@ -679,6 +686,24 @@ class StudyApi:
         return sorted(
             member["name"] for member in members if capability not in member["capabilities"]
         )
+
+    def _require_quantile_bins(self, study: StudyReporter) -> None:
+        """Raise ControlError if a participant would refuse quantiles with a number of bins, which
+        the others would have paid for by then.
+        """
+        participants = study.list_revisions()
+        outdated = [
+            member["name"]
+            for member in self._daemon.status()["members"]
+            if member["name"] in participants
+            and parse_version(member["version"]) < QUANTILE_BINS_VERSION
+        ]
+        if outdated:
+            raise ControlError(
+                f"Chinwag on {', '.join(outdated)} is too old to choose the bins of quantiles.",
+                "update Chinwag there, or ask for a histogram with more bins",
+                Exit.REFUSED,
+            )
 
     def _list_plan_notes(self, terms: StudyOptions) -> list[str]:
         """Return a warning about the members that cannot read a study with an attached plan."""
