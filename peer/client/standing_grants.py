@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..local_api.api_client import Control, ControlError, Exit
-from ..status.references import format_reference
 from . import routes
 
 if TYPE_CHECKING:
@@ -87,10 +86,9 @@ def post_grant(
 
 def describe_uncovered_work(work: UncoveredWork) -> str:
     """Say that a task or study goes on beyond the limits of a new grant, and how to leave it."""
-    command = "chinwag study leave" if work.kind == "study" else "chinwag leave"
     return (
         f"The {work.kind} {work.name} goes on beyond the new limits, because {work.why}. "
-        f"To end it: {command} {format_reference(work.name, work.id)}"
+        f"To end it: {work.next}"
     )
 
 

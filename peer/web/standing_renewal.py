@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from ..home.standing_grants import StandingGrant
+from ..status.references import format_reference
 from .responses.standing_grants import UncoveredWork
 from .standing_requests import OwnerRequest
 
@@ -51,7 +52,11 @@ def plan_renewal(
         if is_same_dataset:
             excess = acceptor.find_excess(terms, request, dict(use.mapping))
         if origin is not None and excess is not None:
-            renewal.uncovered.append(UncoveredWork(use.id, use.name, request.kind, excess))
+            command = f"{use.leave_command} {format_reference(use.name, use.id)}"
+            work = UncoveredWork(
+                use.id, use.name, request.kind, request.collection, excess, command
+            )
+            renewal.uncovered.append(work)
         elif origin is not None and origin in replaced and request.ends_with(origin):
             renewal.moved.append((request, origin))
         elif is_same_dataset:

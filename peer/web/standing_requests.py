@@ -48,6 +48,8 @@ class OwnerRequest(ABC):
     """A task or study with the owner's decision on it. A declined task counts as left."""
 
     kind: ClassVar[Literal["task", "study"]]
+    collection: ClassVar[str]
+    """The part of the REST API that holds requests of this kind."""
 
     daemon: Daemon = field(compare=False, repr=False)
     id: bytes
@@ -67,9 +69,7 @@ class OwnerRequest(ABC):
 
     def may_revise(self, other: OwnerRequest) -> bool:
         """Return True if this request may turn out to be a revision of an accepted task."""
-        is_namesake = (other.kind, other.card.name) == (self.kind, self.card.name)
-        is_related = is_namesake and other.author == self.author
-        return is_related and self.kind == "task" and other.decision == "accepted"
+        return False
 
     def has_expired(self) -> bool:
         grant = self.get_grant()
@@ -127,12 +127,17 @@ class TaskRequest(OwnerRequest):
     """An open task with a built-in model."""
 
     kind = "task"
+    collection = "tasks"
 
     card: Task
 
     @property
     def original_id(self) -> bytes:
         return self.card.amends or self.id
+
+    def may_revise(self, other: OwnerRequest) -> bool:
+        is_namesake = (other.kind, other.card.name) == (self.kind, self.card.name)
+        return is_namesake and other.author == self.author and other.decision == "accepted"
 
     def get_mapping(self, source: str) -> dict[str, str]:
         return self.daemon.tables.resolve(TaskId(self.id), self.card.name, source).map
@@ -238,6 +243,7 @@ class StudyRequest(OwnerRequest):
     """An open study."""
 
     kind = "study"
+    collection = "studies"
 
     card: StudyCard
     waits: SpellingWaits = field(compare=False)

@@ -185,7 +185,11 @@ def grant(task: str, terms: TermOptions) -> None:
             Exit.USAGE,
         )
     before = fetch_grant(control, task)
-    if before is not None:
+    if terms.no_terms:
+        body = {name: value for name, value in body.items() if value}
+        if before is not None and before.publish:
+            body["publish"] = unwrap_response(before.publish)
+    elif before is not None:
         body = extract_terms(before) | body
     routes.SET_GRANT.call(control, task, body=body)
     updated = fetch_grant(control, task)

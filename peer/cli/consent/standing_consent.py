@@ -184,10 +184,7 @@ def _offer_to_leave(
     name = escape_unprintable(work.name, is_one_line=True)
     if is_sure or not out.is_terminal or not click.confirm(f"Leave {name} now?", default=False):
         return
-    if work.kind == "study":
-        routes.LEAVE_STUDY.call(control, work.id)
-    else:
-        routes.LEAVE_TASK.call(control, work.id, body={"erase": False})
+    control.post(f"/{work.collection}/{work.id}/leave")
     out.print_info(f"Left {work.name}.")
 
 

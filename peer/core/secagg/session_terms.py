@@ -102,13 +102,14 @@ class SessionTerms:
 
     def take_writes(self, participation: Participation, now: Seconds) -> list[StoreValue]:
         """Return the records that bring a task's stored time up to date between its sessions."""
-        return self._store(participation, self._get_last(participation, now))
+        # A clock that is not set yet must not erase a later time.
+        sent_at = self._sent_at.get(self._get_key(participation), 0.0)
+        return self._store(participation, max(sent_at, self._get_last(participation, now)))
 
     def _check(
         self, participation: Participation, others: Collection[PeerId], now: Seconds
     ) -> DenialReason | None:
-        consent = self._gate.get_consent(participation)
-        grant = consent.grant
+        grant = self._gate.grant(participation)
         if grant is None:
             return None  # The gate decides on the last input of a device that has left.
         if grant.only is not None and not set(others) <= set(grant.only):

@@ -24,13 +24,16 @@ class UncoveredRequest(ResponseModel, frozen=True):
 
 class UncoveredWork(ResponseModel, frozen=True):
     """A task or study that goes on under an earlier standing grant, and the reason why the new one
-    does not cover it.
+    does not cover it. `next` is the command that leaves it, as does a POST request to
+    /COLLECTION/ID/leave.
     """
 
     id: str
     name: str
     kind: Literal["task", "study"]
+    collection: str
     why: str
+    next: str
 
 
 class StandingGrantSummary(ResponseModel, frozen=True):

@@ -151,7 +151,7 @@ def _warn_of_end(grant: PlainGrant, task_ends: float | None, now: float) -> list
 def _warn_of_recipients(
     grant: PlainGrant, task: Mapping[str, Any], names: Mapping[str, str], cohort: Collection[bytes]
 ) -> list[str]:
-    if grant.only is None or task["privacy"] != "sums":
+    if grant.only is None or task["privacy"] != "sums" or task.get("custom"):
         return []
     peers = {peer.hex() for peer in cohort}.difference(grant.only)
     excluded = ", ".join(sorted(names.get(peer, peer[:8]) for peer in peers))

@@ -184,10 +184,12 @@ def test_rate_limit_spares_the_rest_of_one_disclosure():
     assert device.send_payload()
     assert device.send_payload(is_continuation=True)
     assert not device.send_payload()
-    assert device.send_masked(number=7)
-    assert device.send_masked(number=7)
-    assert not device.send_masked(number=6)
-    assert not device.send_masked(number=8)
+    assert device.send_masked()
+    assert not device.send_masked()
+    device.gate.admit_session(device.task.task_id, {FRIEND})
+    assert device.send_masked()
+    device.gate.paused_since = NOW
+    assert not device.send_masked()
 
 
 def test_refusal_says_when_to_ask_again():

@@ -75,6 +75,7 @@ class Stub:
         self.clock = MonotonicWallClock()
         self.ring = EventRing(1)
         self.identity: Identity = found_network(b"r" * 32, b"a" * 32, b"p" * 32, self.clock.now())
+        self.node = SimpleNamespace(get_terms=lambda task: Grant(), list_cohort=lambda task: ())
         self.asked: list[Event] = []
         self.answer: tuple[Notify, ...] = ()
         self.known: list[dict[str, Any]] = [
@@ -310,7 +311,7 @@ def test_oversized_body_is_rejected_even_when_chunked(tmp_path: Path) -> None:
 def test_grant_resolves_peer_names_and_is_listed_with_task(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # The stub has no node.
+    # The stub's node has no activities.
     monkeypatch.setattr("peer.web.routes.activities.list_daemon_activities", lambda daemon: [])
     away = "44" * 32
     terms = {
@@ -328,7 +329,13 @@ def test_grant_resolves_peer_names_and_is_listed_with_task(
             NOON, (1320, 365), 60.0, (bytes.fromhex(LAPTOP), bytes.fromhex(away)), not_metered=True
         )
         assert stub.asked == [SetGrant(TaskId(b"\xab" * 32), given)]
-        card = {"about": "", "leaves": "54 sums", "ends": None, "columns": [{"name": "temp"}]}
+        card = {
+            "about": "",
+            "leaves": "54 sums",
+            "ends": None,
+            "columns": [{"name": "temp"}],
+            "privacy": "open",
+        }
         stub.known = [
             stub.known[0]
             | card

@@ -24,7 +24,7 @@ from peer.daemon.trainer import Trainer
 from peer.daemon.trainer_jobs import TrainerJobs
 from peer.home.config import Home, load_config, save_identity
 from peer.learning.errors import DataError
-from peer.local_api.api_client import Control
+from peer.local_api.api_client import Control, Exit
 from peer.web.api import Api
 from peer.web.browser_sessions import Sessions
 from peer.worker import dataset_snapshots, last_reads
@@ -63,7 +63,7 @@ class InlineTrainer:
         try:
             arrays, result = self._runner.run(request.job, request.task, request.arrays)
         except DataError as error:
-            return request.answer(JobFailed(error.sentence, error.next))
+            return request.answer(JobFailed(error.sentence, error.next, Exit.SCHEMA))
         if isinstance(request.job, OpenRows):
             self.mappings[request.task] = request.job.settings.get("map") or {}
         return request.answer(result, arrays)

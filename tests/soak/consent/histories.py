@@ -253,11 +253,11 @@ class History:
         began_at = self.network.now
         due = [work for work in self.model.work.values() if self.model.must_share(work, began_at)]
         for path in self._files[self.owner]:
-            self._add_rows(self.owner, path, 10)
+            self.add_rows(self.owner, path, 10)
         for work in self._list_work("accepted", is_study=False):
             self.owner.control.post(f"/tasks/{work.name}/read")
         self.network.run(SETTLE_S)
-        mean = self._ask_for_mean() if "cohort" in self.model.work else None
+        mean = self.ask_for_mean() if "cohort" in self.model.work else None
         for work in due:
             if self.model.find_ban(work, self.network.now) is not None:
                 continue
@@ -273,7 +273,7 @@ class History:
             spent = [budget["spent"] for budget in self.owner.read("budget")["budgets"]]
             assert not any(spent), "the owner has paid for nothing"
 
-    def _ask_for_mean(self):
+    def ask_for_mean(self):
         if self._ask_study("start", {"partial": True}) is None:
             return None
         question = {"kind": "mean", "columns": ["lab"], "partial": True}
@@ -336,10 +336,10 @@ class History:
     def _create_file(self, device, number):
         path = self.network.folder / f"{device.name}-{number}.csv"
         path.write_text(",".join(COLUMNS) + "\n")
-        self._add_rows(device, path, 60)
+        self.add_rows(device, path, 60)
         return path
 
-    def _add_rows(self, device, path, count):
+    def add_rows(self, device, path, count):
         random = self.random
         with path.open("a") as file:
             for _ in range(count):

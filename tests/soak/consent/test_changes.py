@@ -1,0 +1,261 @@
+"""Single changes of consent on simulated daemons, which the generated histories do not make."""
+
+import copy
+import re
+import shlex
+
+import pytest
+
+from peer.consent.grants import Grant
+from peer.core import events as ev
+from peer.core.events import TaskId
+from peer.local_api.api_client import Exit
+from peer.terminal.output import CommandOutput
+
+from .daemons import simulate_daemons
+from .histories import NAMES, REQUESTS, SETTLE_S, History
+
+pytestmark = pytest.mark.slow
+
+DAY_S = 86_400
+
+
+@pytest.fixture
+def sites(tmp_path):
+    with simulate_daemons(tmp_path, NAMES) as network:
+        yield History(network, 0)
+
+
+def create(sites, name):
+    sites.author.type(*REQUESTS[name][0].split(), "--yes")
+    sites.network.run(SETTLE_S)
+
+
+def allow(sites, *options):
+    output = sites.owner.type("allow", "author", "--updates=immediate", *options, "--yes")
+    sites.network.run(SETTLE_S)
+    return output
+
+
+def get_grant(sites):
+    [grant] = sites.owner.read("grants")["grants"]
+    return grant
+
+
+def count_masked(sites):
+    sites.network.run(SETTLE_S)
+    return sum(entry.is_masked for entry in sites.owner.disk.sent)
+
+
+def add_rows(sites):
+    sites.add_rows(sites.owner, sites.network.folder / "owner-0.csv", 10)
+    sites.owner.control.post("/tasks/risk/read")
+
+
+def list_copies(sites):
+    return list((sites.owner.home.path / "snapshots").rglob("*.csv"))
+
+
+def type_advice(sites, output):
+    advice = re.search(r"next: chinwag --home \S+ (.*)", output)[1]
+    return sites.owner.type(*shlex.split(advice.replace("COLUMN", "Alter")), "--yes")
+
+
+def rename_age(sites):
+    path = sites.network.folder / "owner-0.csv"
+    path.write_text(path.read_text().replace("age", "Alter"))
+
+
+def test_advice_for_a_study_repeats_the_review(sites):
+    rename_age(sites)
+    create(sites, "cohort")
+    output = sites.owner.type("study", "accept", "cohort", "--review", "--yes", code=Exit.SCHEMA)
+    assert "Each question waits" in type_advice(sites, output)
+    assert sites.owner.control.get("/studies/cohort")["is_reviewed"]
+
+
+def test_advice_for_a_task_repeats_the_terms(sites):
+    rename_age(sites)
+    create(sites, "risk")
+    output = sites.owner.type("task", "accept", "risk", "--every", "1h", "--yes", code=Exit.SCHEMA)
+    type_advice(sites, output)
+    assert get_grant(sites)["every_s"] == 3600
+    assert not count_masked(sites)
+
+
+def test_data_map_shares_a_withheld_column_only_if_it_names_it(sites):
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--map", "lab=NA", "--yes")
+    sites.owner.control.post("/tasks/risk/accept", {"map": {}})
+    assert sites.owner.control.post("/tasks/risk/mapping")["map"] == {"lab": "NA"}
+    sites.owner.type("data", "map", "risk", "lab=", "--yes")
+    assert sites.owner.control.post("/tasks/risk/mapping")["map"] == {}
+
+
+@pytest.mark.parametrize(
+    ("options", "warning"),
+    [
+        ("--only author --only third", "you exclude fourth"),
+        ("--until 2020-01-01", "has ended"),
+        ("--until 2028-01-01", "standing consent ends before"),
+        ("--until 2027-01-20 --every 20d", "longer than the time"),
+        ("--only author --only third --only fourth --every 1d --until 2027-02-01", None),
+    ],
+)
+def test_grant_stores_a_term_that_cannot_be_met_and_warns(sites, options, warning):
+    create(sites, "risk")
+    allow(sites)
+    output = sites.owner.type("grant", "risk", *options.split())
+    assert (warning or "") in output
+    assert ("warning" in output) == bool(warning)
+    assert len(get_grant(sites)["warnings"]) == bool(warning)
+
+
+def test_detailed_grant_lists_the_target(sites):
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--yes")
+    assert re.search("reads +death, age", sites.owner.type("grants", "--details"))
+
+
+def test_device_that_is_switched_off_nightly_meets_a_daily_interval(sites):
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--every", "1d", "--yes")
+    counts = []
+    for _ in range(4):
+        sites.network.run(SETTLE_S)
+        sites.network.restart(sites.network.devices, 14 * 3600)
+        add_rows(sites)
+        counts.append(count_masked(sites))
+    assert 0 == counts[0] < counts[1] == counts[2] < counts[3]
+
+
+def test_interval_counts_from_the_start_after_a_restore(sites):
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--every", "1h", "--yes")
+    sites.network.run(SETTLE_S)
+    backup = copy.deepcopy(sites.owner.disk)
+    sites.network.restart(sites.network.devices, 3700)
+    assert count_masked(sites)
+    sites.owner.stop()
+    sites.owner.disk = backup
+    sites.network.wake(sites.owner)
+    add_rows(sites)
+    assert not count_masked(sites)
+
+
+@pytest.mark.parametrize("term", ["--every=1d", "--only=author"])
+def test_session_that_has_begun_finishes(sites, term):
+    create(sites, "noisy")
+    budgets = sites.owner.node.budgets
+    [task] = sites.owner.node.participations
+    sites.owner.type("task", "accept", "noisy", "--yes")
+    while not budgets.get_spent(task):
+        sites.network.run(0.001)
+    assert not sites.author.get_status(task)["contributors"]
+    sites.owner.type("grant", "noisy", term)
+    sites.network.run(SETTLE_S)
+    assert sites.author.get_status(task)["peers"] == 4
+    assert sites.owner.get_status(task)["state"] == "paused"
+
+
+def test_owners_who_exclude_each_other_stay_away(sites):
+    create(sites, "risk")
+    third = sites.network.devices[2]
+    third.type("grant", "risk", "--only=author", "--only=fourth")
+    sites.owner.type("task", "accept", "risk", "--only=author", "--only=fourth", "--yes")
+    for _ in range(10):
+        sites.network.run(3)
+        assert all(device.read("grants")["grants"][0]["shut"] for device in (sites.owner, third))
+
+
+@pytest.mark.parametrize("answer", [True, False])
+def test_terminal_asks_whether_to_leave_work_beyond_new_limits(sites, monkeypatch, answer):
+    create(sites, "cohort")
+    allow(sites, "--exact-answers")
+    assert "To end it: chinwag" in allow(sites)
+    monkeypatch.setattr(CommandOutput, "is_terminal", True)
+    monkeypatch.setattr("click.confirm", lambda text, **_: answer or not text.startswith("Leave"))
+    sites.owner.type("allow", "author", "--updates=immediate")
+    assert (sites.owner.control.get("/studies/cohort")["decision"] == "left") == answer
+
+
+def store_as_release_0_14(sites, monkeypatch, grant):
+    """Sign a task's grant without the field that holds both ends, and restart the owner."""
+    to_dict = Grant.to_dict
+
+    def omit_ends(self):
+        return {name: value for name, value in to_dict(self).items() if name != "ends_apart"}
+
+    with monkeypatch.context() as context:
+        context.setattr(Grant, "to_dict", omit_ends)
+        sites.owner.feed(ev.SetGrant(TaskId(bytes.fromhex(get_grant(sites)["id"])), grant))
+    sites.network.restart([sites.owner])
+
+
+@pytest.mark.parametrize("has_link", [True, False])
+@pytest.mark.parametrize("days_earlier", [0, 10])
+def test_renewal_extends_only_the_consents_date_of_release_0_14(
+    sites, monkeypatch, has_link, days_earlier
+):
+    create(sites, "risk")
+    allow(sites)
+    before = get_grant(sites)
+    until = before["until"] - days_earlier * DAY_S
+    grant = Grant(until=until, standing=before["standing"] if has_link else "")
+    store_as_release_0_14(sites, monkeypatch, grant)
+    assert get_grant(sites)["until"] == until
+    allow(sites, "--no-end")
+    assert get_grant(sites)["until"] == (until if days_earlier else None)
+    sites.owner.type("disallow", "author", "--leave")
+    assert not sites.owner.read("grants")["grants"]
+
+
+def test_copies_stay_until_the_last_task_or_study_is_left(sites):
+    allow(sites, "--exact-answers")
+    create(sites, "risk")
+    create(sites, "cohort")
+    assert sites.ask_for_mean() > 1
+    sites.owner.type("leave", "risk", "--yes")
+    sites.network.restart([sites.owner])
+    sites.owner.type("leave", "risk", "--yes")
+    sites.network.run(SETTLE_S)
+    assert list_copies(sites)
+    sites.owner.type("leave", "cohort", "--yes")
+    sites.network.run(SETTLE_S)
+    assert not list_copies(sites)
+
+    sites.owner.type("study", "accept", "cohort", "--yes")
+    sites.network.run(SETTLE_S)
+    assert sites.ask_for_mean() > 1
+
+
+def test_data_remove_deletes_the_copies_that_an_earlier_release_left(sites, monkeypatch):
+    allow(sites, "--exact-answers")
+    create(sites, "cohort")
+    assert sites.ask_for_mean() > 1
+    with monkeypatch.context() as context:
+        context.setattr(sites.owner.node.ledger, "delete_unused_copies", lambda scope: [])
+        sites.owner.type("leave", "cohort", "--yes")
+    sites.network.restart([sites.owner])
+    assert list_copies(sites)
+    sites.owner.type("data", "remove", "owner-0", "--yes")
+    sites.network.run(SETTLE_S)
+    assert not list_copies(sites)
+    assert list((sites.owner.home.path / "snapshots").glob("*.view"))
+
+
+def test_bins_of_quantiles_are_refused_while_a_participant_is_too_old(sites, monkeypatch):
+    words = "study new cohort --columns age --epsilon 3 --range age=18:90 --yes"
+    sites.author.type(*words.split())
+    sites.network.run(SETTLE_S)
+    sites.author.type("study", "start", "cohort", "--yes")
+    status = sites.author.daemon.status
+
+    def report_version(version):
+        members = [member | {"version": version} for member in status()["members"]]
+        monkeypatch.setattr(sites.author.daemon, "status", lambda: status() | {"members": members})
+
+    report_version("0.14.0")
+    assert "too old" in sites.author.type("ask", "quantiles", "age", "--bins=99", code=Exit.REFUSED)
+    report_version("0.15.0")
+    assert "50% low" in sites.author.type("ask", "quantiles", "age", "--bins=99")

@@ -1,0 +1,59 @@
+"""A sample of the generated histories of consent, and proof that they notice lost mends."""
+
+from dataclasses import replace
+
+import pytest
+
+from peer.consent import consent_changes
+from peer.core.secagg.session_terms import SessionTerms
+from peer.web.routes import grant_schemas
+from peer.web.standing_requests import StudyRequest, TaskRequest
+
+from .histories import play_history
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("seed", [0, 1])
+def test_daemons_do_what_the_model_of_consent_says(tmp_path, seed):
+    play_history(tmp_path, seed)
+
+
+def forget_withheld_columns(monkeypatch):
+    monkeypatch.setattr(consent_changes, "find_withheld", lambda mapping, columns: {})
+
+
+def drop_link_with_any_term(monkeypatch):
+    def change_consent(record, change, now):
+        grant = replace(record.grant, standing="", standing_until=None)
+        return consent_changes.change_consent(type(record)(grant=grant), change, now)
+
+    monkeypatch.setattr(grant_schemas, "change_consent", change_consent)
+
+
+def keep_old_end_after_renewal(monkeypatch):
+    async def stay(request, earlier, standing):
+        pass
+
+    monkeypatch.setattr(TaskRequest, "move", stay)
+    monkeypatch.setattr(StudyRequest, "move", stay)
+
+
+def ignore_terms_of_sessions(monkeypatch):
+    monkeypatch.setattr(SessionTerms, "_check", lambda *arguments: None)
+
+
+FAULTS = {
+    forget_withheld_columns: 0,
+    drop_link_with_any_term: 0,
+    keep_old_end_after_renewal: 0,
+    ignore_terms_of_sessions: 0,
+}
+"""Each fault, and the first seed whose history notices it."""
+
+
+@pytest.mark.parametrize("plant", FAULTS)
+def test_history_notices_a_planted_fault(tmp_path, monkeypatch, plant):
+    plant(monkeypatch)
+    with pytest.raises(AssertionError):
+        play_history(tmp_path, FAULTS[plant])
