@@ -413,9 +413,9 @@ def describe_variables(frame: Frame, query: Query, allowance: Allowance) -> Algo
         else:
             moments = yield from _estimate_moments(frame, variable, query, part.split(2))
             quartiles = yield from _interpolate_quantiles(frame, variable, query, part.split(2))
-            for group, (n, mean, sd, _), result in zip(groups, moments, quartiles, strict=True):
-                rows.append([name, "", *group, n, None, mean, sd, *result.values])
-                intervals.append([name, "", *group, *result.bounds])
+            for levels, (n, mean, sd, _), result in zip(groups, moments, quartiles, strict=True):
+                rows.append([name, "", *levels, n, None, mean, sd, *result.values])
+                intervals.append([name, "", *levels, *result.bounds])
             warnings += _warn_of_wide_intervals(name, quartiles)
     keys = ["variable", "level", *list_group_names(query)]
     answer = build_answer(

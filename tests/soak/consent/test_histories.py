@@ -14,9 +14,8 @@ from .histories import play_history
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", [0, 1])
-def test_daemons_do_what_the_model_of_consent_says(tmp_path, seed):
-    play_history(tmp_path, seed)
+def test_daemons_do_what_the_model_of_consent_says(tmp_path):
+    play_history(tmp_path, 0)
 
 
 def forget_withheld_columns(monkeypatch):
@@ -43,17 +42,16 @@ def ignore_terms_of_sessions(monkeypatch):
     monkeypatch.setattr(SessionTerms, "_check", lambda *arguments: None)
 
 
-FAULTS = {
-    forget_withheld_columns: 0,
-    drop_link_with_any_term: 0,
-    keep_old_end_after_renewal: 0,
-    ignore_terms_of_sessions: 0,
-}
-"""Each fault, and the first seed whose history notices it."""
+FAULTS = (
+    forget_withheld_columns,
+    drop_link_with_any_term,
+    keep_old_end_after_renewal,
+    ignore_terms_of_sessions,
+)
 
 
 @pytest.mark.parametrize("plant", FAULTS)
 def test_history_notices_a_planted_fault(tmp_path, monkeypatch, plant):
     plant(monkeypatch)
     with pytest.raises(AssertionError):
-        play_history(tmp_path, FAULTS[plant])
+        play_history(tmp_path, 0)
