@@ -706,8 +706,8 @@ class SecAggCoordinator:
             and self.ledger.state.scopes[agreed.task].reserved_version is not None,
         )
         self._interrupted_at.pop(participation.task_id, None)
-        contribution = Persist((*part.begin_contribution(cohort, agreed.basis), *admission))
-        attendance = Persist(tuple(run.enter(self.ledger.state.offers)))
+        contribution = Persist(part.begin_contribution(cohort, agreed.basis))
+        attendance = Persist((*run.enter(self.ledger.state.offers), *admission))
         actions = merge_persists([*actions, contribution, attendance, notice])
         if permit is not None:
             # One offer announces both the commit and the attendance that the run has just recorded.

@@ -83,6 +83,20 @@ def test_advice_for_a_task_repeats_the_terms(sites):
     assert not count_masked(sites)
 
 
+def create_custom_task(sites):
+    tensors = [{"name": "w", "dtype": "F32", "shape": [4]}]
+    digest = "00" * 32
+    body = {"name": "own", "tensors": tensors, "initial": digest, "frozen": digest, "settings": {}}
+    sites.author.control.post("/custom-tasks", body)
+    sites.network.run(SETTLE_S)
+
+
+def test_custom_model_is_accepted_on_terms(sites):
+    create_custom_task(sites)
+    sites.owner.control.post("/tasks/own/accept", {"terms": {"every_s": 60}})
+    assert get_grant(sites)["every_s"] == 60
+
+
 def test_data_map_shares_a_withheld_column_only_if_it_names_it(sites):
     create(sites, "risk")
     sites.owner.type("task", "accept", "risk", "--map", "lab=NA", "--yes")
