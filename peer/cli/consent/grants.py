@@ -194,7 +194,8 @@ def grant(task: str, terms: TermOptions) -> None:
     routes.SET_GRANT.call(control, task, body=body)
     updated = fetch_grant(control, task)
     assert updated is not None
-    out.print_result(unwrap_response(updated), *_format_grant(out, updated))
+    mapping = fetch_mappings(control).get(updated.id)
+    out.print_result(unwrap_response(updated), *_format_grant(out, updated, mapping=mapping))
 
 
 def extract_terms(grant: GrantTold) -> dict[str, Any]:

@@ -330,7 +330,7 @@ def accept(
     own_mapping = (check.map or {}) | entries
     out.print_info(*_format_request(out, offer, check.source, own_mapping))
     is_reviewed = offer.is_reviewed if review is None else review
-    answering = "Each question waits for you." if is_reviewed else "None; questions do not wait."
+    answering = "Each question waits." if is_reviewed else "No question waits."
     out.print_info(f"  Review   {answering}")
     if optional and offer.optional_warning:
         out.print_info(out.strong(offer.optional_warning))
