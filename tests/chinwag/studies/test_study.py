@@ -393,9 +393,8 @@ def test_private_answers_approach_exact_ones_and_use_up_the_budget(study):
     private = start(POOLED, epsilon=100, **PRIVATE | {"ranges": {"days": (0, 900)}})
     assert private.budget_left == pytest.approx(0.98)
     noisy = private.describe("age", "sex", spend=0.3)
-    np.testing.assert_allclose(
-        noisy.to_frame().loc["age"], study.describe("age", "sex").to_frame().loc["age"], atol=1.5
-    )
+    exact = study.describe("age", "sex").to_frame().loc["age"]
+    np.testing.assert_allclose(noisy.to_frame().loc["age"][exact.columns], exact, atol=1.5)
     assert (noisy.answer.rows, noisy.answer.missing) == (None, {})
     assert private.describe("age", "sex", spend=0.3).answer == noisy.answer
     assert private.count(dry_run=True).answer.table[0][1] == private.count().statistics["noise_sd"]
