@@ -22,12 +22,14 @@ from protocol.signed_envelopes import card_id, sign_card
 from protocol.studies.messages import STUDIES_3
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import STUDY, Question, StudyCard
+from protocol.versions import parse_version
 from protocol.wire import decode
 
 from ...analytics.display import format_csv
 from ...analytics.labels import Labels, label_plot
 from ...analytics.queries.query_results import Answer, is_drawable
 from ...analytics.queries.request_schemas import StudyOptions
+from ...consent.consent_changes import ConsentChange, ConsentRecord, change_consent, find_withheld
 from ...consent.short_forms import build_study_form
 from ...consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
 from ...core.events import ExtensionCommand, Seconds
@@ -44,7 +46,7 @@ from ...core.studies.stored_state import Enrolment
 from ...daemon.dataset_catalog import list_study_columns
 from ...expressions.errors import StudyError, require_per_site
 from ...home.config import UpdatePolicy, load_config
-from ...home.dataset_mappings import describe_saved_mapping
+from ...home.dataset_mappings import describe_kept_columns, describe_saved_mapping
 from ...local_api.api_client import ControlError, Exit, match_tasks
 from ...reports.plots import render_svg
 from ...text.reading_doubt import ReadingDoubt
@@ -67,6 +69,9 @@ if TYPE_CHECKING:
     from ..standing_acceptance import StandingAcceptor
 
 POLL_S: Final = 0.02
+
+QUANTILE_BINS_VERSION: Final = (0, 15, 0)
+"""The first release that answers private quantiles with a chosen number of bins."""
 
 ACCEPTANCE_WAIT_S: Final = 3.0
 """Seconds for which a request to start a study waits for acceptances that may still be in
@@ -182,6 +187,21 @@ def _warn_of_few_rows(card: StudyCard, n_rows: int) -> list[str]:
         f"This site has only {rows}, so the totals that other members can work out are nearly the rows themselves. "
         "Accepting approves their release. Later changes will ask you again."
     ]
+
+
+def _get_consent(study: StudyReporter) -> ConsentRecord:
+    enrolment = study.log.record.enrolment
+    return ConsentRecord() if enrolment is None else enrolment.consent
+
+
+def _describe_mapping(
+    study: StudyReporter, mapping: Mapping[str, str], given: Mapping[str, str]
+) -> list[str]:
+    """Return notes on the entries of a mapping that the owner's request does not hold."""
+    before = _get_consent(study).mapping
+    columns = [column.name for column in study.log.card.columns]
+    saved = describe_saved_mapping(mapping, [*given, *find_withheld(before, columns)])
+    return [*saved, *describe_kept_columns(before, given, columns)]
 
 
 def _may_settle(study: StudyReporter) -> bool:
@@ -315,7 +335,7 @@ class StudyApi:
                 **report.to_json(),
             }
         notes = [
-            *describe_saved_mapping(mapping, params.map),
+            *_describe_mapping(study, mapping, params.map),
             *report.notes,
             *_warn_of_few_rows(study.log.card, report.rows),
         ]
@@ -346,11 +366,14 @@ class StudyApi:
             mapping | report.settled,
             report.origin,
             report.label,
-            params.review,
-            report.dataset,
+            dataset=report.dataset,
             few_rows=few_rows,
             settles=file.settles,
         )
+        change = ConsentChange(is_reviewed=params.review)
+        record = change_consent(_get_consent(study), change, self._daemon.clock.now())
+        enrolment = enrolment.with_consent(record)
+        notes = [*_describe_mapping(study, mapping, params.map), *report.notes, *warnings]
         self._daemon.datasets.remember_mapping(
             source, params.map | mapping | report.units, list_study_columns(log.card)
         )
@@ -369,7 +392,6 @@ class StudyApi:
             disclosure=disclosure,
             spellings=spellings,
         )
-        notes = [*describe_saved_mapping(mapping, params.map), *report.notes, *warnings]
         notes += describe_doubts(study, report.doubts)
         problem = study.member.find_budget_problem(study.member.get_unspent())
         if problem:
@@ -417,6 +439,7 @@ class StudyApi:
         only estimates the error of the result.
         """
         from ...analytics.queries.query_builder import build_question, predict_error
+        from ...analytics.queries.query_validation import QUANTILE_KINDS
 
         study = self.find_started_study(request)
         log = study.log
@@ -432,6 +455,8 @@ class StudyApi:
         )
         with _convert_study_errors():
             question = await asyncio.to_thread(build_question, *arguments)
+            if question.query.bins and question.query.kind in QUANTILE_KINDS:
+                self._require_quantile_bins(study)
             if params.dry_run:
                 return describe_answer(
                     question,
@@ -662,6 +687,24 @@ class StudyApi:
             member["name"] for member in members if capability not in member["capabilities"]
         )
 
+    def _require_quantile_bins(self, study: StudyReporter) -> None:
+        """Raise ControlError if a participant would refuse quantiles with a number of bins, which
+        the others would have paid for by then.
+        """
+        participants = study.list_revisions()
+        outdated = [
+            member["name"]
+            for member in self._daemon.status()["members"]
+            if member["name"] in participants
+            and parse_version(member["version"]) < QUANTILE_BINS_VERSION
+        ]
+        if outdated:
+            raise ControlError(
+                f"Chinwag on {', '.join(outdated)} is too old to choose the bins of quantiles.",
+                "update Chinwag there, or ask for a histogram with more bins",
+                Exit.REFUSED,
+            )
+
     def _list_plan_notes(self, terms: StudyOptions) -> list[str]:
         """Return a warning about the members that cannot read a study with an attached plan."""
         outdated = self._list_members_without(STUDIES_3)
@@ -674,12 +717,13 @@ class StudyApi:
     def _complete_mapping(
         self, study: StudyReporter, source: str, given: Mapping[str, str]
     ) -> dict[str, str]:
-        """Return the owner's mapping for a study, completed with the entries that the dataset has
-        saved.
+        """Return the owner's mapping for a study, completed with the columns that stay withheld and
+        the entries that the dataset has saved.
         """
-        return self._daemon.datasets.complete_mapping(
-            source, list_study_columns(study.log.card), given
-        )
+        columns = list_study_columns(study.log.card)
+        change = ConsentChange(mapping=given, columns=[column.name for column in columns])
+        record = change_consent(_get_consent(study), change, self._daemon.clock.now())
+        return self._daemon.datasets.complete_mapping(source, columns, record.mapping)
 
     async def _submit(self, study: StudyReporter, verb: str, **arguments: Any) -> None:
         await submit_command(
