@@ -104,6 +104,7 @@ class RowPredicted(JobResult, frozen=True):
     """The predictions of the served model (`now`) and the local baseline (`alone`) for one row.
 
     `imputed` names the inputs that the row lacks, and `has_inputs` is False if it lacks all.
+    `is_doubtful` is True if a note concerns the row's values, or the row is unfamiliar.
     """
 
     variant: str
@@ -113,6 +114,7 @@ class RowPredicted(JobResult, frozen=True):
     targets: list[TargetPrediction] | UnsetType = UNSET
     imputed: Sequence[str] = ()
     has_inputs: bool = True
+    is_doubtful: bool = False
 
 
 class PredictRow(ModelQuery[RowPredicted], frozen=True):
@@ -133,6 +135,7 @@ class NewestPredicted(JobResult, frozen=True):
     stale_at: float | None = None
     written_at: float | None = None
     has_zone: bool = False
+    row_at: float | None = None
 
 
 class PredictNewest(ModelQuery[NewestPredicted], frozen=True):

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from protocol.membership.identity import Identity
 
@@ -18,10 +21,11 @@ from ..core.events import (
     TaskId,
 )
 from ..core.node import Node
-from ..core.tasks.status_fields import TaskStatus
 from ..home.config import Home
+from ..home.datasets import FEEDS_FOLDER
 from ..home.mqtt_settings import RETAINED_FILE, BrokerSettings, load_brokers
 from ..links.transport import Transport
+from ..local_api.api_client import ControlError
 from ..tabular.io.source_spec import stat_source
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources
@@ -30,6 +34,7 @@ from .trainer_jobs import TrainerJobs
 if TYPE_CHECKING:
     from ..relay.member_discovery import RelayCarrier
     from ..relay.prediction_publisher import LocalRows, PredictionPublishers
+    from ..relay.published_tasks import ModelState
 
 
 class BrokerConnections:
@@ -115,11 +120,8 @@ class BrokerConnections:
         """Start or stop publishing each task's predictions over MQTT, according to the owner's
         current consent terms.
         """
-        cards = self._node.tasks()
-        is_publishing = any(card["grant"] and card["grant"]["publish"] for card in cards)
-        if self._publishers is None and (
-            is_publishing or (self._home.path / RETAINED_FILE).exists()
-        ):
+        cards = [card for card in self._node.tasks() if card["grant"] and card["grant"]["publish"]]
+        if self._publishers is None and (cards or (self._home.path / RETAINED_FILE).exists()):
             from ..relay.prediction_publisher import PredictionPublishers
 
             self._publishers = PredictionPublishers(
@@ -134,7 +136,10 @@ class BrokerConnections:
                 id_secret=self._node.membership.identity.key.private_bytes_raw(),
             )
         if self._publishers is not None:
-            await self._publishers.reconcile(cards, self._brokers)
+            from ..relay.published_tasks import PublishedTask
+
+            tasks = msgspec.convert(cards, list[PublishedTask])
+            await self._publishers.reconcile(tasks, self._brokers)
 
     async def stop_publishers(self) -> None:
         if self._publishers is not None:
@@ -156,15 +161,13 @@ class BrokerConnections:
                 )
         return entries
 
-    def _state(self, task: TaskId) -> TaskStatus | None:
-        return next(
-            (
-                result
-                for result in self._node.status(self._clock.now())["tasks"]
-                if result["id"] == task.hex()
-            ),
-            None,
-        )
+    def _state(self, task: TaskId) -> ModelState | None:
+        from ..relay.published_tasks import ModelState
+
+        for status in self._node.status(self._clock.now())["tasks"]:
+            if status["id"] == task.hex():
+                return msgspec.convert(status, ModelState)
+        return None
 
     def _source(self, task: TaskId) -> LocalRows:
         """Return the file whose newest row is predicted for a task."""
@@ -172,4 +175,17 @@ class BrokerConnections:
 
         table = self._sources.table(task, self._jobs.find_name(task))
         source = table.source or ""
-        return LocalRows(source, dict(table.map), (stat_source(source), table.serving))
+        version = stat_source(source), table.serving
+        return LocalRows(source, dict(table.map), version, self._find_feed_interval(source))
+
+    def _find_feed_interval(self, source: str) -> float:
+        """Return the seconds between the updates of a feed's table, or 0 if it has no interval."""
+        if FEEDS_FOLDER not in source:
+            return 0.0
+        from ..feeds.storage import find_feed
+
+        feed = find_feed(self._home.path, source)
+        if feed is not None:
+            with suppress(ControlError):  # The feed's own status reports unreadable settings.
+                return feed.load_settings().every_s or 0.0
+        return 0.0

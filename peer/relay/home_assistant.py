@@ -14,6 +14,7 @@ from typing import Any, Final, TypedDict
 from .. import __version__
 from ..tabular.series.reading_kinds import find_unit_in_name
 from ..text.formatting import format_long_span
+from .published_tasks import PublishedTask
 
 PREFIX: Final = "homeassistant"
 """Home Assistant's default discovery topic prefix."""
@@ -42,7 +43,7 @@ class _Entity(TypedDict, total=False):
 def build_discovery_messages(
     device: str,
     device_name: str,
-    card: Mapping[str, Any],
+    card: PublishedTask,
     topic: str,
     series: Mapping[str, str | None] | None = None,
 ) -> dict[str, dict[str, Any]]:
@@ -53,12 +54,12 @@ def build_discovery_messages(
     values are published. `series` holds the name and the unit of each series, if a forecast has
     several.
     """
-    node = f"chinwag_{device[:ID_DIGITS]}_{card['id'][:ID_DIGITS]}"
+    node = f"chinwag_{device[:ID_DIGITS]}_{card.id[:ID_DIGITS]}"
     device_info = {
         "identifiers": [node],
-        "name": f"{card['name']} on {device_name}",
+        "name": f"{card.name} on {device_name}",
         "manufacturer": "Chinwag",
-        "model": card["model"],
+        "model": card.model,
         "sw_version": __version__,
     }
     diagnostic: _Entity = {"state_topic": f"{topic}/model", "entity_category": "diagnostic"}
@@ -69,13 +70,19 @@ def build_discovery_messages(
             "value_template": "{{ 'ON' if value_json.is_ready else 'OFF' }}",
         },
         ("sensor", "prediction"): {
-            "name": f"{card['target'] or 'Rows'} predicted",
+            "name": f"{card.target or 'Rows'} predicted",
             "state_topic": f"{topic}/prediction",
             "json_attributes_topic": f"{topic}/prediction",
             "value_template": "{{ value_json.answer }}",
         },
+        ("binary_sensor", "doubtful"): {
+            "name": "Prediction doubtful",
+            "state_topic": f"{topic}/prediction",
+            "device_class": "problem",
+            "value_template": "{{ 'ON' if value_json.get('is_doubtful') else 'OFF' }}",
+        },
     }
-    if not card["classes"]:
+    if not card.classes:
         configs["sensor", "prediction"]["state_class"] = "measurement"
     for name, label in (("score", "Score"), ("devices", "Devices"), ("rows", "Rows")):
         configs["sensor", name] = {
@@ -84,18 +91,19 @@ def build_discovery_messages(
             "value_template": f"{{{{ value_json.{name} }}}}",
             "state_class": "measurement",
         }
-    if "forecast" in card:
+    if card.forecast is not None:
         del configs["sensor", "score"]
         del configs["sensor", "prediction"]
-        span = format_long_span(card["forecast"]["step"] * card["forecast"]["horizon"])
+        del configs["binary_sensor", "doubtful"]
+        span = format_long_span(card.forecast.step * card.forecast.horizon)
         if series:
             configs |= _build_series_entities(series, topic, span)
         else:
-            column = card["columns"][1]
+            column = card.columns[1]
             configs |= _build_forecast_entities(
-                column["name"], column["unit"], f"{topic}/prediction", span
+                column.name, column.unit, f"{topic}/prediction", span
             )
-    for number, target in enumerate(card.get("extra_targets", ()), 2):
+    for number, target in enumerate(card.extra_targets, 2):
         # Escapes keep the author's text from becoming template code.
         key = "".join(f"\\U{ord(character):08x}" for character in target)
         configs["sensor", f"prediction_{number}"] = {

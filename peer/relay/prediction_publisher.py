@@ -36,6 +36,7 @@ from .forecast_messages import format_forecast
 from .home_assistant import build_discovery_messages, format_series_level
 from .mqtt_client import MqttClient
 from .prediction_messages import LatestPrediction, format_prediction, format_withdrawal
+from .published_tasks import ModelState, PublishedTask
 from .retained_topics import RetainedTopic, RetainedTopics
 
 POLL_INTERVAL_S: Final = 2.0
@@ -63,11 +64,14 @@ INVALID_ROW_ERROR: Final = (
 
 
 class LocalRows(NamedTuple):
-    """A task's file and column mapping. `version` changes with the file and the served model."""
+    """A task's file and column mapping. `version` changes with the file and the served model.
+    `feed_interval_s` is the time between the updates of a feed that writes the file.
+    """
 
     source: str
     mapping: Mapping[str, str]
     version: object
+    feed_interval_s: float = 0.0
 
 
 class RunJob(Protocol):
@@ -109,7 +113,7 @@ class PredictionPublishers:
         device_name: str,
         submit: Callable[[Publish], Awaitable[object]],
         run_job: RunJob,
-        state: Callable[[TaskId], Mapping[str, Any] | None],
+        state: Callable[[TaskId], ModelState | None],
         rows: Callable[[TaskId], LocalRows],
         get_forecast: Callable[[TaskId], EncodedReport | None] = lambda task: None,
         *,
@@ -128,19 +132,11 @@ class PredictionPublishers:
         self.retained = RetainedTopics(home)
 
     async def reconcile(
-        self, cards: Sequence[Mapping[str, Any]], brokers: Sequence[BrokerSettings]
+        self, cards: Sequence[PublishedTask], brokers: Sequence[BrokerSettings]
     ) -> None:
-        """Start or stop MQTT publishers so that one runs for each task whose predictions the owner
-        allows to be published.
-
-        `cards` describes each task, including its consent terms.
-        """
+        """Start or stop MQTT publishers so that one runs for each of the `cards`."""
         async with self._lock:
-            wanted = {
-                TaskId(bytes.fromhex(card["id"])): card
-                for card in cards
-                if card["grant"] and card["grant"]["publish"]
-            }
+            wanted = {TaskId(bytes.fromhex(card.id)): card for card in cards}
             targets = {task: _find_target(card, brokers) for task, card in wanted.items()}
             for task, publisher in list(self._publishers.items()):
                 if targets.get(task) != publisher.target:
@@ -200,12 +196,12 @@ class PredictionPublishers:
 
 
 def _find_target(
-    card: Mapping[str, Any], brokers: Sequence[BrokerSettings]
+    card: PublishedTask, brokers: Sequence[BrokerSettings]
 ) -> tuple[PublishTarget, BrokerSettings] | None:
     """Return the MQTT destination of a task's predictions and the broker's settings, or None if the
     broker is not configured.
     """
-    outlet = PublishTarget(**card["grant"]["publish"])
+    outlet = card.grant.publish
     return next(((outlet, broker) for broker in brokers if broker.url == outlet.broker), None)
 
 
@@ -218,7 +214,7 @@ class _TaskPublisher:
         self,
         outlets: PredictionPublishers,
         task: TaskId,
-        card: Mapping[str, Any],
+        card: PublishedTask,
         outlet: PublishTarget,
         settings: BrokerSettings,
     ) -> None:
@@ -254,15 +250,15 @@ class _TaskPublisher:
         )
         self._broker.on_connect, self._broker.on_message = self._on_connect, self._on_message
         self._work = [
-            start_loop(f"broker of the task {card['name']}", self._broker.run),
-            start_loop(f"predictions of {card['name']}", self._run),
+            start_loop(f"broker of the task {card.name}", self._broker.run),
+            start_loop(f"predictions of {card.name}", self._run),
         ]
 
-    def set_card(self, card: Mapping[str, Any]) -> None:
+    def set_card(self, card: PublishedTask) -> None:
         """Follow a task's description. A renewed grant has the discovery messages sent again,
         because the broker does not tell if it has denied them.
         """
-        self._is_discovery_due |= card["grant"].get("record") != self.card["grant"].get("record")
+        self._is_discovery_due |= card.grant.record != self.card.grant.record
         self.card = card
 
     def status(self) -> dict[str, Any]:
@@ -277,29 +273,38 @@ class _TaskPublisher:
         state = {
             "is_connected": self._broker.is_connected,
             "is_confirmed": self._is_confirmed,
+            "is_reading": self._is_reading(),
             "trouble": error,
         }
-        return {"task": self.card["name"], **target, **state}
+        return {"task": self.card.name, **target, **state}
+
+    def _is_reading(self) -> bool:
+        """Return True while the first prediction for the newest row is on its way."""
+        if self._outlet.is_asked or self.card.forecast is not None or self.card.grant.shut:
+            return False
+        # A task that has just started gets a moment for its first model.
+        is_awaited = self._basis is None or time.monotonic() < self._confirm_by
+        return self._broker.is_connected and self._latest.result is None and is_awaited
 
     def list_retained(self, known: Iterable[RetainedTopic]) -> list[RetainedTopic]:
         """Return every MQTT topic on which this task's publisher may leave a retained message."""
         topics = [*map(self._topic, ("model", "prediction", "available")), *self._build_discovery()]
         if self._units is not None:
             topics += map(self._format_series_topic, self._units)
-        elif "forecast" in self.card:
+        elif self.card.forecast is not None:
             # After a restart, the series are unknown until the log has been read. Home Assistant
             # must not lose them meanwhile.
             own = [
                 entry.topic
                 for entry in known
-                if entry.task == self.card["name"] and entry.broker == self._outlet.broker
+                if entry.task == self.card.name and entry.broker == self._outlet.broker
             ]
             topics += [
                 topic
                 for topic in own
                 if topic.startswith(self._topic("series/")) or "/series_" in topic
             ]
-        return [RetainedTopic(self.card["name"], self._outlet.broker, topic) for topic in topics]
+        return [RetainedTopic(self.card.name, self._outlet.broker, topic) for topic in topics]
 
     def _build_discovery(self) -> dict[str, dict[str, Any]]:
         return build_discovery_messages(
@@ -350,12 +355,12 @@ class _TaskPublisher:
 
     async def _run(self) -> None:
         while True:
-            if self._broker.is_connected and self.card["grant"]["shut"]:
+            if self._broker.is_connected and self.card.grant.shut:
                 self._mark_offline()
             elif self._broker.is_connected:
                 await self._follow_series()
                 await self._publish_model_status()
-                if "forecast" in self.card:
+                if self.card.forecast is not None:
                     await self._publish_forecast()
                 elif not self._outlet.is_asked:
                     await self._publish_latest_prediction()
@@ -387,15 +392,14 @@ class _TaskPublisher:
         if result is None:
             return
         # The score is computed from local rows without noise.
-        score = None if self.card.get("epsilon") else result["now"]
-        # Only a task with a built-in model has the record.
-        served = result.get("served")
-        n_devices = served["n_devices"] if served else result["peers"]
-        n_rows = served["n_rows"] if served else result["rows_total"]
+        score = None if self.card.epsilon else result.now
+        served = result.served
+        n_devices = served.n_devices if served else result.peers
+        n_rows = served.n_rows if served else result.rows_total
         payload = {
             "is_ready": n_rows is not None,
             "score": score,
-            "metric": result["metric"],
+            "metric": result.metric,
             "devices": n_devices,
             "rows": n_rows,
         }
@@ -420,7 +424,7 @@ class _TaskPublisher:
         if result is None and not self._may_have_outdated_value():
             return
         payload = self._latest.format(time.time())
-        reason = result.error if isinstance(result, JobFailed) else payload.get("error")
+        reason = self._latest.explain_withdrawal(time.time())
         self._error = reason and f"the prediction is withdrawn: {reason}"
         # Another sensor's row publishes nothing, or two devices could answer each other forever.
         version = payload, result.n_rows if isinstance(result, NewestPredicted) else 0
@@ -428,12 +432,12 @@ class _TaskPublisher:
             "prediction", {self._topic("prediction"): payload}
         ):
             self._newest = version
-            allowed_at = time.monotonic() + self.card["grant"]["every_s"]
+            allowed_at = time.monotonic() + self.card.grant.every_s
             self._read_again = max(self._read_again, allowed_at)
 
     async def _renew_latest_prediction(self) -> bool:
         """Predict again if the data or the model has changed. Return False if that must wait."""
-        source, mapping, rows = self._owner.rows(self._task)
+        source, mapping, rows, self._latest.feed_interval_s = self._owner.rows(self._task)
         is_growing = rows != self._rows
         self._rows = rows
         basis = rows, is_growing, self._model
@@ -454,8 +458,8 @@ class _TaskPublisher:
         """Return True if the lack of a result is no passing state of a task that has just started,
         so that the broker may hold an earlier value.
         """
-        served = (self._owner.state(self._task) or {}).get("served")
-        return self._newest is not None or bool(served and served["is_source_unusable"])
+        served = (self._owner.state(self._task) or ModelState()).served
+        return self._newest is not None or bool(served and served.is_source_unusable)
 
     async def _publish_forecast(self) -> None:
         """Publish the forecast if it has changed."""

@@ -600,6 +600,10 @@ class PredictionInput:
         places = [self.table.describe_line(line) for line in self._lacking_lines]
         return describe_rows_without_inputs(self._n_lacking, places)
 
+    def is_doubtful(self, row: Block) -> bool:
+        """Return True if a note concerns the values of `row`, the only one encoded so far."""
+        return self._features.has_doubtful_values() or self.inputs.has_substitute(row)
+
     def list_notes(self) -> tuple[str, ...]:
         """Return the notes on how the blocks so far were read."""
         omitted = self._irregular.describe_omitted()

@@ -34,6 +34,8 @@ def follow_log(job: FollowLog, home: str | None) -> dict[str, NDArray[Any]]:
     if tail is None:
         return {}
     newest = find_newest_row(card, PredictionInput(card, log.open(), job.mapping))
+    if newest.is_falling:  # Its last lines are not its newest.
+        return {}
     return {"tail": encode_state(tail), "newest": encode_state(newest)}
 
 

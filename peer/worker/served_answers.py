@@ -38,11 +38,12 @@ from ..learning.learned_ranges import describe_unlearned_values
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.encoding.encoders import add_conventions
 from ..tabular.io.output_format import write_table
+from ..tabular.io.reshaping import FilledRows
 from ..tabular.io.source_spec import Source
 from ..tabular.io.tokenizer import Block
 from ..tabular.loader import PredictionInput, open_manual_row, open_to_predict
 from ..tabular.series.log_tail import ends_in_empty_row
-from ..tabular.series.newest_row import NewestRow, find_newest_row
+from ..tabular.series.newest_row import NewestRow, drop_overdue_readings, find_newest_row
 from .file_prediction import predict_table
 from .served_model import ServedModel
 
@@ -91,8 +92,14 @@ def predict_values(served: ServedModel, values: Values) -> RowPredicted:
     [(row, X)] = reader.encode_blocks()
     predicted = _predict_row(served, X, reader.list_notes(), with_baseline=True)
     has_inputs = not reader.inputs.mark_rows_without_inputs(row)[0]
+    return msgspec.structs.replace(_add_flags(predicted, reader, row), has_inputs=has_inputs)
+
+
+def _add_flags(predicted: RowPredicted, reader: PredictionInput, row: Block) -> RowPredicted:
+    """Add the missing inputs and the reader's doubts to a prediction."""
+    is_doubtful = predicted.is_doubtful or reader.is_doubtful(row)
     imputed = reader.inputs.list_names(row)
-    return msgspec.structs.replace(predicted, imputed=imputed, has_inputs=has_inputs)
+    return msgspec.structs.replace(predicted, imputed=imputed, is_doubtful=is_doubtful)
 
 
 def predict_last_row(
@@ -101,8 +108,13 @@ def predict_last_row(
     """Predict the last row with inputs. Raises DataError if the file is unusable or empty."""
     model = served.first.model
     table = open_to_predict(model.task, source, mapping, is_growing=is_growing)
+    table = drop_overdue_readings(table)
     reader = PredictionInput(model.task, table, mapping, model.words())
-    return predict_newest_row(served, reader, find_newest_row(model.task, reader), table.source)
+    newest = find_newest_row(model.task, reader)
+    if isinstance(table.derived, FilledRows):
+        # An earlier row would only repeat the readings that are overdue.
+        newest.is_blank |= newest.line != table.derived.rows[-1][0]
+    return predict_newest_row(served, reader, newest, table.source)
 
 
 def predict_newest_row(
@@ -110,13 +122,18 @@ def predict_newest_row(
 ) -> NewestPredicted:
     """Predict the last row with inputs, unless the later rows of the `log` rule it out."""
     margin = served.targets[0].margin if 0 in served.targets else None
-    if newest.has_failed or newest.is_blank or ends_in_empty_row(log):
+    if newest.has_failed or newest.is_blank or (not newest.is_falling and ends_in_empty_row(log)):
         return NewestPredicted(None, margin)
     row = Block([newest.line], tuple([cell] for cell in newest.cells))
     predicted = _predict_row(served, reader.encode(row), [], with_baseline=False)
-    predicted = msgspec.structs.replace(predicted, imputed=reader.inputs.list_names(row))
     return NewestPredicted(
-        predicted, margin, newest.n_rows, newest.stale_at, newest.written_at, newest.has_zone
+        _add_flags(predicted, reader, row),
+        margin,
+        newest.n_rows,
+        newest.stale_at,
+        newest.written_at,
+        newest.has_zone,
+        newest.row_at,
     )
 
 
@@ -130,11 +147,18 @@ def _predict_row(
             alone = _predict(target.baseline, X, target.baseline_margin)
         now = _predict(target.model, X, target.margin)
         answers.append(TargetPrediction(target.model.task.target.name, now, alone))
-    notes = [*notes, *describe_unlearned_values(served.first.model, X)]
+    doubts = describe_unlearned_values(served.first.model, X)
     targets = answers if served.task.extra_targets else msgspec.UNSET
-    if 0 not in served.targets:
-        return RowPredicted(served.first.variant, Prediction(), None, notes, targets)
-    return RowPredicted(served.first.variant, answers[0].now, answers[0].alone, notes, targets)
+    first = answers[0] if 0 in served.targets else TargetPrediction("", Prediction(), None)
+    is_doubtful = bool(doubts or first.now.unfamiliar)
+    return RowPredicted(
+        served.first.variant,
+        first.now,
+        first.alone,
+        [*notes, *doubts],
+        targets,
+        is_doubtful=is_doubtful,
+    )
 
 
 def _predict(model: Model, X: Floats, margin: float | None) -> Prediction:

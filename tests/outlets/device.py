@@ -128,7 +128,7 @@ class PublishingDevice(Device):
     def _find_publisher(self, task):
         publishers = self._daemon._active_runtime.brokers._publishers
         running = list(publishers._publishers.values()) if publishers else []
-        return next((each for each in running if each.card["name"] == task), None)
+        return next((each for each in running if each.card.name == task), None)
 
 
 class CountedPublisher(prediction_publisher._TaskPublisher):

@@ -100,7 +100,8 @@ def ask_over_mqtt(device):
 
 def _judge_payload(device, payload):
     assert device.pump.path.name not in json.dumps(payload)
-    return judge(device.pump, payload["answer"], payload.get("error") or payload["is_imputed"])
+    problem = payload.get("error") or payload["is_imputed"] or payload["is_doubtful"]
+    return judge(device.pump, payload["answer"], problem)
 
 
 def read_published_forecast(device):

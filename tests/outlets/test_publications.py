@@ -78,7 +78,7 @@ def test_repeated_command_announces_the_entities_again(device):
         del device.heard[topic]
     assert "write access" in device.type_in("publish", "newest").err
     device.read_retained("newest")
-    assert len(announced & set(device.heard)) == 5
+    assert len(announced & set(device.heard)) == 6
 
 
 def test_restart_without_the_log_withdraws_each_series(device):

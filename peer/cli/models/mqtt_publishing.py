@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 DELIVERY_TIMEOUT_S: Final = 6.0
 """Seconds for the daemon to connect, publish and read its first message back."""
 
+READING_TIMEOUT_S: Final = 30.0
+"""Seconds for it to find the newest row, which may turn out to be stale."""
+
 
 @click.command(cls=Command, short_help="Publish predictions to MQTT and Home Assistant.")
 @click.argument("task", required=False)
@@ -49,8 +52,8 @@ def publish(
 
     Anyone with access to the broker can read the predictions, so publishing is off by default and
     subject to the terms of `chinwag grant`. They also see when inputs are missing: an answer is
-    flagged if some were imputed, and withdrawn if it is no longer current. Without TASK, list the
-    current publications.
+    flagged if some were imputed or a value is doubtful, and withdrawn if it is no longer current.
+    Without TASK, list the current publications.
     """
     from ...home.mqtt_settings import EXAMPLE, BadUrl, parse_broker_url
     from ..consent.grants import extract_terms, fetch_grant
@@ -118,7 +121,7 @@ def publish(
         what = f"for rows that arrive under {publisher['topic']}/rows"
     else:
         what = "for the newest row of your file"
-    message = f"Publishing {before.name} predictions {what} to {where}. Anyone with access to the broker can read them, and sees when inputs are missing."
+    message = f"Publishing {before.name} predictions {what} to {where}. Anyone with access to the broker can read them, and sees when inputs are missing or doubtful."
     if card and card.definitions and card.definitions.where and not listen:
         message += " This also covers rows that the task's --where excludes, and a prediction can reveal a row's values."
     if is_forecast:
@@ -138,14 +141,15 @@ def _wait_for_delivery(control: Control, task: str) -> str | None:
     """Wait briefly for the MQTT broker to echo the first message published for a task. Return the
     publishing error, or None.
     """
-    deadline = time.monotonic() + DELIVERY_TIMEOUT_S
+    started_at = time.monotonic()
     while True:
         published = routes.STATUS.call(control).published
         entry = next((entry for entry in published if entry.task == task), None)
         if entry is None:
             return None
         is_awaited = entry.is_confirmed is False  # An older daemon does not send the field.
-        if not is_awaited or entry.trouble or time.monotonic() > deadline:
+        timeout_s = READING_TIMEOUT_S if entry.is_reading else DELIVERY_TIMEOUT_S * is_awaited
+        if entry.trouble or time.monotonic() - started_at >= timeout_s:
             return entry.trouble
         time.sleep(0.2)
 

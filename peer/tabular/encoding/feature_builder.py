@@ -138,6 +138,17 @@ class FeatureBuilder:
             numbers=self._mapped.learn_number_conventions(samples),
         )
 
+    def has_doubtful_values(self) -> bool:
+        """Return True if a value so far was invalid, beyond its range or an unknown category. Notes
+        on the file's formats do not count.
+        """
+        is_beyond_range = any(counts.total() for counts in self._beyond_range)
+        is_unknown = any(
+            isinstance(encoder, CategoryEncoder) and encoder.unlisted
+            for _, encoder in self._encoders
+        )
+        return bool(self._invalid) or is_beyond_range or is_unknown
+
     def notes(self) -> list[str]:
         """Return notes for the user on invalid, clipped and unknown values."""
         notes = [

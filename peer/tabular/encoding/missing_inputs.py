@@ -24,6 +24,8 @@ from ..mapping.mapped_table import MappedTable, Recoder
 
 MAX_NAMED_ROWS: Final = 5
 
+LIMIT_SIGNS: Final = ("<", ">", "≤", "≥")
+
 
 class MissingInputs:
     """Finds the missing inputs in the blocks of a table that is mapped for prediction. `words`
@@ -65,6 +67,18 @@ class MissingInputs:
             if is_lacking.any():  # In most blocks, the first column settles it.
                 is_lacking &= self.mark(block, column)
         return is_lacking
+
+    def has_substitute(self, row: Block) -> bool:
+        """Return True if a block of one row has an error code or a limit such as "<5" in place of
+        a number, unless the owner has said what it means.
+        """
+        for column in self.mapped.request.select("number"):
+            [cell] = self.mapped.get_cells(row, column.name)
+            is_code = cell.lower() not in NUMERIC_MISSING and self.mark(row, column)[0]
+            is_declared = f"{column.name}:{cell}" in self.mapped.mapping
+            if (is_code or cell.startswith(LIMIT_SIGNS)) and not is_declared:
+                return True
+        return False
 
     def list_names(self, row: Block) -> list[str]:
         """Return the names of the inputs that a block of one row lacks."""

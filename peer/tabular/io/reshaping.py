@@ -61,6 +61,16 @@ class _ReshapedRows:
         return self.original.describe_line(line)
 
 
+@dataclass(frozen=True, slots=True)
+class FilledRows(_ReshapedRows):
+    """Pivoted rows in the order of time, in which each value is repeated until the next one.
+
+    `reported_at` holds the wall-clock times, in seconds, of each of the last columns' own readings.
+    """
+
+    reported_at: Sequence[Sequence[int]]
+
+
 @dataclass(slots=True)
 class _PivotGroup:
     """One output row of a long-to-wide pivot: the first input row with its key, and the value for
@@ -97,12 +107,10 @@ def pivot_table(table: Table, columns: Sequence[str]) -> Table:
     )
     if dropped := [name for k, name in enumerate(table.names) if k not in (*kept, entity, value)]:
         notes.append(f"Left out by the pivot: {', '.join(dropped)}.")
-    if (
-        len(keys) == 1
-        and len(entities) > 1
-        and len(rows) < MAX_EVENT_LOG_VALUES * len(groups)
-        and _fill_forward(groups, keys[0])
-    ):
+    reported_at = None
+    if len(keys) == 1 and len(entities) > 1 and len(rows) < MAX_EVENT_LOG_VALUES * len(groups):
+        reported_at = _fill_forward(groups, keys[0])
+    if reported_at is not None:
         notes.append(
             "The values were recorded at different times, so each is repeated until the next one."
         )
@@ -115,13 +123,16 @@ def pivot_table(table: Table, columns: Sequence[str]) -> Table:
     ]
     names, renamed = make_names_unique([*(table.names[k] for k in kept), *entities])
     units = tuple(table.units[k] for k in (*kept, *[value] * len(entities))) if table.units else ()
+    derived = _ReshapedRows(table, wide)
+    if reported_at is not None:
+        derived = FilledRows(table, wide, [reported_at[name] for name in entities])
     return replace(
         table,
         names=names,
         notes=(*notes, *renamed),
         dialect=None,
         units=units,
-        derived=_ReshapedRows(table, wide),
+        derived=derived,
     )
 
 
@@ -167,11 +178,12 @@ def _group_by_key(
     return list(groups.values()), [*keys, *constant]
 
 
-def _fill_forward(groups: list[_PivotGroup], key: int) -> bool:
+def _fill_forward(groups: list[_PivotGroup], key: int) -> dict[str, list[int]] | None:
     """Sort pivoted rows in place by the timestamp in column `key`, and forward-fill their missing
     values.
 
-    Return False, without changes, if that column does not consist of dates.
+    Return the times of each entity's own values, or None, without changes, if that column does not
+    consist of dates.
     """
     cells, detector = [group.cells[key] for group in groups], DateFormatDetector(allow_unix=True)
     detector.add(cells)
@@ -181,13 +193,18 @@ def _fill_forward(groups: list[_PivotGroup], key: int) -> bool:
         or detector.form.is_period
         or detector.n_missing
     ):
-        return False
+        return None
+    times = detector.form.parse(cells)
     # The text orders fractions of a second.
-    groups[:] = [groups[k] for k in np.lexsort((np.array(cells), detector.form.parse(cells)))]
+    order = np.lexsort((np.array(cells), times))
+    groups[:] = [groups[k] for k in order]
     latest: dict[str, str] = {}
-    for group in groups:
+    reported_at: dict[str, list[int]] = {}
+    for group, time_s in zip(groups, times[order].astype(np.int64).tolist(), strict=True):
+        for name in group.values:
+            reported_at.setdefault(name, []).append(time_s)
         group.values = latest = latest | group.values
-    return True
+    return reported_at
 
 
 def carry_baseline(table: Table, column: str) -> Table:

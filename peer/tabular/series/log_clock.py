@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta, timezone
 from typing import Final
 
@@ -28,12 +28,13 @@ COUNTER_ROWS: Final = 20
 @dataclass(frozen=True, slots=True)
 class LogClock:
     """The `place` and `form` of a log's timestamps. If they are only dates, the column at
-    `clock_place` may hold the time of day.
+    `clock_place` may hold the time of day. With `is_falling`, the newest rows come first.
     """
 
     place: int
     form: DateFormat
     clock_place: int | None
+    is_falling: bool = False
 
     def read(self, block: Block) -> Floats:
         """Return the wall-clock time of each row in seconds since 1970, or NaN if it has none."""
@@ -50,13 +51,15 @@ class LogClock:
 
 
 def find_clock(table: Table) -> LogClock | None:
-    """Return the first column of unambiguous dates that rise from row to row, or None.
+    """Return the first column of unambiguous dates that rise from row to row, or else the first
+    whose dates fall, or None.
 
     Other dates, such as those of birth, do not tell when a row was written.
     """
     first = next(table.blocks(), None)
     if first is None:
         return None
+    falling = None
     for place, name in enumerate(table.names):
         allow_unix = TIME_NAME.search(name) is not None
         form = detect_date_format(first.columns[place][:SAMPLE_ROWS], allow_unix=allow_unix)
@@ -70,18 +73,22 @@ def find_clock(table: Table) -> LogClock | None:
         clock_names = [] if form.has_time else list_clock_columns(table)
         clock = LogClock(place, form, next(map(table.names.index, clock_names), None))
         steps_s = np.diff(clock.read(first))
-        if not form.is_unclear and (steps_s < 0).sum() < MAX_DISORDER * (steps_s > 0).sum():
+        if form.is_unclear:
+            continue
+        if (steps_s < 0).sum() < MAX_DISORDER * (steps_s > 0).sum():
             return clock
-    return None
+        if (steps_s > 0).sum() < MAX_DISORDER * (steps_s < 0).sum():
+            falling = falling or replace(clock, is_falling=True)
+    return falling
 
 
-def list_counters(table: Table) -> list[int]:
-    """Return the columns that rise in every row, such as a row number or an uptime."""
+def list_counters(table: Table, *, is_falling: bool = False) -> list[int]:
+    """Return the columns that rise with every newer row, such as a row number or an uptime."""
     first = next(table.blocks(), None)
     if first is None or len(first.lines) < COUNTER_ROWS:
         return []
     numbers = [list(map(parse_float, cells[:COUNTER_ROWS])) for cells in first.columns]
-    steps = np.diff(np.array(numbers, float))
+    steps = np.diff(np.array(numbers, float)) * (-1 if is_falling else 1)
     return [place for place, each in enumerate(steps) if (each > 0).all()]
 
 

@@ -6,7 +6,9 @@ task's own sensors to have failed is not.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import heapq
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import numpy as np
@@ -25,6 +27,8 @@ from ...learning.forecasting.series import Integers, measure_interval
 from ...text.cell_text import parse_float
 from ..encoding.missing_inputs import MissingInputs
 from ..io.number_formats import NUMERIC_MISSING
+from ..io.reshaping import FilledRows
+from ..io.table import Table
 from ..io.tokenizer import Block
 from ..loader import PredictionInput
 from ..mapping.column_names import resolve_mapping
@@ -46,6 +50,15 @@ MIN_REPEATS: Final = 3
 slowed down, or be too new for its daily habit to show.
 """
 
+MAX_SORTED_ROWS: Final = 50_000
+"""Number of newest rows that are read from a log whose times fall. It holds a month of minutes."""
+
+MAX_JITTER: Final = 0.25
+MIN_PUNCTUAL_SHARE: Final = 0.75
+"""A sensor has a fixed interval if gaps within this fraction of its median cover this share of the
+time. That allows for lost messages, but not for a sensor that reports on change.
+"""
+
 
 @dataclass(slots=True)
 class NewestRow:
@@ -61,6 +74,8 @@ class NewestRow:
         The number of rows with inputs.
     times_s : ndarray of int
         The wall-clock times of the latest of these rows.
+    row_at : float or None
+        The Unix time that `cells` states, if any.
     stale_at : float or None
         The Unix time from which `cells` is stale, or None if it has no time.
     written_at : float or None
@@ -79,11 +94,16 @@ class NewestRow:
     line: int = 0
     n_rows: int = 0
     times_s: Integers = field(default_factory=lambda: np.empty(0, np.int64))
+    row_at: float | None = None
     stale_at: float | None = None
     written_at: float | None = None
     has_zone: bool = False
     has_failed: bool = False
     is_blank: bool = False
+
+    @property
+    def is_falling(self) -> bool:
+        return self.clock is not None and self.clock.is_falling
 
     def add(self, block: Block, inputs: MissingInputs) -> None:
         """Take in the next rows."""
@@ -125,6 +145,7 @@ class NewestRow:
         if not len(rows):
             return
         last_s = times_s[rows[-1]]
+        self.row_at = None
         self.stale_at = None
         if np.isnan(last_s):
             return
@@ -134,8 +155,9 @@ class NewestRow:
         n_recent = int((known_s >= last_s - (REFERENCE_DAYS + 1) * DAY_S).sum())
         self.times_s = known_s[-max(n_recent, INTERVAL_ROWS) :]
         age_s = _measure_stale_age(self.times_s)
+        self.row_at = convert_to_unix_time(last_s, clock.read_zone(block, rows[-1]))
         if age_s is not None:
-            self.stale_at = convert_to_unix_time(last_s, clock.read_zone(block, rows[-1])) + age_s
+            self.stale_at = self.row_at + age_s
 
 
 def _measure_stale_age(times_s: Integers) -> float | None:
@@ -165,12 +187,56 @@ def _measure_scheduled_silence(times_s: Integers) -> int:
     return int(np.max(silences_s + drifts_s, where=is_due, initial=0))
 
 
+def drop_overdue_readings(table: Table) -> Table:
+    """Return a table whose last row lacks the values that a pivot has repeated for too long."""
+    filled = table.derived
+    if not isinstance(filled, FilledRows):
+        return table
+    newest_s = max(times_s[-1] for times_s in filled.reported_at)
+    line, last_cells = filled.rows[-1]
+    cells = list(last_cells)
+    for place, times_s in enumerate(filled.reported_at, -len(filled.reported_at)):
+        if _is_overdue(np.unique(times_s), newest_s):
+            cells[place] = ""
+    return replace(table, derived=replace(filled, rows=[*filled.rows[:-1], (line, cells)]))
+
+
+def _is_overdue(times_s: Integers, newest_s: int) -> bool:
+    """Return True if a sensor kept a fixed interval for its last day, and has been silent for too
+    long since.
+    """
+    n_earlier = int(np.searchsorted(times_s, times_s[-1] - DAY_S, "right"))
+    if not n_earlier or len(times_s) <= MIN_REPEATS:
+        return False
+    gaps_s = np.diff(times_s[min(n_earlier - 1, len(times_s) - MIN_REPEATS - 1) :])
+    is_punctual = np.abs(gaps_s / np.median(gaps_s) - 1) <= MAX_JITTER
+    if gaps_s[is_punctual].sum() < MIN_PUNCTUAL_SHARE * gaps_s.sum():
+        return False
+    return bool(newest_s - times_s[-1] >= (_measure_stale_age(times_s) or np.inf))
+
+
+def _sort_newest_rows(blocks: Iterable[Block], clock: LogClock) -> Block:
+    """Return the newest rows of a log whose times fall, oldest first. Of two rows with the same
+    time, the upper one is the newer.
+    """
+    rows = (
+        (time_s, -line, cells)
+        for block in blocks
+        for time_s, line, *cells in zip(clock.read(block), block.lines, *block.columns, strict=True)
+        if not np.isnan(time_s)
+    )
+    newest = heapq.nlargest(MAX_SORTED_ROWS, rows)[::-1]
+    columns = zip(*(cells for _, _, cells in newest), strict=True)
+    return Block([-line for _, line, _ in newest], tuple(columns))
+
+
 def find_newest_row(task: Task, reader: PredictionInput) -> NewestRow:
     """Read a whole log. Raises DataError if it is unusable or empty."""
     mapped = reader.inputs.mapped
     own_places = [place for place in mapped.locations.values() if isinstance(place, int)]
-    own_places += list_counters(reader.table)
     clock = find_clock(reader.table)
+    is_falling = clock is not None and clock.is_falling
+    own_places += list_counters(reader.table, is_falling=is_falling)
     if clock is None:
         # The target has a sensor of its own, but here its rows would keep an old answer forever.
         target = task.target.name
@@ -179,7 +245,10 @@ def find_newest_row(task: Task, reader: PredictionInput) -> NewestRow:
     else:
         own_places.append(clock.place)
     newest = NewestRow(clock, own_places)
-    for block in mapped.table.blocks():
+    blocks: Iterable[Block] = mapped.table.blocks()
+    if clock is not None and is_falling:
+        blocks = [_sort_newest_rows(blocks, clock)]
+    for block in blocks:
         newest.add(block, reader.inputs)
     if not newest.n_rows and not newest.is_blank:
         raise DataError("There is no row to predict for yet.")

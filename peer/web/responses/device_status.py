@@ -62,10 +62,11 @@ class Outlet(ResponseModel, frozen=True):
 
 class Published(Outlet, frozen=True, kw_only=True):
     """The status of publishing a task's predictions over MQTT. `trouble` is the error that prevents
-    publishing, if any.
+    publishing, if any. `is_reading` is true while the first prediction is being made.
     """
 
     is_confirmed: bool | UnsetType = UNSET
+    is_reading: bool | UnsetType = UNSET
     is_stopping: bool | UnsetType = UNSET
 
     task: str

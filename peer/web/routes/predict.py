@@ -94,7 +94,8 @@ class Answers(ResponseModel, frozen=True):
     on how the row was parsed.
 
     `imputed` names the inputs that the row lacks. If `has_inputs` is false, it lacks all of them,
-    apart from a time, and the prediction says nothing about it.
+    apart from a time, and the prediction says nothing about it. `is_doubtful` is true if a value
+    makes the prediction unreliable.
     """
 
     now: Answer
@@ -102,6 +103,7 @@ class Answers(ResponseModel, frozen=True):
     notes: list[str]
     imputed: list[str]
     has_inputs: bool
+    is_doubtful: bool
     variant: str
     targets: list[TargetAnswers] | UnsetType = UNSET
 

@@ -9,10 +9,12 @@ import pytest
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.reasoncodes import ReasonCode
 
+from peer.consent.grants import PublishTarget
 from peer.core.events import PublishToBroker
 from peer.home.mqtt_settings import BadUrl, parse_broker_url
 from peer.relay import broker_probe, mqtt_client, prediction_publisher
 from peer.relay.mqtt_client import MqttClient
+from peer.relay.published_tasks import ModelState, PublishedTask, PublishingGrant
 
 from .mosquitto import Mosquitto
 
@@ -75,26 +77,13 @@ async def start_publishing(home, settings):
         for topic in event.facts:
             publishers.publish(PublishToBroker(event.task, topic, b"{}"))
 
-    state = dict.fromkeys(("rows_total", "now", "metric", "peers"))
+    state = ModelState()
     publishers = prediction_publisher.PredictionPublishers(
         home, "cd" * 32, "pi", submit, AsyncMock(), lambda task: state, None, id_secret=b"pi"
     )
-    grant = {
-        "publish": {"broker": settings.url, "topic": "home/pump", "is_asked": True},
-        "shut": None,
-    }
+    grant = PublishingGrant(PublishTarget(settings.url, "home/pump", is_asked=True))
     await publishers.reconcile(
-        [
-            {
-                "id": "ab" * 32,
-                "name": "pumps",
-                "model": "lda",
-                "target": "y",
-                "classes": [],
-                "grant": grant,
-            }
-        ],
-        [settings],
+        [PublishedTask("ab" * 32, "pumps", "lda", "y", [], grant)], [settings]
     )
     return publishers
 
@@ -111,7 +100,7 @@ def test_retained_messages_are_deleted_after_a_restart_and_an_outage(
         await reader.connect()
         reader.subscribe(["#"])
         publishers = await start_publishing(tmp_path, settings)
-        await wait_until(lambda: len(retained) == 7 and publishers.status()[0]["is_confirmed"])
+        await wait_until(lambda: len(retained) == 8 and publishers.status()[0]["is_confirmed"])
         await publishers.stop()
 
         restarted = prediction_publisher.PredictionPublishers(

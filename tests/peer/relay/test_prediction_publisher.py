@@ -8,6 +8,7 @@ import paho.mqtt.client as mqtt
 import pytest
 
 from peer.relay.home_assistant import PREFIX, build_discovery_messages
+from peer.relay.published_tasks import PublishedTask
 from tests.peer.daemon.local_daemons import (
     ONE,
     TASK,
@@ -21,8 +22,8 @@ from tests.peer.daemon.local_daemons import (
 from tests.peer.relay.mosquitto import Mosquitto
 
 KNOWN = {
-    "availability_topic", "device", "entity_category", "json_attributes_topic", "name", "origin",
-    "state_class", "state_topic", "unique_id", "value_template",
+    "availability_topic", "device", "device_class", "entity_category", "json_attributes_topic",
+    "name", "origin", "state_class", "state_topic", "unique_id", "value_template",
 }  # fmt: skip
 """The subset of Home Assistant's MQTT sensor and binary sensor options that Chinwag may use."""
 
@@ -149,8 +150,10 @@ def test_publishing_follows_grant_lifecycle(tmp_path, broker):
 @pytest.mark.parametrize("classes", [["no", "yes"], []])
 def test_discovery_messages_follow_home_assistant_schema(classes):
     card = {"id": "ab" * 32, "name": "pumps", "model": "lda", "target": "fault", "classes": classes}
-    found = build_discovery_messages("cd" * 32, "pi", card, "home/pump")
-    assert len({payload["unique_id"] for payload in found.values()}) == len(found) == 5
+    found = build_discovery_messages(
+        "cd" * 32, "pi", PublishedTask(**card, grant=None), "home/pump"
+    )
+    assert len({payload["unique_id"] for payload in found.values()}) == len(found) == 6
     for topic, payload in found.items():
         prefix, kind, node, _, last = topic.split("/")
         assert (prefix, last) == ("homeassistant", "config")

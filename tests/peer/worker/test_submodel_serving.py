@@ -12,6 +12,7 @@ from peer.learning.errors import DataError
 from peer.learning.models import fit
 from peer.relay.home_assistant import build_discovery_messages
 from peer.relay.prediction_messages import format_prediction
+from peer.relay.published_tasks import PublishedTask
 from peer.worker.dataset_split import DatasetSplit
 from peer.worker.jobs import fit_local_model
 from peer.worker.prediction import RowPredictor
@@ -52,7 +53,7 @@ def test_target_name_is_escaped_in_its_sensor_template():
         "target": "y",
         "extra_targets": ["'}"],
     }
-    config = build_discovery_messages("2", "laptop", card, "topic")[
+    config = build_discovery_messages("2", "laptop", PublishedTask(**card, grant=None), "topic")[
         "homeassistant/sensor/chinwag_2_1/prediction_2/config"
     ]
     assert r".get('\U00000027\U0000007d', {})" in config["value_template"]

@@ -2,11 +2,18 @@
 
 from datetime import UTC, datetime, timedelta
 
+import numpy as np
 import pytest
 
+from peer.tabular.io.table import read_table
 from peer.tabular.io.tokenizer import Block
 from peer.tabular.loader import PredictionInput, open_to_predict
-from peer.tabular.series.newest_row import MIN_REPEATS, NewestRow, find_newest_row
+from peer.tabular.series.newest_row import (
+    MIN_REPEATS,
+    NewestRow,
+    drop_overdue_readings,
+    find_newest_row,
+)
 from tests.peer.tabular.device_logs import SCHEDULES, START, make_log
 
 
@@ -141,3 +148,49 @@ def test_silence_is_usual_only_at_its_time_of_the_week(open_log, is_reporting, l
     rows = [f"{time.isoformat()},{time.minute}\n" for time in times if is_reporting(time)]
     newest = find_newest_row(*open_log("time,temp\n" + "".join(rows)))
     assert (newest.stale_at - end.timestamp()) / 3600 == pytest.approx(age_h, abs=0.05)
+
+
+@pytest.mark.parametrize("order", ["falling", "falling by day", "unordered"])
+def test_latest_time_decides_only_if_the_times_fall(open_log, order):
+    minutes = {
+        "falling": np.arange(300)[::-1],
+        "falling by day": np.arange(300).reshape(3, 100)[:, ::-1].ravel(),
+        "unordered": np.random.default_rng(0).permutation(300),
+    }[order].tolist()
+    text = "time,temp\n" + "".join(f"{format_time(k)},{k}\n" for k in minutes)
+    newest = find_newest_row(*open_log(text))
+    if order == "unordered":
+        assert (newest.cells[1], newest.stale_at) == (str(minutes[-1]), None)
+    else:
+        expected = datetime.fromisoformat(format_time(299 + 15)).timestamp()
+        assert (newest.cells[1], newest.stale_at) == ("299", expected)
+
+
+def test_rising_times_are_preferred_to_falling_ones(open_log):
+    rows = [f"{format_time(-k)},{format_time(k)},{k}\n" for k in range(50)]
+    assert find_newest_row(*open_log("due,time,temp\n" + "".join(rows))).cells[2] == "49"
+
+
+ON_CHANGE = np.cumsum(np.random.default_rng(0).geometric(0.2, 600)).tolist()
+
+
+@pytest.mark.parametrize(
+    ("minutes", "silence_min", "is_kept"),
+    [
+        pytest.param(range(0, 1500, 10), 29, True, id="not overdue"),
+        pytest.param(range(0, 1500, 10), 31, False, id="overdue"),
+        pytest.param([k for k in range(0, 3000, 10) if k % 170], 600, False, id="lost messages"),
+        pytest.param(range(0, 1400, 10), 3000, True, id="less than a day"),
+        pytest.param(ON_CHANGE, 3000, True, id="on change"),
+        pytest.param([0, 2000], 30_000, True, id="setpoint"),
+    ],
+)
+def test_only_a_punctual_sensor_loses_its_pivoted_value(make_file, minutes, silence_min, is_kept):
+    lines = [f"temp,21,{format_time(minute)}\n" for minute in minutes]
+    lines += [f"power,60,{format_time(minute + 0.5)}\n" for minute in minutes]
+    lines.append(f"power,61,{format_time(minutes[-1] + silence_min)}\n")
+    path = make_file("sensor,state,time\n" + "".join(lines))
+    table = read_table(f"{path}#pivot=sensor,time,state")
+    for read, expected in ((table, "21"), (drop_overdue_readings(table), "21" * is_kept)):
+        *_, block = read.blocks()
+        assert [column[-1] for column in block.columns[1:]] == ["61", expected]
