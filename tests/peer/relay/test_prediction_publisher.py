@@ -103,7 +103,7 @@ def test_publishing_follows_grant_lifecycle(tmp_path, broker):
                     lambda payload: payload["is_ready"] and payload["devices"] == 2,
                 )
                 announced = [topic for topic in home.found if topic.startswith(PREFIX)]
-                assert len(announced) == 5
+                assert len(announced) == 6
                 assert (await home.hears("home/pump/prediction"))["answer"] == "yes"
                 with rows[1].open("a") as file:
                     file.write("20,1040,\n")
