@@ -114,6 +114,7 @@ def test_publishing_follows_grant_lifecycle(tmp_path, broker):
                     "is_asked": False,
                     "is_connected": True,
                     "is_confirmed": True,
+                    "is_reading": False,
                     "trouble": None,
                 }
 
