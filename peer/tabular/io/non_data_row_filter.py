@@ -57,6 +57,12 @@ MAX_COMPARED_LINES: Final = 8
 compared with the rows before them.
 """
 
+MIN_TYPED_ROW_FRACTION: Final = 0.25
+MIN_UNTYPED_ROW_FRACTION: Final = 0.9
+"""The fractions of a long text's lines that must look like rows for it to be part of the table.
+Matching numbers and dates are strong evidence, whereas prose often has the right number of commas.
+"""
+
 MAX_NAMED_LINES: Final = 50
 """Number of lines without a prediction that a note names. More would fill a terminal."""
 
@@ -224,6 +230,20 @@ class RowPattern:
         )
 
 
+def resemble_rows(lines: Rows, width: int, pattern: RowPattern | None) -> bool:
+    """Return True if many lines between two distant quotation marks look like rows of the table."""
+    if pattern is None or max(pattern.kinds) <= CellKind.TEXT:
+        widths = {width, *(pattern.short_widths if pattern else ())}
+        n_rows = sum(len(cells) in widths for cells in lines)
+        return n_rows >= MIN_UNTYPED_ROW_FRACTION * len(lines)
+    n_rows = 0
+    for cells in lines:
+        values, labels = compare_kinds(cells, pattern.kinds)
+        is_wide_enough = len(cells) >= width or not pattern.is_regular
+        n_rows += is_wide_enough and len(values) > len(labels)
+    return n_rows >= MIN_TYPED_ROW_FRACTION * len(lines)
+
+
 def _compute_damage_limit(line: int) -> int:
     """Return the number of rows of the wrong width that count as damage up to a line."""
     return MAX_DAMAGED_LINES + int(MAX_DAMAGED_FRACTION * line)
@@ -280,7 +300,10 @@ class RowFilter:
         self._is_report = pattern.is_underlined and max(pattern.kinds) > CellKind.TEXT
         self._pending: list[Record] = []
         self._follows_blank = self._follows_header = self._is_pending_detached = False
-        self._n_damaged = 0
+        self._damaged: Counter[int] = Counter()
+        """The numbers of damaged lines that count against the limit, by their number of cells."""
+        self._short_widths: set[int] = set()
+        """The numbers of cells that too many short lines have for them to be damaged."""
         self._longer: list[Record] = []
         """The latest lines, if they may be the first to which a logger has added cells."""
         self._gained_widths: set[int] = set()
@@ -314,6 +337,22 @@ class RowFilter:
             part in text for part in self._header_parts
         )
         return not may_have_header and not ("#" in text and "\n# " in "\n" + text)
+
+    def preview(self, records: Sequence[Record]) -> None:
+        """Learn which kinds of short line are frequent among the next records, so that the first
+        of each kind are not skipped as damaged while the others are kept.
+        """
+        if not self._pattern.is_regular:
+            return
+        short = [cells for _, cells in records if 1 < len(cells) < self._width and cells[0]]
+        widths = Counter(len(cells) for cells in short if not self._is_note(cells))
+        for width, count in widths.items():
+            if count > _compute_damage_limit(records[-1][0]):
+                self._accept_short_width(width)
+
+    def _accept_short_width(self, width: int) -> None:
+        self._short_widths.add(width)
+        del self._damaged[width]
 
     def feed(self, line: int, cells: list[str], *, is_unterminated: bool) -> Iterator[Record]:
         """Process one parsed CSV row, and yield the rows that are now known to be data, each with
@@ -564,6 +603,9 @@ class RowFilter:
 
         If a shorter line soon follows, they were damaged instead, as by the comma in 1,260.
         """
+        if self._is_status(cells):
+            self._skip(TEXT, line)
+            return
         if self._longer:
             is_held = len(cells) >= len(self._longer[0][1])
         elif self._gained_widths or not any(cells[self._width :]):
@@ -578,6 +620,22 @@ class RowFilter:
         if len(self._longer) > _compute_damage_limit(line):
             self._review_longer()
             yield from self._release_longer()
+
+    def _is_status(self, cells: Sequence[str]) -> bool:
+        """Return True for a logger's report of an event, such as "Sensor 2 failed"."""
+        if not self._pattern.is_regular or len(cells) >= self._width:
+            return False
+        text = "".join(cells)
+        n_digits = sum(map(str.isdigit, text))
+        if len(cells) == 1 and not n_digits:
+            return True
+        # Readings in another notation, such as "t=23.4 h=50", have more digits and must not vanish.
+        return (
+            2 * n_digits < sum(map(str.isalpha, text))
+            and starts_with_label(cells, self._pattern.kinds)
+            and not compare_kinds(cells, self._pattern.kinds)[0]
+            and not self._has_other_delimiter(cells)
+        )
 
     def _review_longer(self) -> None:
         """Accept the width of the lines that are held back, if they continue the named columns."""
@@ -612,10 +670,8 @@ class RowFilter:
         elif self._has_gained_cells(cells):
             self._irregular.add(UNNAMED, self._file, line)
             yield self._trim(line, cells)
-        elif self._n_damaged < _compute_damage_limit(line) and (
-            self._pattern.is_regular or self._is_shifted(cells)
-        ):
-            self._n_damaged += 1
+        elif self._is_damaged(line, cells):
+            self._damaged[len(cells)] += 1
             self._first_misfit = self._first_misfit or line
             self._skip(DAMAGED, line)
         elif self._is_shifted(cells) or (self._first_misfit and self._has_added_columns(cells)):
@@ -624,11 +680,11 @@ class RowFilter:
                 f"but the header names {self._width} columns, and the values may have moved to other columns.",
                 "correct these lines, or move them to a new file with its own header in the same folder, and use that folder",
             )
-        elif self._pattern.is_regular and len(cells) == 1 and not any(map(str.isdigit, cells[0])):
-            # Loggers mark events in this way.
-            self._skip(TEXT, line)
         elif 1 < len(cells) < self._width:
             self._irregular.add(SHORT, self._file, line)
+            has_used_up_limit = 2 * self._damaged[len(cells)] > _compute_damage_limit(line)
+            if has_used_up_limit and self._pattern.is_regular:
+                self._accept_short_width(len(cells))
             self.recent.restart()  # In a table of abbreviated rows, few lines are then compared.
             yield line, cells + [""] * (self._width - len(cells))
         else:
@@ -636,6 +692,12 @@ class RowFilter:
             advice = "correct the line, or select another header"
             remedy = suggest_options(f"{advice} with --header LINE", advice, "header")
             raise DataError(sentence, remedy)
+
+    def _is_damaged(self, line: int, cells: Sequence[str]) -> bool:
+        """Return True if a line of the wrong width is one of the few that are skipped."""
+        if len(cells) in self._short_widths or self._damaged.total() >= _compute_damage_limit(line):
+            return False
+        return self._pattern.is_regular or self._is_shifted(cells)
 
     def _trim(self, line: int, cells: list[str]) -> Record:
         self.recent.add(cells)

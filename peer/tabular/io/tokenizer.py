@@ -12,7 +12,8 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from itertools import chain, compress, islice
+from functools import partial
+from itertools import compress, islice
 from typing import Final, NamedTuple, TextIO
 
 import numpy as np
@@ -23,7 +24,18 @@ from .conversion_to_csv import MAX_FILE_COLUMNS, ConvertedText
 from .fast_numbers import LazyCells, starts_from_ends, to_code_points
 from .growing_file_reader import ProgressCallback, open_prefix
 from .header_detection import RARE_SEPARATORS, Sample
+from .line_reader import LineReader
 from .non_data_row_filter import DAMAGE_MARK, IrregularLines, Record, RowFilter, RowPattern
+from .quoted_cells import (
+    MAX_QUOTED_CHARACTERS,
+    CellTooLong,
+    RowTest,
+    has_rows,
+    is_unblanked,
+    iter_sample_records,
+    parse_quoted,
+    split_line,
+)
 from .source_spec import Source
 from .text_layouts import LineConverter, detect_line_converter
 
@@ -43,6 +55,8 @@ character limit.
 """
 
 NUL_LINE: Final = re.compile(r"^[^\n\0]*\0.*", re.MULTILINE)
+
+QUOTED_PART: Final = re.compile(r'"[^"]*"?')
 
 
 class Gap(NamedTuple):
@@ -103,9 +117,11 @@ def read_samples(source: Source, dialect: Dialect, separators: Iterable[str]) ->
     head: list[str] = []
     size = count = 0
     with _open_lines(source, dialect, None) as lines:
-        for line in islice(lines, dialect.above, None):
-            head.append(line)
-            size, count = size + len(line), count + (not line.isspace() and not COMMENT.match(line))
+        _skip_lines(lines, dialect.above)
+        for record in iter_sample_records(lines):
+            head += record
+            size += sum(map(len, record))
+            count += sum(not line.isspace() and not COMMENT.match(line) for line in record)
             if count >= SAMPLE_LINES or (
                 size > SAMPLE_CHARACTERS and len(head) >= MIN_SAMPLE_LINES
             ):
@@ -121,9 +137,8 @@ def read_samples(source: Source, dialect: Dialect, separators: Iterable[str]) ->
                 and 2 * sum(separator in line for line in head) <= count
             ):
                 continue
-            records = _parse_records(
-                _LineReader(iter([text] if text else [])), separator, dialect.above
-            )
+            reader = LineReader(iter([text] if text else []))
+            records = _parse_records(reader, separator, dialect.above, is_unblanked)
             kept = {line: cells for line, cells in records if any(cells) and cells != [DAMAGE_MARK]}
             samples.append(
                 Sample(
@@ -166,14 +181,15 @@ def _split_blocks(
     `rows`.
     """
     renumber = dialect.gap.renumber
+    is_table = partial(has_rows, dialect.separator, width, dialect.pattern)
 
     def check_quoted(first: int, texts: Sequence[str]) -> None:
         if rows is not None:
-            records = [_split_line(text, dialect.separator) for text in texts]
+            records = [split_line(text, dialect.separator) for text in texts]
             rows.note_quoted_rows(renumber(first), records)
 
     with _open_lines(source, dialect, on_progress) as lines:
-        at = sum(1 for _ in islice(lines, dialect.above))
+        at = _skip_lines(lines, dialect.above)
         while text := lines.read_chunk():
             needs_records = dialect.until or at < dialect.gap.line
             columns = None if needs_records else split_plain_columns(text, dialect.separator, width)
@@ -186,25 +202,33 @@ def _split_blocks(
                 yield Block(range(first, first + len(columns[0])), columns)
                 at += len(columns[0])
                 continue
-            batch: list[Record] = []
             end = at + text.count("\n")
             lines.push_back(text)
-            for at, cells in _parse_records(lines, dialect.separator, at, check_quoted):  # noqa: B020 - The next chunk continues from the last record.
-                line = renumber(at)
+            records: list[Record] = []
+            for at, cells in _parse_records(lines, dialect.separator, at, is_table, check_quoted):  # noqa: B020 - The next chunk continues from the last record.
+                records.append((renumber(at), cells))
+                if at >= end:
+                    break
+            if rows is not None:
+                rows.preview(records)
+            batch: list[Record] = []
+            for line, cells in records:
                 if rows is None:
                     batch += _fit_record(source, line, cells, width, irregular)
                 elif line != dialect.until:
-                    batch += rows.feed(
-                        line, cells, is_unterminated=at >= end and lines.is_unterminated
-                    )
-                if at >= end:
-                    break
+                    is_unterminated = line == records[-1][0] and lines.is_unterminated
+                    batch += rows.feed(line, cells, is_unterminated=is_unterminated)
             if batch:
                 yield _build_block(batch)
     if rows is not None:
         held_back = rows.finish()
         if held_back:
             yield _build_block(held_back)
+
+
+def _skip_lines(lines: LineReader, count: int) -> int:
+    """Read up to `count` lines, and return how many there were."""
+    return sum(1 for _ in islice(lines, count))
 
 
 def _build_block(records: list[Record]) -> Block:
@@ -261,39 +285,10 @@ def split_plain_columns(text: str, separator: str, width: int) -> tuple[LazyCell
     return tuple(LazyCells(characters, starts[i::width], ends[i::width]) for i in range(width))
 
 
-class _LineReader(Iterator[str]):
-    """An iterator over lines that can also return a whole chunk of lines at once."""
-
-    def __init__(self, chunks: Iterator[str]) -> None:
-        self._chunks, self._buffer = chunks, io.StringIO()
-        self.is_unterminated = False
-        """True once the last chunk has been fetched, if it lacked a final newline."""
-
-    def __next__(self) -> str:
-        if not (line := self._buffer.readline()):
-            self._buffer = io.StringIO(self.read_chunk())
-            line = next(self._buffer)
-        return line
-
-    def read_chunk(self) -> str:
-        """Return the next batch of unread lines as one newline-terminated string, or "" at the end
-        of the file.
-        """
-        text = self._buffer.read() or next(self._chunks, "")
-        if text and not text.endswith("\n"):
-            self.is_unterminated = True
-            return text + "\n"
-        return text
-
-    def push_back(self, text: str) -> None:
-        """Put complete lines back, so that they are read next."""
-        self._buffer = io.StringIO(text + self._buffer.read())
-
-
 @contextmanager
 def _open_lines(
     source: Source, dialect: Dialect, on_progress: ProgressCallback | None
-) -> Iterator[_LineReader]:
+) -> Iterator[LineReader]:
     """Open a file's lines with normalized newlines, converting decoding, CSV and I/O errors in the
     context to DataError.
     """
@@ -302,12 +297,18 @@ def _open_lines(
         with io.TextIOWrapper(
             open_prefix(source.path, dialect.end, on_progress, dialect.converted), dialect.encoding
         ) as file:
-            yield _LineReader(
+            yield LineReader(
                 _convert_lines(chunk, dialect.convert_line) for chunk in _iter_chunks(file, name)
             )
     except UnicodeError:
         raise DataError(
             f"{name} cannot be decoded as {dialect.encoding}; export it as CSV in UTF-8."
+        ) from None
+    except CellTooLong as error:
+        line = dialect.gap.renumber(error.line)
+        raise DataError(
+            f"Line {line} of {name} begins a quoted cell of more than {MAX_QUOTED_CHARACTERS:,} characters.",
+            "shorten that cell, or export the table without its column",
         ) from None
     except csv.Error:
         raise DataError(
@@ -326,33 +327,34 @@ def _iter_chunks(file: TextIO, name: str) -> Iterator[str]:
     by a marker and removing stray byte order marks.
     """
     rest, following = "", file.read(BLOCK_CHARACTERS)
+    line = 1
     while following:
         text, following = rest + following.replace("\ufeff", ""), file.read(BLOCK_CHARACTERS)
         if "\0" in text:
             text = NUL_LINE.sub(DAMAGE_MARK, text)
         end = text.rfind("\n") + 1
         rest = text[end:]
+        line += text.count("\n")
         if len(rest) > MAX_LINE_CHARACTERS:
-            if max(map(rest.count, ",;\t|")) > MAX_FILE_COLUMNS:
+            unquoted = QUOTED_PART.sub("", rest)
+            if max(map(unquoted.count, ",;\t|")) > MAX_FILE_COLUMNS:
                 raise DataError(
                     f"{name} has too many columns; a file may have {MAX_FILE_COLUMNS:,} at most."
                 )
             raise DataError(
-                f"{name} has a line of more than {MAX_LINE_CHARACTERS:,} characters; it is not a table of rows."
+                f"Line {line} of {name} has more than {MAX_LINE_CHARACTERS:,} characters.",
+                "check that the file is a table, and shorten that line",
             )
         if chunk := text[:end] if following else text.removesuffix("\x1a"):
             # DOS programs end files with Ctrl-Z.
             yield chunk
 
 
-def _split_line(line: str, separator: str) -> list[str]:
-    return list(map(str.strip, line.split(None if separator == " " else separator)))
-
-
 def _parse_records(
-    lines: _LineReader,
+    lines: LineReader,
     separator: str,
     at: int,
+    is_table: RowTest,
     on_several_lines: Callable[[int, Sequence[str]], None] | None = None,
 ) -> Iterator[Record]:
     """Yield (line number, stripped cells) for each CSV record, given that `at` lines were read
@@ -364,36 +366,10 @@ def _parse_records(
     for line in lines:
         if '"' not in line:
             at += 1
-            yield at, _split_line(line, separator)
+            yield at, split_line(line, separator)
             continue
-        taken, cells = _parse_quoted(line, lines, separator)
+        taken, cells = parse_quoted(line, at + 1, lines, separator, is_table)
         if len(taken) > 1 and on_several_lines is not None:
             on_several_lines(at + 1, taken)
         at += len(taken)
         yield at, list(map(str.strip, cells))
-
-
-def _parse_quoted(line: str, lines: _LineReader, separator: str) -> tuple[list[str], list[str]]:
-    """Parse a CSV record that contains quotes, and return the lines that it spans and its cells.
-
-    If a quote is not closed properly, only the first line is marked as damaged, and the following
-    lines are put back.
-    """
-    taken = [line.rstrip() + "\n" if separator == " " else line]
-
-    def iter_lines() -> Iterator[str]:
-        yield taken[0]
-        for following in chain(lines, [""]):
-            taken.append(following)
-            yield following
-
-    try:
-        cells = next(csv.reader(iter_lines(), delimiter=separator, skipinitialspace=True))
-        if len(taken) > 1:
-            next(csv.reader(taken, delimiter=separator, skipinitialspace=True, strict=True))
-    except csv.Error:
-        if len(taken) == 1 and line.count('"') % 2:
-            raise
-        lines.push_back("".join(taken[1:]))
-        return [line], [DAMAGE_MARK]
-    return taken, cells
