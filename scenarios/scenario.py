@@ -43,9 +43,11 @@ from .settings import TABLES, Data, Expectation, ScenarioHeader, ScheduledFault
 from .settings_validation import (
     check_user_code,
     make_nesting_error,
+    reject_deep_keys,
     reject_deep_nesting,
     reject_duplicate_values,
     reject_ineffective_settings,
+    reject_large_sweep,
 )
 from .sim.inputs_and_results import Fault, Latency, NetworkConditions, PeerPlan, World
 from .site_order import order_names
@@ -107,6 +109,7 @@ def parse(
     `functions` holds the functions that were passed from Python, keyed by their references in the
     text. Errors name a line only if `has_file` says that the author can look it up.
     """
+    reject_deep_keys(text, label)
     try:
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
@@ -246,6 +249,7 @@ def expand_cells(scenario: ScenarioFile) -> list[Cell]:
         for key, value in fault.items():
             if isinstance(value, list) and value and key != "peers":
                 axes[name, key] = value
+    reject_large_sweep(axes)
     for (table, key), each in axes.items():
         reject_duplicate_values(table, key, each, [_slugify(value) for value in each])
     return [

@@ -8,6 +8,7 @@ happens. `ineffective_settings.py` warns of the other settings without effect, a
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, get_args
 
@@ -30,6 +31,34 @@ POISONING_ATTACKS: Final = ("sign_flip", "noise", "label_flip")
 
 MAX_NESTING: Final = 100
 """Maximum depth of lists and tables. A parser recurses at each level, within 1,000 calls."""
+
+MAX_CELLS: Final = 100_000
+"""Maximum number of cells. All are built in advance, and at a second each they run for a day."""
+
+TEXT_OR_COMMENT: Final = re.compile(
+    r'"""(?:\\.|[^\\])*?"{3,5}|"(?:\\.|[^"\\\n])*"' r"|'''.*?'{3,5}|'[^'\n]*'|#[^\n]*", re.DOTALL
+)
+"""Pattern for TOML's four kinds of string and its comments, in which a dot means nothing."""
+
+
+def reject_deep_keys(text: str, label: str) -> None:
+    """Raise `ScenarioError` if a dotted key in a scenario's text nests beyond `MAX_NESTING`.
+
+    The memory of `tomllib` grows with the square of a key's depth, so this check must precede it.
+    """
+    for key_or_value in re.split(r"[=,\n]", TEXT_OR_COMMENT.sub("", text)):
+        if key_or_value.count(".") > MAX_NESTING:
+            raise make_nesting_error(label)
+
+
+def reject_large_sweep(axes: Mapping[tuple[str, str], Sequence[Any]]) -> None:
+    """Raise SettingError if the values of the swept settings combine to more than `MAX_CELLS`."""
+    n_cells = 1
+    for (table, key), values in axes.items():
+        n_cells *= len(values)
+        if n_cells > MAX_CELLS:
+            message = f"[{table}] {key} brings the sweep to {n_cells:,} cells; {MAX_CELLS:,} is the maximum. Sweep fewer settings or values."
+            raise SettingError((table,), key, message)
 
 
 def reject_deep_nesting(document: Mapping[str, Any], label: str) -> None:
@@ -57,8 +86,9 @@ def reject_duplicate_values(
     """Raise SettingError if two values of a swept parameter would share a name, and therefore a
     results directory.
     """
+    first_indices: dict[str, int] = {}
     for index, name in enumerate(names):
-        if (first := names.index(name)) < index:
+        if (first := first_indices.setdefault(name, index)) < index:
             raise SettingError(
                 (table,),
                 key,

@@ -18,7 +18,8 @@ from msgspec.structs import replace
 from protocol.cards.multi_model_tasks import get_min_cluster_size
 from protocol.cards.tasks import Task
 from protocol.model_registry import KINDS
-from protocol.wire import WireError
+from protocol.signed_envelopes import MAX_BODY_BYTES
+from protocol.wire import OutOfBounds, WireError
 
 from ..core.tasks.summary import check_size
 from ..expressions.errors import StudyError
@@ -285,4 +286,10 @@ def _validate(request: NewTask, now: int) -> Task:
     decoded = msgspec.convert(msgspec.to_builtins(request), NewTask)
     task = decoded.build_card(bytes(32), bytes(32), now)
     check_size(task)
+    size = len(task.encode())
+    if size > MAX_BODY_BYTES:
+        raise OutOfBounds(
+            f"its card would be {size:,} bytes long, and {MAX_BODY_BYTES:,} is the maximum; "
+            "leave out columns, or shorten the names of columns and categories"
+        )
     return task

@@ -80,6 +80,11 @@ def read_json(name: str, content: bytes) -> ConvertedText:
         names.update(dict.fromkeys(record or ()))
         check_column_count(name, len(names))
     if not names or 2 * len(damaged) > number:
+        if _is_too_deep(content):
+            raise DataError(
+                f"{name} holds JSON that is nested too deeply to be read.",
+                "export it with at most a few hundred levels, or as CSV",
+            )
         raise DataError(
             f"{name} holds JSON, but not a list of records.",
             "export it with one object per line, or as CSV",
@@ -91,6 +96,18 @@ def read_json(name: str, content: bytes) -> ConvertedText:
         )
     rows = (map((record or {}).get, names) for record in _iter_json_records(content))
     return _convert(name, list(names), rows, notes=notes)
+
+
+def _is_too_deep(content: bytes) -> bool:
+    """Return True if the first value of a JSON file exceeds Python's limit on recursion."""
+    text = content.decode("utf-8-sig", errors="replace").lstrip()
+    try:
+        first, _ = json.JSONDecoder().raw_decode(text)
+        record = first[0] if first and isinstance(first, list) else first
+        dict(_flatten({"record": record}))
+    except (RecursionError, ValueError) as error:
+        return isinstance(error, RecursionError)
+    return False
 
 
 def is_plain_json(content: bytes) -> bool:

@@ -1,10 +1,12 @@
-"""A task with too many classes or targets is refused with the limit."""
+"""A task with too many classes or targets, or too long a card, is refused with the limit."""
 
 import pytest
 
+from peer.drafting.builder import build_task
+from peer.drafting.network_view import NetworkView
 from peer.drafting.options import DraftError, TaskOptions
 from peer.drafting.rules import apply_rules
-from peer.drafting.task_request import NewTarget
+from peer.drafting.task_request import NewColumn, NewTarget, NewTask
 from peer.learning.errors import DataError
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
 
@@ -53,3 +55,14 @@ def test_limit_on_targets_is_named():
     assert apply_rules(TaskOptions(extra_targets=targets[1:])).options.extra_targets == targets[1:]
     with pytest.raises(DraftError, match="17 targets are too many: a task has 16 at most"):
         apply_rules(TaskOptions(extra_targets=targets))
+
+
+def test_long_card_is_refused_while_it_is_drafted():
+    def build(n_columns):
+        columns = tuple(NewColumn(f"{k:0100}") for k in range(n_columns))
+        schema = NewTask("wide", columns, "standard-scaling")
+        return build_task(schema, TaskOptions(), NetworkView("A", "A", (), ()), now=1)
+
+    assert len(build(500).task.columns) == 500
+    with pytest.raises(DraftError, match="61,440 is the maximum; leave out columns"):
+        build(600)

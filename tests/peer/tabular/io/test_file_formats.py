@@ -42,6 +42,13 @@ def test_json_lines_skip_a_damaged_line(make_file, check, pack):
     assert read_table(source).names[-1] == "site.id"
 
 
+@pytest.mark.parametrize("layout", ["{0}\n{0}\n", "[{0}, {0}]"])
+def test_deeply_nested_json_is_refused_for_its_nesting(make_file, layout):
+    record = '{"a": ' * 1100 + "1" + "}" * 1100
+    with pytest.raises(DataError, match="nested too deeply"):
+        read_table(make_file(layout.format(record), "rows.json"))
+
+
 def test_truncated_gzip_keeps_complete_lines(make_file, check):
     assert "truncated" in check(
         make_file(gzip.compress(f"{CSV}3,4,yes\n".encode(), 0)[:-11], "rows.csv.gz")
