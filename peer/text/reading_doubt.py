@@ -13,11 +13,21 @@ DOUBTFUL_READING: Final = "doubtful-reading"
 """The cause of the note on a doubt, by which a task's status selects it."""
 
 
+class YearQuestion(Struct, frozen=True):
+    """A question for a year from `low` to `high`, which becomes the value of the mapping `key`."""
+
+    question: str
+    key: str
+    low: int
+    high: int
+
+
 class ReadingDoubt(Struct, frozen=True):
     """A reading of a column that may be wrong.
 
     The mapping entries `if_yes` correct the reading, and `if_no` confirm it. Either ends the doubt.
-    If the file itself shows that the answer to the `question` is yes, `proof` says so.
+    If the file itself shows that the answer to the `question` is yes, `proof` says so. Prompts and
+    the page ask for the `year` instead, if there is one, because yes only supplies a likely year.
     """
 
     statement: str
@@ -25,8 +35,12 @@ class ReadingDoubt(Struct, frozen=True):
     if_yes: dict[str, str]
     if_no: dict[str, str]
     proof: str = ""
+    year: YearQuestion | None = None
 
     def describe(self, format_command: Callable[[Mapping[str, str]], str]) -> UserMessage:
         """Return a note with the command for either answer."""
         commands = f"If so: {format_command(self.if_yes)}   If not: {format_command(self.if_no)}"
-        return add_hint(self.statement, f"{self.question} {commands}", cause=DOUBTFUL_READING)
+        question = self.question
+        if self.year is not None:
+            question += " An earlier latest year moves more of them."
+        return add_hint(self.statement, f"{question} {commands}", cause=DOUBTFUL_READING)

@@ -1,7 +1,9 @@
 """The notes on how this device reads its file in each study, for the study's status.
 
 They are not stored, so a study that an earlier release accepted has them too. The file is read for
-them when they are first wanted, and again after an acceptance or a refresh.
+them when they are first wanted, and again after an acceptance or a refresh. Once a question has
+used an age, any change of the file counts too, so that a warning of negative ages ends with its
+cause.
 """
 
 from __future__ import annotations
@@ -11,15 +13,23 @@ import shlex
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from ..analytics.negative_ages import AGE_FUNCTION
 from ..core.events import ExtensionCommand
 from ..core.studies.coordinator import Studies
-from ..core.studies.jobs import PreviewStudy, StudyFile, StudyPreviewed
+from ..core.studies.jobs import NegativeAge, PreviewStudy, StudyFile, StudyPreviewed
+from ..core.studies.stored_state import StudyLog
+from ..home.datasets import DatasetRegistry
 from ..local_api.api_client import ControlError
+from ..tabular.dates.date_formats import LATEST_YEAR_KEY_SUFFIX
+from ..tabular.io.source_spec import stat_source
+from ..text.formatting import plural
 from ..text.reading_doubt import ReadingDoubt
+from ..text.user_messages import add_hint
 from .routes.study_schemas import StudySummary
 from .routing import submit_command
 from .study_reports import StudyReporter
@@ -33,19 +43,37 @@ READ_WAIT_S: Final = 3.0
 
 def describe_doubts(study: StudyReporter, doubts: Sequence[ReadingDoubt]) -> list[str]:
     """Return a note on each doubt about the enrolled file, with the commands that settle it."""
+    return [doubt.describe(partial(_format_command, study)) for doubt in doubts]
+
+
+def _format_command(study: StudyReporter, entries: Mapping[str, str]) -> str:
+    """Return the command that adds entries to the mapping of a study's file."""
     command = f"chinwag study accept {study.reference}" + " --review" * study.describe().is_reviewed
+    options = [f"--map {shlex.quote(f'{key}={value}')}" for key, value in entries.items()]
+    return " ".join([command, *options])
 
-    def format_command(entries: Mapping[str, str]) -> str:
-        options = [f"--map {shlex.quote(f'{key}={value}')}" for key, value in entries.items()]
-        return " ".join([command, *options])
 
-    return [doubt.describe(format_command) for doubt in doubts]
+def _describe_negative_age(study: StudyReporter, age: NegativeAge) -> str:
+    statement = (
+        f"age({age.start}, {age.end}) is negative in {plural(age.n_rows, 'row')} of this device's "
+        "file. Check the centuries, and whether the columns are exchanged."
+    )
+    command = _format_command(study, {age.start + LATEST_YEAR_KEY_SUFFIX: "YEAR"})
+    return add_hint(statement, f"For two-digit years, give the latest possible one: {command}")
+
+
+def _list_asked_ages(log: StudyLog) -> set[str]:
+    """Return the names of the ages that a study's questions, filters and definitions use."""
+    names = (name for question in log.questions.values() for name in question.query.column_names)
+    return {name for name in names if name.startswith(AGE_FUNCTION)}
 
 
 class _Read(NamedTuple):
     """A read of a file, with the `inputs` on which it depends and the end of the wait for it."""
 
     inputs: object
+    stamp: object
+    """The size and the time of change that the file had before the read."""
     result: asyncio.Task[StudyPreviewed | None]
     deadline: float
 
@@ -64,17 +92,31 @@ class FileReviews:
         if file is None:
             return study.describe()
         inputs = file, log.snapshot, dict(log.record.spellings)
-        if log.id not in self._reads or self._reads[log.id].inputs != inputs:
+        ages = _list_asked_ages(log)
+        stamp = await asyncio.to_thread(self._stat_file, file)
+        last = self._reads.get(log.id)
+        # A file that changes all the time must not queue reads in front of the study's questions.
+        has_changed = last is not None and last.stamp != stamp and last.result.done()
+        if last is None or last.inputs != inputs or (ages and has_changed):
             started = asyncio.create_task(self.read(study, file))
-            self._reads[log.id] = _Read(inputs, started, time.monotonic() + READ_WAIT_S)
-        _, reading, deadline = self._reads[log.id]
+            self._reads[log.id] = _Read(inputs, stamp, started, time.monotonic() + READ_WAIT_S)
+        _, _, reading, deadline = self._reads[log.id]
         await asyncio.wait([reading], timeout=max(deadline - time.monotonic(), 0.0))
         summary = study.describe()
         preview = reading.result() if reading.done() else None
         if preview is None:
             return summary
         warnings = [*summary.warnings, *describe_doubts(study, preview.doubts)]
+        negative = [age for age in preview.negative_ages if age.name in ages]
+        warnings += [_describe_negative_age(study, age) for age in negative]
         return replace(summary, notes=preview.standing_notes, warnings=warnings)
+
+    def _stat_file(self, file: StudyFile) -> object:
+        """Return a stamp that changes with the file at which the study's dataset now points."""
+        with suppress(ControlError):
+            source = DatasetRegistry(self._daemon.home.path).follow(file.dataset, file.source)
+            return source, stat_source(source)
+        return None
 
     async def read(self, study: StudyReporter, file: StudyFile) -> StudyPreviewed | None:
         """Read a file as the study does, and let its analyst remember the columns with two values.

@@ -30,6 +30,7 @@ from ..analytics.dataset_snapshots import (
     read_study_rows,
 )
 from ..analytics.disclosure.local_suppression import create_suppressor, explain_local_rule
+from ..analytics.negative_ages import find_negative_ages
 from ..analytics.queries.query_execution import answer_question
 from ..analytics.spellings import (
     count_labels,
@@ -180,6 +181,7 @@ def _preview(job: PreviewStudy, home: str) -> StudyPreviewed | UnitsUnknown:
         doubts=rows.doubts,
         binary_columns=[] if card.epsilon else list_binary_columns(rows.frame),
         standing_notes=[*rows.notes, *format_unmatched(unmatched), *(u["note"] for u in units)],
+        negative_ages=find_negative_ages(rows.frame),
     )
 
 

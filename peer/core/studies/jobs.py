@@ -40,6 +40,15 @@ class InferStudyColumns(Job[StudyColumnsInferred], frozen=True):
     person: str | None
 
 
+class NegativeAge(Struct, frozen=True):
+    """Two date columns of which `start` is the later in `n_rows`. Queries call their age `name`."""
+
+    name: str
+    start: str
+    end: str
+    n_rows: int
+
+
 class StudyPreviewed(JobResult, frozen=True):
     """The result of checking a file against a study, for its owner to review before accepting."""
 
@@ -52,6 +61,7 @@ class StudyPreviewed(JobResult, frozen=True):
     binary_columns: list[str]
     standing_notes: list[str]
     """The `notes`, followed by sentences on the unmatched labels and the unconfirmed units."""
+    negative_ages: list[NegativeAge]
 
 
 class UnitsUnknown(JobResult, frozen=True):

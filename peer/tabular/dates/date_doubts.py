@@ -10,12 +10,13 @@ from typing import Final
 
 import numpy as np
 
-from ...text.reading_doubt import ReadingDoubt
+from ...text.reading_doubt import ReadingDoubt, YearQuestion
 from ..encoding.encoders import resolve_day_order
 from ..io.table import Table
 from .date_formats import (
     LAST_SHORT_YEAR,
     LATEST_YEAR_KEY_SUFFIX,
+    MIN_LATEST_YEAR,
     DateFormatDetector,
     detect_date_format,
     find_short_years,
@@ -40,7 +41,11 @@ def find_century_doubts(
     statement = f"{name}: {cells[late[0]]} was read as {str(dates[late[0]])[:10]}."
     question = f"Are the dates after {this_year} a century earlier?"
     key = name + LATEST_YEAR_KEY_SUFFIX
-    return [ReadingDoubt(statement, question, {key: str(this_year)}, {key: str(LAST_SHORT_YEAR)})]
+    prompt = f"Latest year that {name} can hold, from {MIN_LATEST_YEAR} to {LAST_SHORT_YEAR}"
+    year = YearQuestion(prompt, key, MIN_LATEST_YEAR, LAST_SHORT_YEAR)
+    if_yes = {key: str(this_year)}
+    if_no = {key: str(LAST_SHORT_YEAR)}
+    return [ReadingDoubt(statement, question, if_yes, if_no, year=year)]
 
 
 def find_order_doubts(

@@ -76,6 +76,9 @@ LATEST_YEAR_KEY_SUFFIX: Final = ": latest year"
 LAST_SHORT_YEAR: Final = 2068
 """The latest such year by default, as in POSIX."""
 
+MIN_LATEST_YEAR: Final = 1900
+"""The earliest year that an owner can state instead. Two digits then stand for 1801 to 1900."""
+
 ORDER_NAMES: Final = {DAY_FIRST: "day first", MONTH_FIRST: "month first", YEAR_FIRST: "year first"}
 
 
@@ -108,7 +111,7 @@ class DateFormat:
     dates are read that way, as they would be alone.
     """
     latest_year: int = LAST_SHORT_YEAR
-    """A two-digit year that would be later than this belongs to the century before."""
+    """Two-digit years stand for the hundred years that end with this one."""
 
     def __setstate__(self, state: Any) -> None:
         if isinstance(state, list):
@@ -174,13 +177,25 @@ class DateFormat:
         parsed: NDArray[np.datetime64] = seconds.view("datetime64[s]")
         if self.latest_year < LAST_SHORT_YEAR:
             late = find_short_years(cells, parsed, after=self.latest_year)
-            months = parsed[late].astype("datetime64[M]")
-            parsed[late] = months - np.timedelta64(100, "Y") + (parsed[late] - months)
+            parsed[late] = _move_back_centuries(parsed[late], self.latest_year)
         return parsed
 
     def format_day(self, cell: str) -> str:
         """Return the day that a cell denotes, in ISO format."""
         return str(self.parse([cell])[0])[:10]
+
+
+def _move_back_centuries(dates: NDArray[np.datetime64], latest_year: int) -> NDArray[np.datetime64]:
+    """Move dates into the hundred years that end with `latest_year`. 29 February 2000 becomes NaT,
+    because 1900 had no such day.
+    """
+    years = dates.astype("datetime64[Y]").astype(np.int64) + 1970
+    n_centuries = (years - latest_year + 99) // 100
+    months = dates.astype("datetime64[M]")
+    moved_months = months - n_centuries * np.timedelta64(100, "Y")
+    moved: NDArray[np.datetime64] = moved_months + (dates - months)
+    moved[moved.astype("datetime64[M]") != moved_months] = np.datetime64("NaT")
+    return moved
 
 
 def find_short_years(cells: Sequence[str], dates: NDArray[np.datetime64], after: int) -> list[int]:

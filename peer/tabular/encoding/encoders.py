@@ -36,6 +36,7 @@ from ..dates.date_coverage import (
 from ..dates.date_formats import (
     LAST_SHORT_YEAR,
     LATEST_YEAR_KEY_SUFFIX,
+    MIN_LATEST_YEAR,
     ORDER_KEY_SUFFIX,
     DateFormat,
     find_stated_order,
@@ -493,8 +494,10 @@ def resolve_day_order(form: DateFormat, overrides: Mapping[str, str]) -> DateFor
     """
     year = overrides.get(LATEST_YEAR_KEY_SUFFIX.removeprefix(":"))
     if year:
-        if not (year.isdecimal() and 2000 <= int(year) <= LAST_SHORT_YEAR):
-            raise DataError(f"The latest year must be from 2000 to {LAST_SHORT_YEAR}, not {year}.")
+        if not (year.isdecimal() and MIN_LATEST_YEAR <= int(year) <= LAST_SHORT_YEAR):
+            raise DataError(
+                f"The latest year must be from {MIN_LATEST_YEAR} to {LAST_SHORT_YEAR}, not {year}."
+            )
         form = replace(form, latest_year=int(year))
     order = find_stated_order(overrides)
     return form if order is None else form.with_order(order)

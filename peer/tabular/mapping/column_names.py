@@ -7,7 +7,7 @@ The mapping of a task or study has these entries, keyed by the card's column nam
     "temp: unit": "°F"        the local unit
     "kwh: readings": "total"  the kind of a forecast's series, keyed by the series' name
     "kwh: outliers": "keep"   no value of the column is clipped
-    "born: latest year": "2026"  a later two-digit year belongs to the century before
+    "born: latest year": "2026"  two-digit years stand for 1927 to 2026
 
 The daemon and the commands use this module too, so it imports nothing from the reader.
 """

@@ -1,15 +1,20 @@
 """Tests of the proofs and doubts in a study's file, and of the warning of a third code."""
 
 from datetime import date
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
+from click.testing import CliRunner
 
 from peer.analytics.dataset_snapshots import read_study_rows
+from peer.analytics.negative_ages import find_negative_ages
 from peer.analytics.queries.query_builder import build_card
 from peer.analytics.queries.request_schemas import StudyOptions
 from peer.analytics.spellings import count_labels, list_binary_columns
 from peer.analytics.third_codes import describe_third_codes
+from peer.cli.studies.doubts import ask_about_doubts
+from peer.core.studies.jobs import NegativeAge
 from peer.learning.errors import DataError
 from peer.tabular.dates.date_doubts import find_century_doubts
 from protocol.studies.queries import DATE_UNIT, StudyColumn
@@ -55,6 +60,41 @@ def test_either_answer_settles_the_century(read):
         assert list_days(rows, "x", 2) == [first, "2004-02-29"]
 
 
+@pytest.mark.parametrize(
+    ("latest", "years"),
+    [
+        (1954, [1860, 1954, 1855, 1910, 1870, 2060]),
+        (1900, [1860, 1854, 1855, 1810, 1870, 2060]),
+        (1999, [1960, 1954, 1955, 1910, 1970, 2060]),
+    ],
+)
+def test_two_digits_stand_for_the_century_that_ends_with_the_latest_year(read, latest, years):
+    cells = [f"14/03/{year}" for year in ("60", "54", "55", "10", "70", "2060")]
+    mapping = {"x: latest year": str(latest), "x:14/03/2060": "2060-03-14"}
+    rows = read(DATES[:1], cells, mapping=mapping)
+    assert list_days(rows, "x", 6) == [f"{year}-03-14" for year in years]
+
+
+def test_leap_day_of_2000_is_not_moved_to_another_day_of_1900(read):
+    with pytest.raises(DataError, match="29/02/00"):
+        read(DATES[:1], ["14/03/50", "29/02/00"], mapping={"x: latest year": "1954"})
+
+
+def test_prompt_asks_for_the_latest_year_until_it_is_possible(read):
+    doubts = read(DATES[:1], ["14/03/50"]).doubts
+    with CliRunner().isolation(input="y\n\n1899\n2069\n1954\n"):
+        assert ask_about_doubts(Mock(), doubts) == {"x: latest year": "1954"}
+
+
+def test_age_is_negative_only_where_the_start_is_later(read):
+    born = ["2015-03-02", "2015-03-01", "1950-01-05", "", "1960-07-01", "1970-08-09"]
+    ages = find_negative_ages(read(DATES, born, ["2015-03-01"]).frame)
+    assert ages == [
+        NegativeAge("completed_years(x, y)", "x", "y", 10),
+        NegativeAge("completed_years(y, x)", "y", "x", 30),
+    ]
+
+
 def test_century_also_applies_to_the_example_that_states_the_order(read):
     cells = ["01/20/21", "03/25/21"], ["03/01/55", "05/01/60", "06/01/62"]
     rows = read(DATES, *cells)
@@ -66,7 +106,7 @@ def test_century_also_applies_to_the_example_that_states_the_order(read):
     assert list_days(confirmed, "y", 2) == ["2055-03-01", "2060-05-01"]
 
 
-@pytest.mark.parametrize("year", ["27", "1999", "2069", "soon"])
+@pytest.mark.parametrize("year", ["27", "1899", "2069", "soon"])
 def test_impossible_latest_year_is_refused(read, year):
     with pytest.raises(DataError, match="latest year"):
         read(DATES[:1], ["14/03/68"], mapping={"x: latest year": year})

@@ -1,9 +1,21 @@
 // Questions about how a study reads the owner's file, such as the century of a two-digit year.
 
-import { createSelect, renderField } from "./controls.js";
+import { createInput, createSelect, renderField } from "./controls.js";
 import { h } from "./dom.js";
 
 const ANSWERS = [["", "Not answered"], ["if_yes", "Yes"], ["if_no", "No"]];
+
+/** Create the field that answers a doubt, and a function that returns its answer as mapping entries. */
+function createAnswerField(id, doubt, onchange) {
+	if (!doubt.year) {
+		const select = createSelect(id, ANSWERS, "", onchange);
+		return { field: renderField(doubt.question, select), read: () => doubt[select.value] };
+	}
+	// The daemon checks the year, so a mistyped one is refused instead of ignored.
+	const input = createInput(id, { inputmode: "numeric", onchange });
+	const read = () => (input.value.trim() ? { [doubt.year.key]: input.value.trim() } : {});
+	return { field: renderField(doubt.year.question, input), read };
+}
 
 /**
  * Create the list of questions. `show(doubts)` adds the new ones, keeps the others, and returns true if any is new.
@@ -15,9 +27,9 @@ export function createDoubtQuestions(prefix, onchange) {
 	function show(doubts = []) {
 		const added = doubts.filter(({ statement }) => !questions.has(statement));
 		for (const doubt of added) {
-			const select = createSelect(`${prefix}-doubt-${questions.size}`, ANSWERS, "", onchange);
-			questions.set(doubt.statement, () => doubt[select.value]);
-			element.append(h("p", { class: "trouble" }, doubt.statement), renderField(doubt.question, select));
+			const answer = createAnswerField(`${prefix}-doubt-${questions.size}`, doubt, onchange);
+			questions.set(doubt.statement, answer.read);
+			element.append(h("p", { class: "trouble" }, doubt.statement), answer.field);
 		}
 		return added.length > 0;
 	}
