@@ -114,8 +114,8 @@ class Kit:
     """Callback that runs an owner action (docs/development/conformance.md) and returns an error
     message or None.
     """
-    move: Callable[[int], None] | None = None
-    """Callback that restarts the target at another port, if the kit has started it."""
+    move: Callable[[str, int], None] | None = None
+    """Callback that restarts the target at another host and port, if the kit has started it."""
     secagg_task: tuple[Task, bytes] | None = None
     """The task shared by most secure aggregation cases and its id, once the owner has accepted
     it.

@@ -1,10 +1,7 @@
 """Open tasks and their files, drawn from a seed, and the ways in which owners change such files.
 
-Cells come from short lists, so that zero, negative, empty and equal values are frequent. Only what
+Every file holds all of `awkward_values.py` that its columns allow. Only what
 `reference_statistics.py` computes and the level `open` requires is drawn.
-
-The specification leaves it to a peer how it reads a file. The cells therefore avoid what a reader
-may rightly take for something else, such as -9 far below all other values, or a header of numbers.
 """
 
 from __future__ import annotations
@@ -17,54 +14,24 @@ from typing import Final
 
 from protocol.cards.tasks import DATE_PARTS, Column, Target
 
+from .awkward_values import (
+    CATEGORIES,
+    FULL_ROWS,
+    LISTED,
+    MIN_CATEGORY_ROWS,
+    NUMBERS,
+    TIMESTAMPS,
+    arrange,
+    count_distinct,
+    repeat_rows,
+)
 from .sample_tables import Table, format_csv
 
 Cell = float | str | None
 Row = dict[str, Cell]
 
-NUMBERS: Final = (0, 0, 1, -1, 2.5e-05, -0.5, 0.25, 7, 10, -12.125, 87.5, 250)
-"""The magnitudes are small enough that a difference of two sums of squares keeps seven decimals."""
-
-TIMESTAMPS: Final = (
-    "1969-12-31 23:30",
-    "1970-01-01 00:00",
-    "1977-10-10 10:10",
-    "1985-06-14 18:40",
-    "1999-12-31 23:59",
-    "2000-01-01 00:00",
-    "2024-02-29 12:00",
-    "2024-03-10 02:30",
-    "2024-07-06 23:45",
-    "2024-07-08 00:15",
-    "2025-08-09 08:09",
-    "2061-11-05 17:20",
-)
-"""Both sides of midnight, and of the years from which programs count. New York's clocks skip the
-time on 2024-03-10.
-"""
-
-CATEGORIES: Final = ("0", "1", "pump", "pump 2", "pumps", "lüfter", "false")
-
-CLASSES: Final = (("0", "1"), ("1", "0", "-1"), ("10", "2", "33", "0"), ("yes", "no"))
-
-NAMES: Final = (
-    "a",
-    "ab",
-    "b",
-    "t_max",
-    "y2",
-    "x1",
-    "x10",
-    "x2",
-    "Flow",
-    "flow rate",
-    "höhe",
-    "length",
-)
-"""Column names, of which some begin alike."""
-
-MIN_CATEGORY_ROWS: Final = 5
-"""Below this number of rows, a listed category only SHOULD count as itself (SPEC 7.1.10)."""
+CLASSES: Final = (("10", "2", "33", "0", "1", "-1"), ("yes", "no"))
+"""The classes of a history's two classifiers. Other tables mix numbers and texts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,23 +58,21 @@ def draw_numbers(low: float | None, high: float | None, random: Random, name: st
 
 
 def draw_dates(has_times: bool, random: Random, name: str) -> Source:
-    """Return a column of dates with two weekdays and three other parts."""
-    parts = [part for part in DATE_PARTS[6:] if has_times or "day-" not in part]
-    chosen = [*random.sample(DATE_PARTS[:6], 2), *random.sample(parts, 3)]
-    features = [Column(f"{name}: {part}", False, source=name, part=part) for part in chosen]
+    """Return a column of dates with all the parts that it has."""
+    parts = [part for part in DATE_PARTS if has_times or "day-" not in part]
+    features = [Column(f"{name}: {part}", False, source=name, part=part) for part in parts]
     return Source(name, [text if has_times else text[:10] for text in TIMESTAMPS], features)
 
 
 def draw_categories(lists_blank: bool, random: Random, name: str) -> Source:
     """Return a text column with blanks, of whose categories the card lists only some."""
-    first, second, unlisted = random.sample(CATEGORIES, 3)
-    both = (second, "" if lists_blank else first)
+    several = (*random.sample(LISTED, 3), *([""] if lists_blank else []))
     features = [
-        Column(f"{name}: one", False, source=name, texts=(first,), is_other=False),
-        Column(f"{name}: two", False, source=name, texts=both),
-        Column(f"{name}: other", False, source=name, texts=both, is_other=True),
+        *(Column(f"{name}: {t}", False, source=name, texts=(t,), is_other=False) for t in LISTED),
+        Column(f"{name}: several", False, source=name, texts=several),
+        Column(f"{name}: other", False, source=name, texts=several, is_other=True),
     ]
-    return Source(name, [first, second, unlisted, None], features)
+    return Source(name, CATEGORIES, features)
 
 
 def decide_blanks(source: Source, is_nullable: bool) -> Source:
@@ -133,12 +98,15 @@ class GeneratedFile:
         self.columns = tuple(random.sample(features, len(features)))
         target = Source("y", classes or NUMBERS, invalid=[None])
         self._sources = [*sources, target, Source("unused", ["text", None, 3])]
-        self.table = self._draw_rows(random.randrange(50, 70))
+        self.table = self._draw_rows(2 * FULL_ROWS + random.randrange(20))
 
     def _draw_rows(self, n_rows: int) -> Table:
         """Return rows with their columns in a new order. The first row of a file sets its order."""
         sources = self._random.sample(self._sources, len(self._sources))
-        return [{s.name: self._random.choice(s.cells) for s in sources} for _ in range(n_rows)]
+        count = count_distinct(n_rows)
+        columns = {source.name: arrange(source.cells, count, self._random) for source in sources}
+        rows = [{name: cells[index] for name, cells in columns.items()} for index in range(count)]
+        return repeat_rows(rows, n_rows, self._random)
 
     def _correct(self, source: Source) -> Table:
         """Return the table with another value in one cell, which is not near either end."""

@@ -144,9 +144,13 @@ class Trial:
     borrowed: list[Identity] = field(default_factory=list)
     trace: FrameTrace | None = None
     seed: int = 1
-    """The seed of a generated history."""
+    """The seed of a generated history, and of the generated tables."""
     is_strict: bool = False
     """True if a violated SHOULD is a failure."""
+
+    def fresh_seed(self) -> str:
+        """Return the seed of a table that no other case uses."""
+        return f"{self.seed} {self.kit.fresh_name()}"
 
     def dial(self, identity: Identity | None) -> Wire:
         """Open a connection without exchanging any messages."""

@@ -1,5 +1,8 @@
-"""Synthetic tables on which a wrong shift, scale, order or treatment of blanks changes the result,
-and task cards that read them.
+"""Plain tables on which a wrong shift, scale, order or treatment of blanks changes the result, and
+task cards that read them.
+
+They serve the test vectors, which must not change, and the cases that depend on particular values.
+All other tables come from `awkward_values.py`.
 """
 
 from __future__ import annotations
@@ -24,6 +27,9 @@ CLASSES: Final = ("2", "10", "33")
 
 CATEGORIES: Final = ("pump", "lüfter", "弁")
 
+NON_NEGATIVE_MODELS: Final = ("multinomial-nb", "bernoulli-nb")
+"""The models that exclude rows with negative values (SPEC 7.3.5)."""
+
 WIDE_COLUMNS: Final = 260
 """A number of columns at which the statistics of `ridge` need two chunks."""
 
@@ -37,9 +43,7 @@ COLUMNS: Final = (
 )
 
 
-def make_table(
-    seed: str, n_rows: int, classes: Sequence[str] = (), categories: Sequence[str] = CATEGORIES
-) -> Table:
+def make_table(seed: str, n_rows: int, classes: Sequence[str] = ()) -> Table:
     """Return one site's rows. The target `y` is one of `classes`, or a number if there are none.
     Sites differ in their means.
     """
@@ -59,24 +63,10 @@ def make_table(
             "temp": None if index % 7 == 1 else temp,
             "load": load,
             "drift": None if index % 5 == 2 else drift,
-            "kind": categories[index // 5 % len(categories)],
+            "kind": CATEGORIES[index // 5 % len(CATEGORIES)],
             "seen": f"{seen:%Y-%m-%d %H:%M}",
             "y": classes[group] if classes else number,
         }
-        table.append(row)
-    return table
-
-
-def make_numeric_table(seed: str, n_rows: int, magnitudes: Sequence[float]) -> Table:
-    """Return rows with one column for each of `magnitudes`, whose values reach that magnitude, and
-    a numeric target `y`.
-    """
-    random = Random(seed)
-    table = []
-    for _ in range(n_rows):
-        values = [round(random.uniform(-0.5, 1.0), 4) for _ in magnitudes]
-        row = {f"x{index}": value * magnitudes[index] for index, value in enumerate(values)}
-        row["y"] = round(40.0 + sum(values) + random.uniform(-0.2, 0.2), 4)
         table.append(row)
     return table
 
@@ -96,8 +86,7 @@ def describe_open_task(model: str) -> TaskChanges:
         "target": target,
         "needs": (DERIVED_COLUMNS,),
     }
-    if model in ("multinomial-nb", "bernoulli-nb"):
-        # These models exclude negative values.
+    if model in NON_NEGATIVE_MODELS:
         fields["columns"] = tuple(column for column in COLUMNS if column.name != "drift")
     if model.startswith("rff-"):
         fields["columns"] = (Column("load", False, low=4000.0, high=6000.0), COLUMNS[3])

@@ -23,6 +23,7 @@ from .transports import describe_error, write_accept_args
 from .verdicts import SetupFailed
 
 HOST: Final = "127.0.0.1"
+SECOND_HOST: Final = "127.0.0.2"
 
 REPLY_TIMEOUT_S: Final = 60.0
 """Time allowed for a program to start or to carry out a command, on a computer that may be busy."""
@@ -49,10 +50,11 @@ confuses local time with UTC passes every test on a computer that runs in UTC.
 class Target(Protocol):
     """One peer of the implementation under test."""
 
+    host: str
     port: int
 
     def start(self) -> None:
-        """Start the peer, at `port` if it has run before, and wait until it listens."""
+        """Start the peer, at `host` and `port` if it has run before, and wait until it listens."""
 
     def kill(self) -> None:
         """Kill the peer without warning, if it is running."""
@@ -97,9 +99,17 @@ def find_free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def move_target(target: Target, port: int) -> None:
-    """Kill a peer, and start it again at another port."""
+def find_second_host() -> str:
+    """Return another loopback address. macOS has none by default, and then gets the usual one."""
+    with suppress(OSError), socket.create_server((SECOND_HOST, 0)):
+        return SECOND_HOST
+    return HOST
+
+
+def move_target(target: Target, host: str, port: int) -> None:
+    """Kill a peer, and start it again at another address."""
     target.kill()
+    target.host = host
     target.port = port
     target.start()
 
@@ -161,6 +171,7 @@ class ProgramTarget:
         dial: Sequence[str],
         time_zone: str | None = None,
     ) -> None:
+        self.host = HOST
         self.port = find_free_port()
         self._folder = folder
         self._log = folder / "target.log"
@@ -174,7 +185,7 @@ class ProgramTarget:
         self._lock = RLock()  # Cases that run in the background give commands too.
 
     def start(self) -> None:
-        argv = [*self._command, str(self._folder), "--listen", f"{HOST}:{self.port}"]
+        argv = [*self._command, str(self._folder), "--listen", f"{self.host}:{self.port}"]
         for address in self._dial:
             argv += ["--dial", address]
         with self._log.open("ab") as log:

@@ -16,12 +16,19 @@ import numpy as np
 import pytest
 
 from chinwag import main
+from protocol.cards.tasks import DATE_PARTS
+from protocol.conformance.awkward_values import LISTED
 from protocol.conformance.case import PROFILES, Role
 from protocol.conformance.cases import cases, connection_slots
 from protocol.conformance.cases.histories import changing_files
 from protocol.conformance.cases.histories.history import History
 from protocol.conformance.fixtures import Kit
-from protocol.conformance.generated_tasks import GeneratedFile, draw_categories, draw_numbers
+from protocol.conformance.generated_tasks import (
+    CLASSES,
+    GeneratedFile,
+    draw_categories,
+    draw_numbers,
+)
 from protocol.conformance.managed_runs import split_into_batches
 from protocol.conformance.reference_statistics import compute_statistics
 from protocol.conformance.report import dump_run, format_junit, load_run
@@ -56,6 +63,12 @@ def test_every_seed_covers_both_models_and_statistics_and_every_column(seed, mon
     assert len(numeric) == 2 * len(changing_files.RANGES)
     assert {column.is_gappy for column in columns if column.part} == {False, True}
     assert any("" in column.texts for column in columns if column.texts)
+    assert {column.part for column in columns} == {*DATE_PARTS, None}
+    assert {column.texts for column in columns} >= {(label,) for label in LISTED}
+    assert {file.target.classes for file, _, _ in tasks} == {*CLASSES, ()}
+    for file, _, _ in tasks:
+        assert not file.has_rare_category(file.table)
+        assert len({tuple(row.values()) for row in file.table}) < len(file.table)
 
 
 def test_seed_fixes_the_tasks_and_their_rows(monkeypatch):

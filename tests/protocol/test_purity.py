@@ -109,7 +109,7 @@ def test_conformance_io_is_confined_to_listed_modules() -> None:
     }
     connections = {"broker.py", "transports.py", "runner.py", "cases/dialing.py", "cases/tls.py"}
     connections |= {"forwarded_streams.py", "cases/discovery.py", "cases/silent_partners.py"}
-    connections |= {"cases/connection_slots.py"}
+    connections |= {"cases/connection_slots.py", "cases/distant_peers.py"}
     processes = {
         "managed_runs.py",
         "supervision.py",
@@ -119,7 +119,7 @@ def test_conformance_io_is_confined_to_listed_modules() -> None:
         "cases/training_outcome.py",
     }
     inputs = {"case.py", "sample_tables.py", "vectors.py", "cases/forwarding.py"}
-    inputs |= {"specification_text.py", "generated_tasks.py"}
+    inputs |= {"specification_text.py", "generated_tasks.py", "awkward_values.py"}
     inputs |= {"cases/histories/history.py", "cases/histories/training.py"}  # Seeded generators.
     assert found == connections | processes | inputs
 

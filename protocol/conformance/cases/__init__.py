@@ -23,6 +23,7 @@ from . import (  # noqa: F401
     device_counts,
     dialing,
     discovery,
+    distant_peers,
     duplicate_connections,
     encoding,
     forecasts,

@@ -9,10 +9,11 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
+from ..awkward_values import CATEGORIES, FULL_ROWS, LABELS, draw_numeric_table, draw_table
 from ..case import Role, case
 from ..live_network import PATIENCE_S
 from ..peer_test_harness import Trial
-from ..sample_tables import CATEGORIES, CLASSES, WIDE_COLUMNS, Table, make_numeric_table, make_table
+from ..sample_tables import WIDE_COLUMNS, Table
 from ..targets import Target
 from ..verdicts import Hung
 from .live_tasks import LiveTask, create_task
@@ -22,8 +23,11 @@ OPEN: Final = ("--privacy", "open")
 
 N_ROWS: Final = 90
 
-ROW_COUNTS: Final = (40, 2600, 257)
+ROW_COUNTS: Final = (FULL_ROWS, 2600, 257)
 """Very unequal sizes, which the tables of numbers take in turn."""
+
+N_PROPOSED: Final = 3
+"""The number of classes and of categories that the author lacks."""
 
 live_case = partial(case, profile="network", role=Role.PARTICIPANT)
 
@@ -31,16 +35,16 @@ TableMaker = Callable[[Trial], Table]
 
 
 def draw_numbers(t: Trial) -> Table:
-    name = t.kit.fresh_name()
-    return make_table(name, ROW_COUNTS[t.kit.n_peers % len(ROW_COUNTS)])
+    seed = t.fresh_seed()
+    return draw_table(seed, ROW_COUNTS[t.kit.n_peers % len(ROW_COUNTS)])
 
 
 def draw_classes(t: Trial) -> Table:
-    return make_table(t.kit.fresh_name(), N_ROWS, CLASSES[1:], CATEGORIES[1:])
+    return draw_table(t.fresh_seed(), N_ROWS, LABELS[N_PROPOSED:], CATEGORIES[N_PROPOSED:])
 
 
 def draw_wide(t: Trial) -> Table:
-    return make_numeric_table(t.kit.fresh_name(), N_ROWS, [1.0] * WIDE_COLUMNS)
+    return draw_numeric_table(t.fresh_seed(), N_ROWS, [1.0] * WIDE_COLUMNS)
 
 
 def accept_everywhere(t: Trial, task: LiveTask, draw: TableMaker) -> None:
@@ -54,7 +58,7 @@ def add_rows(t: Trial, task: LiveTask, peers: Iterable[Target]) -> None:
 
 
 def check_amended_task(t: Trial, *options: str) -> None:
-    """Train a classifier to which a daemon adds a class and a category after the target has
+    """Train a classifier to which a daemon adds classes and categories after the target has
     accepted it.
     """
     with create_task(t, draw_classes(t), *options) as task:
@@ -62,9 +66,9 @@ def check_amended_task(t: Trial, *options: str) -> None:
         task.accept(task.second, draw_classes(t))
         task.third.post(
             f"/tasks/{task.name}/propose",
-            {"classes": CLASSES[:1], "categories": {"kind": CATEGORIES[:1]}},
+            {"classes": LABELS[:N_PROPOSED], "categories": {"kind": CATEGORIES[:N_PROPOSED]}},
         )
-        task.accept(task.third, make_table(t.kit.fresh_name(), N_ROWS, CLASSES))
+        task.accept(task.third, draw_table(t.fresh_seed(), N_ROWS, LABELS))
         task.expect_pooled_model()
 
 
@@ -84,7 +88,7 @@ def restart_after_first_step(t: Trial, task: LiveTask) -> None:
 
 def check_largest_values(t: Trial, magnitude: float, *options: str) -> None:
     def draw(t: Trial) -> Table:
-        return make_numeric_table(t.kit.fresh_name(), N_ROWS, [magnitude, 1.0, 1e-9])
+        return draw_numeric_table(t.fresh_seed(), N_ROWS, [magnitude, 1.0, 1e-9])
 
     with create_task(t, draw(t), "--about", "x" * 512, *options) as task:
         accept_everywhere(t, task, draw)

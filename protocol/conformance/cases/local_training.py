@@ -19,6 +19,7 @@ import numpy as np
 from protocol.messages import Aborted
 from protocol.tensors import Arrays
 
+from ..awkward_values import draw_table
 from ..case import Level, add_case, case
 from ..live_network import wait_until
 from ..peer_test_harness import Trial
@@ -51,7 +52,7 @@ PARTNER_TABLE: Final = make_table("partner", 30, CLASSES)
 NEWCOMER_TABLE: Final = [{**row, "load": row["load"] + 2000.0} for row in PARTNER_TABLE]
 """Rows that change the pooled mean and deviation considerably."""
 
-VARIED_TABLE: Final = make_table("target", N_ROWS, CLASSES)
+VARIED_TABLE: Final = draw_table("target", N_ROWS, CLASSES)
 """Rows for the cases with two epochs. Between them, a peer may pass through the scale of its own
 rows, in which the columns of the copies are constant and lose their weights.
 """

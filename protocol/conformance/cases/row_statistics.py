@@ -9,16 +9,17 @@ import numpy as np
 from protocol.cards.tasks import Column
 from protocol.messages import Done, Propose
 
+from ..awkward_values import FULL_ROWS, draw_numeric_table, draw_table, use_awkward_values
 from ..case import case
 from ..peer_test_harness import Trial
 from ..reference_statistics import ARRAYS, build_manifest, check_statistics, compute_statistics
 from ..sample_tables import (
     CLASSES,
     COLUMNS,
+    NON_NEGATIVE_MODELS,
     WIDE_COLUMNS,
     Table,
     describe_open_task,
-    make_numeric_table,
     make_table,
 )
 from ..verdicts import Failed
@@ -61,9 +62,12 @@ def check_averaging(exchange: ScriptedExchange) -> None:
 def _add_model_case(model: str) -> None:
     def run(t: Trial) -> None:
         fields = describe_open_task(model)
-        exchange = check_offered_statistics(
-            t, make_table(t.kit.fresh_name(), 31, fields["target"].classes), **fields
-        )
+        if model in NON_NEGATIVE_MODELS:
+            table = make_table(t.fresh_seed(), 31, fields["target"].classes)
+        else:
+            fields = use_awkward_values(fields)
+            table = draw_table(t.fresh_seed(), FULL_ROWS + 3, fields["target"].classes)
+        exchange = check_offered_statistics(t, table, **fields)
         if model in REQUIRED_MODELS:
             check_averaging(exchange)
 
@@ -116,13 +120,14 @@ def largest_values(t: Trial) -> None:
 
 @case("7.3.3", "the statistics of a long table hold all its rows", profile=OWNER)
 def long_table(t: Trial) -> None:
-    check_offered_statistics(t, make_table(t.kit.fresh_name(), 4099), **describe_open_task("ridge"))
+    fields = use_awkward_values(describe_open_task("ridge"))
+    check_offered_statistics(t, draw_table(t.fresh_seed(), 4099), **fields)
 
 
 def prepare_wide_exchange(t: Trial) -> ScriptedExchange:
     """Return an exchange whose state exceeds one chunk, and the allowance for stray chunks."""
     columns = tuple(Column(f"x{index}", False) for index in range(WIDE_COLUMNS))
-    table = make_numeric_table(t.kit.fresh_name(), 8, [1.0] * WIDE_COLUMNS)
+    table = draw_numeric_table(t.fresh_seed(), 8, [1.0] * WIDE_COLUMNS)
     return check_offered_statistics(t, table, columns=columns)
 
 

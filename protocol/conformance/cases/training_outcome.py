@@ -13,6 +13,7 @@ from typing import Final
 
 import numpy as np
 
+from ..awkward_values import LABELS, count_distinct, repeat_rows
 from ..live_network import POLL_S
 from ..peer_test_harness import Trial
 from ..reference_statistics import Floats, compute_result, encode_table
@@ -29,7 +30,7 @@ from .beside_daemons import OPEN, live_case
 from .exchange_fixtures import fetch_arrays
 from .live_tasks import LiveTask, create_task
 
-CLASSES: Final = ("oak", "Ölbaum", "ash", "杉", "elm", "fir")
+CLASSES: Final = LABELS[:6]
 
 TOLERANCE: Final = 0.03
 """The accepted shortfall from the accuracy of the pooled fit."""
@@ -49,11 +50,13 @@ def draw_rows(seed: str, counts: Sequence[int], shift: int = 0) -> Table:
     random = Random(seed)
     table = []
     for index, count in enumerate(counts):
-        for _ in range(count):
+        rows = []
+        for _ in range(count_distinct(count)):
             values = [random.gauss(0.0, 1.0) for _ in CLASSES]
             values[index + shift] += 3.0
             row = {f"x{k}": round(3**k * (value + k), 3) for k, value in enumerate(values)}
-            table.append({**row, "y": CLASSES[index]})
+            rows.append({**row, "y": CLASSES[index]})
+        table += repeat_rows(rows, count, random)
     return table
 
 
@@ -132,7 +135,7 @@ def expect_pooled_accuracy(t: Trial, task: LiveTask, phase: str) -> None:
     "beside daemons: logistic on skewed classes reaches the pooled accuracy, also after a sleeper and a departure",
 )
 def skewed_classes(t: Trial) -> None:
-    table = draw_rows("author", [60, 40, 3, 3, 3, 3])
+    table = draw_rows("author", [60, 40, 5, 5, 5, 5])
     with create_task(t, table, *OPEN, "--model", "logistic", "--alpha", "0.02") as task:
         task.accept(task.target, draw_rows("target", [0, 0, 0, 140, 140]))
         task.accept(task.second, draw_rows("second", [0, 0, 30]))

@@ -16,6 +16,7 @@ from protocol.exchange import Epoch
 from protocol.membership.identity import Identity
 from protocol.messages import Aborted, Commit, Done, Propose, Records, Refuse, Resolve
 
+from ...awkward_values import NEW_LABELS
 from ...live_network import wait_until
 from ...peer_test_harness import Wire
 from ...reference_statistics import build_manifest, compute_statistics
@@ -207,7 +208,7 @@ class AveragingModel(Model):
         original = subject.original
         cards = []
         for _ in range(self.draw("proposals", [1, 2, 4])):
-            labels = (str(100 + 450 * len(subject.labels)),)
+            labels = (self.draw("label", NEW_LABELS),)
             subject.labels += labels
             categories = (ProposedCategories("kind", labels),)
             # Only the author can close a task, so that flag has no effect here (SPEC 12.1.3).

@@ -17,6 +17,7 @@ from protocol.release_rule.statements import Offer, Status
 from protocol.secagg import masking
 from protocol.secagg.attendance import ABSENT_DEVICES, Attendance, Carry, StandingSnapshot
 
+from ...awkward_values import FULL_ROWS, draw_table, use_awkward_values
 from ...reference_session import decode_power_sums, encode_first_input, encode_second_input
 from ...reference_statistics import (
     Floats,
@@ -25,15 +26,17 @@ from ...reference_statistics import (
     compute_statistics,
     derive_moments,
 )
-from ...sample_tables import Table, describe_secure_task, make_table
+from ...sample_tables import Table, describe_secure_task
 from ..exchange_fixtures import fetch_arrays
 from ..secagg.absent_devices import ScriptedFleet
 from ..secagg.cohort_fixtures import MIN_ROWS, ScriptedCohort, connect_secagg
 from ..secagg.standardization import run_step
 from .history import History, Model
 
-N_ROLLING_ROWS: Final = 40
-"""The number of added rows with which the table also loses its oldest ones."""
+N_ROLLING_ROWS: Final = FULL_ROWS
+"""The number of added rows with which the table also loses its oldest ones. They keep every
+category frequent.
+"""
 
 
 class CarriedTotalModel(Model):
@@ -41,8 +44,9 @@ class CarriedTotalModel(Model):
 
     def __init__(self, history: History) -> None:
         super().__init__(history)
-        self._fields = describe_secure_task(self.random.choice(["ridge", "lda"]))
-        self._table = self._draw_rows(20)
+        model = self.random.choice(["ridge", "lda"])
+        self._fields = use_awkward_values(describe_secure_task(model))
+        self._table = self._draw_rows(FULL_ROWS)
         self._released: Table = []
         self._others: Table = []
         self._total: tuple[StandingSnapshot, ...] = ()
@@ -55,7 +59,7 @@ class CarriedTotalModel(Model):
         history.after_restart.append(self.restore_rows)
 
     def _draw_rows(self, n_rows: int) -> Table:
-        return make_table(str(self.random.random()), n_rows, self._fields["target"].classes)
+        return draw_table(str(self.random.random()), n_rows, self._fields["target"].classes)
 
     def update(self) -> None:
         """Run a session in which the simulated members have fresh rows, and perhaps the target."""

@@ -18,9 +18,9 @@ from protocol.cards.tasks import Task
 from protocol.stored_statistics import StatisticsCard, StatisticsRequest, open_statistics
 from protocol.tensors import Arrays
 
+from ...awkward_values import NAMES
 from ...generated_tasks import (
     CLASSES,
-    NAMES,
     GeneratedFile,
     Row,
     decide_blanks,

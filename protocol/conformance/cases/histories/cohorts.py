@@ -8,6 +8,7 @@ import numpy as np
 
 from protocol.messages import Collect
 
+from ...awkward_values import NUMBERS, arrange, count_distinct, repeat_rows
 from ...reference_statistics import check_statistics
 from ..dissemination import QUIET_S
 from ..secagg.admission import UNKNOWN_COHORT, wait_for_last
@@ -29,7 +30,7 @@ class CohortModel(Model):
 
     def __init__(self, history: History) -> None:
         super().__init__(history)
-        self._rows = self._draw_rows(6)
+        self._rows = self._draw_rows(32)
         self._previous = start_new_task(self.trial, self._rows).abort()
         history.steps[self.aggregate] = 10
         self._earlier: list[list[list[float]]] = []
@@ -37,8 +38,15 @@ class CohortModel(Model):
         history.after_restart.append(self.restore_rows)
 
     def _draw_rows(self, n_rows: int) -> list[list[float]]:
-        """Return rows of which some values lie outside their range."""
-        return [[RANGE * self.random.uniform(-1.2, 1.2) for _ in range(3)] for _ in range(n_rows)]
+        """Return rows of which some values lie outside their range. The first column is never
+        awkward, so that only copies are equal.
+        """
+        count = count_distinct(n_rows)
+        values = [-RANGE, RANGE, *(number for number in NUMBERS if abs(number) < 2 * RANGE)]
+        first = [RANGE * self.random.uniform(-1.2, 1.2) for _ in range(count)]
+        others = [arrange(values, count, self.random) for _ in range(2)]
+        rows = [list(row) for row in zip(first, *others, strict=True)]
+        return repeat_rows(rows, n_rows, self.random)
 
     def aggregate(self) -> None:
         fixture = self._previous.fixture

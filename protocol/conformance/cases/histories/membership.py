@@ -10,6 +10,7 @@ from protocol.membership.revocations import Revocations
 from protocol.messages import MAX_CARDS, CloseCode, Records, Revocation, TaskCard
 from protocol.signed_envelopes import sign_card
 
+from ...awkward_values import LABELS
 from ...verdicts import Failed, Unclean, WrongCode
 from .. import onehot_and_date_features as derived
 from ..boundaries import SEQUENCES, TEXT
@@ -63,7 +64,7 @@ class MembershipModel(Model):
         signer = self.random.choice(self._signers)
         record = self.kit.make_record(
             sequence=self.random.choice(SEQUENCES),
-            name=self.random.choice(["a", "b", TEXT, "x" * 64]),
+            name=self.draw("name", [*LABELS, TEXT, "x" * 64]),
             tasks=tuple(bytes([n]) * 32 for n in range(self.random.choice([0, 1, 32]))),
             expires=int(self.kit.now) + self.draw("lifetime", [-60, *[7 * 86_400] * 5]),
         )

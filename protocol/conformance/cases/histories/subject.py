@@ -11,8 +11,9 @@ from protocol.membership.identity import Identity, PeerId
 from protocol.messages import Aborted, Done, Resolve
 from protocol.tensors import Arrays
 
+from ...awkward_values import FULL_ROWS, MIN_CATEGORY_ROWS, draw_table, use_awkward_values
 from ...reference_statistics import build_manifest, check_statistics, compute_statistics
-from ...sample_tables import Table, describe_open_task, make_table
+from ...sample_tables import Table, describe_open_task
 from ...verdicts import Verdict
 from ..exchange_fixtures import READY_S, ScriptedExchange
 from ..task_fixtures import TaskFixture, offer_task
@@ -34,10 +35,11 @@ class Subject(Model):
 
     def __init__(self, history: History, model: str, unit: float) -> None:
         super().__init__(history)
-        self.original = offer_task(self.trial, **describe_open_task(model), is_extensible=True)
+        fields = use_awkward_values(describe_open_task(model))
+        self.original = offer_task(self.trial, **fields, is_extensible=True)
         self.labels: list[str] = []
         self._unit = unit
-        self.table = self.draw_table()
+        self.table = self.draw_table(FULL_ROWS)
         self.earlier_tables: list[Table] = []
         self.original.accept_table(self.table)
         self.begin(self.original)
@@ -75,9 +77,9 @@ class Subject(Model):
         self.add(delta)
         return Done(xid)
 
-    def draw_table(self) -> Table:
-        n_rows = self.random.choice([4, 30, 300])
-        table = make_table(str(self.random.random()), n_rows, self.original.task.target.classes)
+    def draw_table(self, n_rows: int | None = None) -> Table:
+        n_rows = n_rows or self.random.choice([MIN_CATEGORY_ROWS, FULL_ROWS, 300])
+        table = draw_table(str(self.random.random()), n_rows, self.original.task.target.classes)
         return [{**row, "load": row["load"] * self._unit} for row in table]
 
     def draw_state(self) -> Arrays:

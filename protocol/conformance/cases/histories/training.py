@@ -10,8 +10,9 @@ from typing import Final
 
 import numpy as np
 
+from ...awkward_values import FULL_ROWS, draw_table
 from ...reference_training import stack_weights
-from ...sample_tables import CLASSES, make_table
+from ...sample_tables import CLASSES
 from ...verdicts import Failed
 from ..local_training import (
     COMPLETE_COPIES,
@@ -49,7 +50,7 @@ class TrainingModel(Model):
     def change_scale(self) -> None:
         probe = self._probes[0]
         shift = self.random.uniform(-2000.0, 2000.0)
-        table = make_table(str(shift), self.random.choice([30, 900]), CLASSES)
+        table = draw_table(str(shift), self.random.choice([FULL_ROWS, 900]), CLASSES)
         table = [{**row, "load": row["load"] + shift} for row in table]
         self.note("7.5.5", f"{probe.fixture.task.name}: other statistics converge")
         probe.expected.rescale(probe.begin_epoch(table))

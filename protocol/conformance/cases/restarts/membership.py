@@ -14,7 +14,7 @@ from protocol.signed_envelopes import card_id
 from ...case import Level
 from ...live_network import wait_until
 from ...peer_test_harness import Trial
-from ...targets import find_free_port
+from ...targets import find_free_port, find_second_host
 from ...verdicts import Failed, Unimplemented, Verdict
 from ..data_changes_and_leaving import check_not_contributing, make_statistics_exchange
 from ..discovery import expect_reachable
@@ -154,12 +154,25 @@ def offered_task_stays_unaccepted(t: Trial) -> None:
     level=Level.SHOULD,
 )
 def record_follows_a_move(t: Trial) -> None:
+    check_record_after_move(t, require_tcp(t).host)
+
+
+@restart_case(
+    "6.5.6",
+    "after a restart at another host: a newer record gives the new address",
+    level=Level.SHOULD,
+)
+def record_follows_a_new_host(t: Trial) -> None:
+    check_record_after_move(t, find_second_host())
+
+
+def check_record_after_move(t: Trial, host: str) -> None:
     if t.kit.move is None:
-        raise Unimplemented("only `conformance check` can restart the target at another port")
+        raise Unimplemented("only `conformance check` can restart the target at another address")
     before = receive_target_record(t.handshake(), t)
     home = require_tcp(t)
     port = find_free_port()
-    moved = replace(t, connector=replace(home, port=port))
+    moved = replace(t, connector=replace(home, host=host, port=port))
 
     def check_record() -> None:
         t.end()
@@ -170,7 +183,7 @@ def record_follows_a_move(t: Trial) -> None:
                 raise Failed(f"the sequence {after.sequence} does not exceed {before.sequence}")
 
     try:
-        t.kit.move(port)
+        t.kit.move(host, port)
         wait_until(check_record, "a record of the new address", READY_S)
     finally:
-        t.kit.move(home.port)
+        t.kit.move(home.host, home.port)

@@ -14,6 +14,7 @@ from protocol.secagg import masking
 from protocol.secagg.masking import FixedPointVector
 from protocol.tensors import decode
 
+from ...awkward_values import FULL_ROWS, draw_table, use_awkward_values
 from ...case import Level, case
 from ...peer_test_harness import Trial
 from ...reference_session import (
@@ -32,13 +33,13 @@ from ...reference_statistics import (
     compute_statistics,
     derive_moments,
 )
-from ...sample_tables import Table, describe_secure_task, make_table
+from ...sample_tables import Table, describe_secure_task
 from ...verdicts import Failed, Hung
 from ..task_fixtures import OWNER, make_manifest
 from .absent_devices import ScriptedFleet
 from .cohort_fixtures import ScriptedCohort, fetch_aggregate
 
-N_ROWS: Final = 16
+N_ROWS: Final = FULL_ROWS
 """Rows of each of the four members. Their sum is a power of two, at which a wrong rounding of log₂
 R shows.
 """
@@ -46,8 +47,8 @@ R shows.
 
 def draw_tables(t: Trial, model: str) -> list[Table]:
     """Return the tables of the tested peer and of three simulated members."""
-    classes = describe_secure_task(model)["target"].classes
-    return [make_table(t.kit.fresh_name(), N_ROWS, classes) for _ in range(4)]
+    classes = use_awkward_values(describe_secure_task(model))["target"].classes
+    return [draw_table(t.fresh_seed(), N_ROWS, classes) for _ in range(4)]
 
 
 def run_step(cohort: ScriptedCohort, inputs: list[FixedPointVector]) -> FixedPointVector:
@@ -87,9 +88,8 @@ class DefaultSession:
         self._trial = t
         self._tables = tables
         self._has_single_words = has_single_words
-        self._fleet = ScriptedFleet(
-            t, lambda fixture: fixture.accept_table(tables[0]), **describe_secure_task(model)
-        )
+        fields = use_awkward_values(describe_secure_task(model))
+        self._fleet = ScriptedFleet(t, lambda fixture: fixture.accept_table(tables[0]), **fields)
         self._task = self._fleet.fixture.task
         self._fractional_bits: int | None = None
         self._cohort = self._fleet.start_first_session()
