@@ -7,7 +7,6 @@ federated model differ only in their data. Networks would overfit that way (test
 
 from __future__ import annotations
 
-from collections import deque
 from typing import Final
 
 import numpy as np
@@ -22,9 +21,7 @@ from ..secagg.lbfgs import FederatedLBFGS, initial_iterate, prepare_objective
 from ..stats.pooled_moments import compute_scaling
 from ..stats.sufficient_statistics import Floats
 from . import gossip_sgd
-
-MEMORY: Final = 10
-"""Number of L-BFGS curvature pairs; this is the customary value."""
+from .local_lbfgs import LbfgsSettings, minimize
 
 MAX_ITERATIONS: Final = 300
 """Iteration limit, needed for unpenalized separable data. It gave six digits of the loss on every
@@ -34,7 +31,13 @@ dataset tried.
 GRADIENT_TOLERANCE: Final = 1e-6
 """Convergence threshold on the gradient norm."""
 
-MAX_HALVINGS: Final = 40
+SETTINGS: Final = LbfgsSettings(
+    memory=10,
+    max_iterations=MAX_ITERATIONS,
+    max_halvings=40,
+    gradient_tolerance=GRADIENT_TOLERANCE,
+    min_curvature=1e-12,
+)
 
 PASSES: Final = 100
 """Target number of passes over the data for networks, subject to the bounds below."""
@@ -73,26 +76,8 @@ def fit_local_baseline(task: Task, rows: Rows, statistics: Arrays) -> dict[str, 
         )
         return value, flatten_weights(gradient)
 
-    w = flatten_weights(learner.initial(task))
-    value, gradient = loss(w)
-    pairs: deque[tuple[Floats, Floats]] = deque(maxlen=MEMORY)
-    for _ in range(MAX_ITERATIONS):
-        if np.linalg.norm(gradient) <= GRADIENT_TOLERANCE:
-            break
-        direction = -_apply_inverse_hessian(pairs, gradient)
-        slope, step = float(direction @ gradient), 1.0
-        for _ in range(MAX_HALVINGS):
-            new, new_gradient = loss(w + step * direction)
-            if new <= value + 1e-4 * step * slope:
-                break
-            step /= 2.0
-        else:
-            break
-        displacement, gradient_change = step * direction, new_gradient - gradient
-        if displacement @ gradient_change > 1e-12 * (displacement @ displacement):
-            pairs.append((displacement, gradient_change))
-        w, value, gradient = w + displacement, new, new_gradient
-    return unflatten_weights(w, shapes)
+    start = flatten_weights(learner.initial(task))
+    return unflatten_weights(minimize(loss, start, SETTINGS), shapes)
 
 
 def _fit_as_under_secure_aggregation(
@@ -127,20 +112,3 @@ def _count_updates(rows_per_update: int, rows: int, n_parameters: int) -> int:
     affordable = MAX_MULTIPLICATIONS // (3 * rows_per_update * n_parameters)
     wanted = max(round(PASSES * rows / rows_per_update), MIN_UPDATES)
     return int(max(1, min(wanted, MAX_UPDATES, affordable)))
-
-
-def _apply_inverse_hessian(pairs: deque[tuple[Floats, Floats]], gradient: Floats) -> Floats:
-    """Multiply the gradient by the approximate inverse Hessian, using the L-BFGS two-loop
-    recursion.
-    """
-    q, alphas = gradient.copy(), []
-    for displacement, gradient_change in reversed(pairs):
-        alpha = (displacement @ q) / (displacement @ gradient_change)
-        q -= alpha * gradient_change
-        alphas.append(alpha)
-    if pairs:
-        displacement, gradient_change = pairs[-1]
-        q *= (displacement @ gradient_change) / (gradient_change @ gradient_change)
-    for (displacement, gradient_change), alpha in zip(pairs, reversed(alphas), strict=True):
-        q += displacement * (alpha - (gradient_change @ q) / (displacement @ gradient_change))
-    return q

@@ -4,36 +4,28 @@ L-BFGS.
 
 from __future__ import annotations
 
-from collections import deque
 from dataclasses import dataclass
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ..stats.sufficient_statistics import Floats
+from ..training.local_lbfgs import LbfgsSettings, minimize
 
 Link = Literal["identity", "log", "softmax"]
-
-MAX_ITERATIONS: Final = 60
-MAX_HALVINGS: Final = 30
-MEMORY: Final = 8
 
 TOLERANCE: Final = 1e-5
 """Relative decrease of the loss at which a fit stops. It is far below the sampling error of any
 score.
 """
 
+SETTINGS: Final = LbfgsSettings(
+    memory=8, max_iterations=60, max_halvings=30, decrease_tolerance=TOLERANCE
+)
+
 MAX_LOG_MEAN: Final = 50.0
 """Cap on the linear predictor under the log link, which keeps a trial step from overflowing."""
-
-
-class _Update(NamedTuple):
-    """One L-BFGS step, the change of the gradient over it, and their inner product."""
-
-    step: Floats
-    change: Floats
-    curvature: float
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -71,25 +63,7 @@ class OffsetGlm:
         variance = 1.0 / self.target.shape[1]
         squares = np.einsum("i,ij,ij->j", self.weight, self.design, self.design)
         scale = 1.0 / (variance * squares + penalty)[:, None]
-        loss, gradient = self._differentiate(coef, penalty)
-        pairs: deque[_Update] = deque(maxlen=MEMORY)
-        for _ in range(MAX_ITERATIONS):
-            step = -_apply_inverse_hessian(pairs, gradient, scale)
-            if -np.vdot(step, gradient) <= TOLERANCE * abs(loss):
-                break
-            for _ in range(MAX_HALVINGS):
-                new_loss, new_gradient = self._differentiate(coef + step, penalty)
-                if new_loss <= loss + 1e-4 * np.vdot(step, gradient):
-                    break
-                step = step / 2.0
-            else:
-                break
-            change = new_gradient - gradient
-            curvature = float(np.vdot(step, change))
-            if curvature > 0.0:
-                pairs.append(_Update(step, change, curvature))
-            coef, loss, gradient = coef + step, new_loss, new_gradient
-        return coef
+        return minimize(lambda point: self._differentiate(point, penalty), coef, SETTINGS, scale)
 
     def _differentiate(self, coef: Floats, penalty: Floats) -> tuple[float, Floats]:
         mean, losses = self._evaluate(coef)
@@ -118,20 +92,3 @@ def log_sum_exp(scores: Floats) -> Floats:
     top = scores.max(axis=1, keepdims=True)
     result: Floats = top + np.log(np.exp(scores - top).sum(axis=1, keepdims=True))
     return result
-
-
-def _apply_inverse_hessian(pairs: deque[_Update], gradient: Floats, scale: Floats) -> Floats:
-    """Run the L-BFGS two-loop recursion with the diagonal preconditioner `scale`."""
-    direction = gradient.copy()
-    factors = []
-    for step, change, curvature in reversed(pairs):
-        factor = np.vdot(step, direction) / curvature
-        direction -= factor * change
-        factors.append(factor)
-    direction *= scale
-    if pairs:
-        _, change, curvature = pairs[-1]
-        direction *= curvature / np.vdot(change, scale * change)
-    for (step, change, curvature), factor in zip(pairs, reversed(factors), strict=True):
-        direction += step * (factor - np.vdot(change, direction) / curvature)
-    return direction
