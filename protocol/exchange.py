@@ -1,8 +1,11 @@
 """Atomic pairwise averaging (SPEC 5).
 
-Both peers apply opposite updates or neither does, so the network mean survives message loss,
-crashes and reordering. A one-way merge, or a reply that can be lost, lets the mean drift by 10% or
-more.
+The problem
+-----------
+Gossip reaches the network's mean only if no exchange changes that mean. Two peers must therefore
+apply opposite updates, or neither may, although messages get lost and either peer can crash. A
+one-way merge, or a reply that can be lost, lets the mean drift by 10% or more. An exchange is thus
+a two-phase commit, which the responder decides:
 
     initiator                                  responder
     PROPOSE xid, digest of x_i       ->        REFUSE if busy, or if the epoch or schema differs
@@ -19,21 +22,38 @@ d_i + n_j d_j = 0. If both weights are 1, the proposal may set a mixing coeffici
 For arrays that are not averaged, d_i = x_j and the array's merge rule replaces the addition
 (`merge_rules.py`).
 
-The commit point is the responder's durable write. An initiator that receives neither DONE nor
-ABORTED is in doubt and sends RESOLVE at the next contact, on any connection. Atomicity rests on two
-rules:
+The states
+----------
+A peer keeps its `ActiveExchange` in memory. Only an initiator's `Prepared` update and a responder's
+last applied xid are durable.
 
-1. COMMIT is valid only on the connection that carried its PROPOSE, and only with the digest of both
-   snapshots.
-2. RESOLVE never applies an update. It cancels a pending exchange before replying ABORTED, as COMMIT
-   may still be in an old socket.
+    role        state          event                      next state
+    initiator   idle           propose()                  OFFERED
+                OFFERED        ACCEPT                     TRANSFERRING
+                TRANSFERRING   last chunk of x_j          COMMITTING, with the update stored
+                COMMITTING     DONE or ABORTED            idle, with the update applied or dropped
+                COMMITTING     timeout, lost link, crash  in doubt
+                in doubt       DONE or ABORTED            idle, with the update applied or dropped
+    responder   idle           PROPOSE                    TRANSFERRING
+                TRANSFERRING   COMMIT                     idle, with the update applied
 
-If the partner never returns, the update stays in doubt. Any error that this leaves in the mean ends
-when the averaging restarts (SPEC 5.6.2).
+In OFFERED and TRANSFERRING, any failure returns a peer to idle, and nothing has changed. An
+initiator in doubt sends RESOLVE at the next contact, on any connection. Updates are additive, so it
+can train and exchange with other partners meanwhile. If the partner never returns, any error that
+this leaves in the mean ends when the averaging restarts (SPEC 5.6.2).
 
-Updates are additive, so training and other exchanges can continue meanwhile. This module performs
-no I/O and reads no clock. Safety requires the caller to execute effects in order, which persists
-state before the message that depends on it is sent.
+The invariants
+--------------
+Same bytes
+    Both updates are computed from the same two snapshots, so they cancel exactly.
+One decision
+    The responder's durable write decides. An initiator that has sent COMMIT never decides for
+    itself, and a responder that has answered ABORTED never applies that exchange.
+At most once
+    No update is applied twice, however often a message is repeated.
+Write first
+    State is durable before the message that depends on it is sent. This module performs no I/O and
+    reads no clock, so its caller must execute the effects in order.
 """
 
 from __future__ import annotations
@@ -215,6 +235,8 @@ class Exchanges:
         Neither the arrays nor the connection may be in another exchange, and no earlier exchange of
         these arrays with this partner may have an unknown outcome.
         """
+        # One decision: the partner remembers only its last applied exchange. A second one would
+        # make it answer ABORTED for the first, which it may have applied.
         return (
             subject not in self._active
             and not self._active_on(link)
@@ -296,6 +318,7 @@ class Exchanges:
         if active is None:
             return []
         del self._active[active.subject]
+        # One decision: COMMIT may have arrived, so the prepared update stays in doubt.
         if active.state is ExchangeState.COMMITTING:
             return []
         return [ExchangeDropped(active.subject, active.partner, "link lost", 0, None)]
@@ -413,7 +436,7 @@ class Exchanges:
         commit = Commit(
             xid=active.xid, digest=combine_digests(active.mine.digest, active.their_digest)
         )
-        # The update is stored before COMMIT leaves, so it can still be applied after a crash.
+        # Write first: the update is stored before COMMIT leaves, so a crash cannot lose it.
         return [prepared, SendMessage(active.link, commit, active.subject)]
 
     def _handle_outcome(self, link: int, partner: PeerId, message: Done | Aborted) -> list[Effect]:
@@ -425,7 +448,7 @@ class Exchanges:
         prepared = self._prepared.get(message.xid)
         if prepared is None or prepared.partner != partner:
             return []
-        # The record goes with the first answer, so a repeated DONE applies nothing.
+        # At most once: the record goes with the first answer, so a repeated DONE applies nothing.
         del self._prepared[message.xid]
         # An update with terms belongs to a run of training, which outlasts the epoch.
         has_terms = any(name.startswith(TERMS_PREFIX) for name in prepared.delta)
@@ -449,6 +472,7 @@ class Exchanges:
         if self.is_busy(subject) or self._active_on(link):
             offer = Refusal("busy", BUSY_RETRY_MS)
         elif self._is_xid_used(message.xid):
+            # One decision: RESOLVE could not tell two exchanges with the same xid apart.
             offer = Refusal("policy")
         else:
             offer = self._provider.offer(subject)
@@ -502,6 +526,7 @@ class Exchanges:
         return [ExchangeDropped(subject, partner, "crossed", 0, None)]
 
     def _handle_commit(self, link: int, partner: PeerId, message: Commit) -> list[Effect]:
+        # At most once: COMMIT counts only while its exchange is pending on this very connection.
         active = self._active_on(link)
         if active is None or active.is_initiator or active.xid != message.xid:
             return [
@@ -510,7 +535,7 @@ class Exchanges:
                 )
             ]
         del self._active[active.subject]
-        # Equal digests show that both sides compute their updates from the same bytes.
+        # Same bytes: equal digests show that both sides hold the same two snapshots.
         is_valid = active.arrived is not None and message.digest == combine_digests(
             active.their_digest, active.mine.digest
         )
@@ -520,7 +545,7 @@ class Exchanges:
         moved = UpdateCommitted(
             active.xid, active.subject, partner, self._compute_delta(active), False
         )
-        # This is the commit point. DONE follows the write, so it never announces a lost update.
+        # Write first: this is the commit point, and DONE must never announce a lost update.
         return [moved, SendMessage(link, Done(xid=active.xid), active.subject)]
 
     def _handle_resolve(self, link: int, partner: PeerId, message: Resolve) -> list[Effect]:
@@ -530,7 +555,8 @@ class Exchanges:
             for key, xid in self._applied.items()
         ):
             return [SendMessage(link, Done(xid=message.xid), subject)]
-        # The exchange ends before ABORTED is sent, so a late COMMIT cannot contradict that answer.
+        # One decision: RESOLVE never applies an update. The exchange ends before ABORTED is sent,
+        # so a COMMIT that is still in an old socket cannot contradict that answer.
         effects: list[Effect] = []
         for active in [
             f
@@ -579,7 +605,7 @@ class Exchanges:
     def _compute_delta(self, active: ActiveExchange) -> Arrays:
         assert active.arrived is not None, "an update requires a complete, validated snapshot"
         share = active.share or active.their_weight / (active.mine.weight + active.their_weight)
-        # The rounded payload stands in for the own state, so that both updates cancel exactly.
+        # Same bytes: the partner has seen only the rounded payload, so it replaces the own state.
         own = decode(active.mine.manifest, active.mine.payload, active.mine.encoding)
         increments = compute_increments(active.mine.manifest, own, active.arrived, share)
         terms = {TERMS_PREFIX + name: value for name, value in (active.mine.terms or {}).items()}

@@ -1,14 +1,31 @@
 """The per-array rules for merging the states of two peers (SPEC 5.3).
 
-    mean       Each peer adds a fraction of the difference. The updates are opposite, which
-               preserves the network mean.
-    min, max   Each peer takes the element-wise minimum or maximum.
-    union      Rows are set elements, sorted and deduplicated. The smallest are kept on overflow.
-               Stacked matrices merge separately.
+The problem
+-----------
+Every peer needs an aggregate of all peers' arrays, but meets one partner at a time, in any order,
+and some partners many times. Each rule must therefore leave the aggregate of all states unchanged,
+while it brings two of them closer.
 
-The last three rules are semilattice joins: idempotent, commutative and associative. Their update is
-simply the partner's array, so an update that is in doubt or applied twice is harmless. They cannot
-remove a contribution, which requires a new epoch.
+The states
+----------
+A peer's state begins as its own arrays, and each exchange merges one update into it. When all
+states agree, each equals the aggregate.
+
+    rule       update                      merged by
+    mean       share * (theirs - own)      addition
+    min, max   the partner's array         the element-wise minimum or maximum
+    union      the partner's array         the union of the rows, sorted and without duplicates
+
+A union keeps its smallest rows on overflow, and stacked matrices merge separately.
+
+The invariants
+--------------
+Conserved sum
+    Under `mean`, the weighted sum of all states equals that of the peers' own arrays. The two
+    updates of an exchange are opposite, so both must be applied exactly once (`exchange.py`).
+Monotone join
+    The other rules are idempotent, commutative and associative. An update that is in doubt or
+    applied twice is harmless, but only a new epoch can remove a contribution.
 """
 
 from __future__ import annotations
@@ -33,6 +50,8 @@ def compute_increments(
     updates = {}
     for spec in manifest.tensors:
         if spec.rule == "mean":
+            # Conserved sum: a difference can still be added after the state has moved on, whereas
+            # assigning the mean of both snapshots would undo whatever happened in between.
             updates[spec.name] = share * (theirs[spec.name] - own[spec.name])
         else:
             updates[spec.name] = theirs[spec.name]
@@ -72,6 +91,7 @@ def union(a: Array, b: Array) -> Array:
     if a.ndim > 2:
         return np.stack([union(one, other) for one, other in zip(a, b, strict=True)])
     rows = np.unique(np.concatenate([a, b]) + 0.0, axis=0)  # Adding 0.0 normalizes negative zero.
+    # Monotone join: keeping the smallest rows makes an overflow independent of the order of merges.
     rows = rows[rows.any(axis=1)][: len(a)]
     return np.concatenate([rows, np.zeros((len(a) - len(rows), a.shape[1]))])
 
@@ -104,9 +124,11 @@ def replace_contribution(
     for spec in manifest.tensors:
         name = spec.name
         if spec.rule == "mean":
+            # Conserved sum: this peer alone adds its change, and later exchanges spread it.
             after[name] = state[name] + (own[name] - before[name])
         else:
             after[name] = merge_array(spec, state[name], own[name])
+            # Monotone join: an old value that the new ones do not cover may have spread already.
             is_too_wide |= not np.array_equal(merge_array(spec, own[name], before[name]), own[name])
     return after, is_too_wide
 

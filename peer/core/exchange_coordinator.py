@@ -1,7 +1,36 @@
 """The routing of a peer's gossip, result downloads and secure aggregation, and its epochs.
 
-`gossip/exchanges.py` runs the pairwise exchanges, and `secagg/` the secure sums. This module passes
-each message and timer to them. It also lets a peer catch up when a neighbour is in a later epoch.
+The problem
+-----------
+An average cannot give back the share of a peer that has left. The network therefore averages in
+*epochs*, each of which starts afresh from every peer's own rows. No server announces an epoch. A
+peer learns of a later one from a neighbour's PROPOSE or REFUSE, and must then catch up.
+
+This module does that. It also passes each message and timer to `gossip/exchanges.py`, which runs
+the pairwise exchanges, to the downloads, and to `secagg/`, which runs the secure sums.
+
+The states
+----------
+Epochs are totally ordered (SPEC 5.1.2). For each part, the neighbour's epoch decides what happens:
+
+    the neighbour's epoch is         this peer
+    the same                         exchanges
+    earlier                          refuses and names its own, so that the neighbour catches up
+    later, for the statistics        enters it, and starts again from its own rows
+    later, for a part that needs     downloads the statistics of that epoch first
+      converged statistics
+    implausibly high                 ignores it
+
+Weights that are in a training run outlast the epochs. They follow `gossip/training_run_sync.py`.
+
+The invariants
+--------------
+Forward only
+    A peer never returns to an earlier epoch, where its rows would count twice.
+Nothing carried over
+    Entering an epoch discards the unfinished exchanges of the last one, in the same transaction.
+One gate
+    Gossip and downloads obtain their payloads only from `StateDisclosure`, which checks consent.
 """
 
 from __future__ import annotations
@@ -69,6 +98,7 @@ class ExchangeCoordinator:
         return the resulting actions.
         """
         assert link.peer is not None
+        # One gate: whatever answers this message is checked and logged for this recipient.
         self.disclosure.set_recipient(link.peer, now)
         if isinstance(message, Total):
             return self.group_sync.receive_announcement(link, message, now)
@@ -78,6 +108,7 @@ class ExchangeCoordinator:
         actions: list[Action] = self.secagg.receive(link, message, now)
         if isinstance(message, Propose):
             link.used_at = now
+            # Catching up comes first, so that this very proposal can be accepted in the new epoch.
             actions += self._before_proposal(link, message, now)
         actions += self.gossip.receive(link, message, now)
         return actions + self._apply(self._fetches.receive(link.id, link.peer, message, now), now)
@@ -207,6 +238,7 @@ class ExchangeCoordinator:
         actions: list[Action] = []
         for part in participation.parts.values():
             if (ready := part.take_ready()) is not None:
+                # Nothing carried over: an update of the last epoch does not fit the new state.
                 dropped = []
                 if ready[0] != part.epoch:
                     dropped = self.gossip.abandon(participation, (part.name,), now)
@@ -278,6 +310,8 @@ class ExchangeCoordinator:
             return []
         is_of_this_id = theirs.starter == self._me and part is participation.statistics
         theirs = part.resolve_epoch(theirs)
+        # Forward only. This is also why an implausible number is ignored: one faulty neighbour
+        # could otherwise move the network to the last epoch, after which none can begin.
         if (
             part.epoch is not None and theirs <= part.epoch
         ) or not participation.is_plausible_epoch(theirs, now):

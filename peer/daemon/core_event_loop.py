@@ -1,15 +1,32 @@
 """The I/O driver, which feeds events to the sans-I/O core one at a time and executes the resulting
 actions in order.
 
-The order makes exchanges crash-safe: a Persist is durable before the next action starts, so no
-message depends on state that a crash could lose. Two failures stop the peer, and both leave the
-stored state intact:
+The problem
+-----------
+The core changes its state in memory at once, and returns what must be stored and sent. If a message
+left before the write that it depends on, a crash would make the peer forget what it has promised.
+Sockets, timers, the trainer and the owner's commands all produce events concurrently, so this
+module puts them in one sequence. It makes no protocol decisions and knows nothing about tasks.
 
-- A write fails. Nothing that follows the Persist is sent.
-- The core raises an exception. Its actions for that event are unknown.
+The states
+----------
+    state       the driver                                  next
+    waiting     awaits the inbox, with the timer set        handling
+    handling    calls `Core.handle`, which never blocks     executing, or stopped if it raises
+    executing   performs the actions in order, and awaits   waiting, or stopped if a write fails
+                each Persist                                or a shutdown is due
+    stopped     drops events, and fails waiting commands
 
-On shutdown the driver finishes the current event, so a waiting neighbour learns of anything that
-was persisted. The driver makes no protocol decisions and knows nothing about tasks.
+The invariants
+--------------
+One event at a time
+    The core sees no event until all actions of the last one have been executed. Slow work, such as
+    a trainer's job, runs elsewhere and returns as an event.
+Write first
+    A Persist is durable before the next action starts.
+Stop on doubt
+    After a failed write or an exception, the core's memory may be ahead of the store. The peer then
+    stops without sending anything more, and its next start resumes from the intact store.
 """
 
 from __future__ import annotations
@@ -255,6 +272,7 @@ class Driver:
         try:
             actions = self._core.handle(event, self._clock.now(), has_backlog=bool(self._inbox))
         except Exception:
+            # Stop on doubt: the core may have changed its state without returning the Persist.
             log.exception(
                 "the core failed while handling %s; stopping, the state on disk is intact",
                 type(event).__name__,
@@ -266,6 +284,7 @@ class Driver:
             ) from None
         finished_at = time.perf_counter()
         self._inbox.charge(event, finished_at - started_at, finished_at)
+        # Write first: only a Persist is awaited, and the actions behind it wait with it.
         for action in actions:
             await self._execute(action)
         return tuple(action for action in actions if isinstance(action, Notify))
@@ -282,6 +301,7 @@ class Driver:
                 self._transport.disconnect(link)
                 self._inbox.discard_received(link)
             case Train():
+                # One event at a time: the job runs beside the loop, and its result is queued.
                 job = asyncio.create_task(self._run_job(action), name=type(action.job).__name__)
                 self._jobs.add(job)
                 job.add_done_callback(self._jobs.discard)
@@ -303,9 +323,11 @@ class Driver:
             try:
                 await asyncio.shield(writing)
             except asyncio.CancelledError:
+                # A shutdown finishes the event, so that a waiting neighbour learns what was stored.
                 self._is_cancelled = True
                 await writing
         except StoreError as error:
+            # Stop on doubt: the remaining actions could announce what the store lacks.
             log.error("%s", error.sentence)
             sentence = (
                 f"{error.sentence} This peer has stopped; it sent nothing that had not been saved."

@@ -1,8 +1,32 @@
 """The pairwise exchanges of all tasks, from the choice of a partner to the stored result.
 
-`protocol/exchange.py` decides what is sent and when an update counts. This module starts its
-exchanges and turns its effects into actions. It preserves their order, so an update is durable
-before the message that announces it.
+The problem
+-----------
+`protocol/exchange.py` decides what is sent and when an update counts, but knows nothing of tasks,
+neighbours or storage. This module finds a partner for a part that is due, and turns the protocol's
+effects into actions without breaking its guarantees.
+
+The states
+----------
+Each part of a task, such as its statistics or its weights, goes through these states:
+
+    state      kept in               ends when
+    waiting    the part's `rounds`   the part is due, and `begin` chooses a partner
+    dialling   `pending_partners`    the partner's HELLO arrives, or it proves unreachable
+    active     the protocol          the exchange is committed, dropped or left in doubt
+
+A connected partner needs no dialling, and a partner's proposal makes a waiting part active at once.
+An exchange in doubt is a stored `Prepare` record. It blocks only that part with that partner.
+
+The invariants
+--------------
+Write first
+    Actions keep the order of the effects, so a record is durable before the message that needs it.
+One transaction
+    A part's new state and the exchange's outcome are stored together. After a crash, the update is
+    either applied and known to be, or not applied at all.
+Progress
+    Every attempt schedules the next, and no partner can keep a part active for long.
 """
 
 from __future__ import annotations
@@ -84,7 +108,7 @@ class GossipExchanges:
     ) -> list[Action]:
         """Choose a partner for a part that is due, and propose an exchange once it is connected."""
         subject = Subject(participation.task_id, part.name)
-        # The next attempt is scheduled first, so a part without a partner does not spin.
+        # Progress: the next attempt is scheduled first, so a part without a partner does not spin.
         part.rounds.began(now)
         self.pending_partners.pop(subject, None)
         if not self._may_begin(participation, subject, now):
@@ -153,7 +177,7 @@ class GossipExchanges:
 
     def _find_refusal(self, partner: PeerId, message: Propose, now: Seconds) -> Refuse | None:
         if self._view.is_in_backoff(partner, now):
-            # A partner that stalls exchanges must not keep the state locked.
+            # Progress: a partner that stalls exchanges must not keep the state locked.
             return Refuse(xid=message.xid, reason="busy", retry_ms=int(STALL_BACKOFF_S * 1000))
         participation = self._tasks.get(TaskId(message.task))
         if participation is None:
@@ -170,7 +194,7 @@ class GossipExchanges:
                 case SendMessage() | SendPayload():
                     actions += self._disclosure.send(effect, now)
                 case Prepared(xid, subject, partner, epoch, delta):
-                    # Once COMMIT is sent, the partner may apply its half, so this one must last.
+                    # Write first: once COMMIT is sent, the partner may apply its half.
                     record = Prepare(xid, TaskId(subject.task), subject.part, partner, epoch, delta)
                     actions.append(Persist((record,)))
                 case UpdateCommitted():
@@ -194,6 +218,7 @@ class GossipExchanges:
             participation.epochs.partners.add(moved.partner)
         if self.partners.record_exchange(moved.subject, moved.partner, now):
             participation.parts[part].rounds.hurry(now)
+        # An initiator deletes its prepared update. A responder keeps the xid, to answer RESOLVE.
         outcome = (
             Settle(moved.xid) if moved.is_initiator else Apply(moved.xid, task, part, moved.partner)
         )
@@ -212,7 +237,8 @@ class GossipExchanges:
             seconds=round(took, 4),
             size_bytes=self._disclosure.payload_sizes.pop(moved.subject, 0),
         )
-        # The new state and the outcome share one transaction, so no update is applied twice.
+        # One transaction: the state alone would let an initiator apply its update again after a
+        # crash, and a responder deny the update that it has applied.
         return [Persist((*records, outcome)), notice]
 
     def _on_dropped(self, dropped: ExchangeDropped, now: Seconds) -> list[Action]:

@@ -1,16 +1,30 @@
 """One device's copy of a gossip-trained model, and the rule that updates it (SPEC 7.9.6).
 
+The problem
+-----------
+Local training pulls each copy towards the optimum of its own rows, and averaging pulls the copies
+together. If the devices' rows differ, these two forces balance away from the optimum of the pooled
+rows. Each device therefore learns a *control variate*, which cancels its own pull.
+
+The states
+----------
+A device holds its weights w, its control variate h, and a moving average of w, which it serves. It
+has n rows and the averaging weight v. From the initial weights and h = 0, two steps alternate:
+
     local update   w += the change from K steps of SGD, each of which subtracts h from the gradient
     exchange       d = v_j / (v_i + v_j) (w_j - w_i); then w += d and h += gain d v_i / n_i
 
-Here w are the weights, h is the control variate, n is the device's number of rows, and v is its
-averaging weight. The partner applies the converse, so an exchange preserves the sums of v w and of
-n h over all devices. The second sum is therefore always zero, and the weights can rest only where
-the gradient of the pooled rows vanishes. The variates of the other devices also stand in for the
-gradient of one that is switched off, which keeps its rows in the model.
+The invariants
+--------------
+Conserved weights
+    The partner applies the converse step, so an exchange preserves the sum of v w over all devices.
+Zero sum
+    It also preserves the sum of n h, which therefore stays zero. The weights can thus rest only
+    where the gradient of the pooled rows vanishes. The variates of the other devices also stand in
+    for the gradient of one that is switched off, which keeps its rows in the model.
 
 Both sums are exact only while no exchange is in doubt. If the feature scaling has changed since an
-exchange began, only h is updated.
+exchange began, only the second is kept.
 """
 
 from __future__ import annotations
@@ -43,7 +57,7 @@ class SgdReplica:
 
     def add_local_update(self, start: Arrays, trained: Arrays) -> None:
         """Add the change from `start` to `trained`."""
-        # They are not replaced, because an exchange in doubt may have been applied meanwhile.
+        # Conserved weights: replacing them would undo an exchange that has been settled meanwhile.
         self.weights = {n: self.weights[n] + (trained[n] - start[n]) for n in self.weights}
 
     def apply_exchange(self, delta: Arrays, terms: Arrays, scaling: Arrays, rows: int) -> None:
@@ -52,7 +66,7 @@ class SgdReplica:
         `terms` holds the averaging weight and the feature scaling with which the exchange began,
         and `scaling` is the present one.
         """
-        # The factor v / n makes this device's change of n h cancel its partner's.
+        # Zero sum: the factor v / n makes this device's change of n h cancel its partner's.
         share = int(terms["weight"]) / (self.control_rows or rows)
         gains = gossip_sgd.gains(self._task, learner_of(self._task).run_steps)
         control_change = {name: share * gain * delta[name] for name, gain in gains.items()}
@@ -60,8 +74,8 @@ class SgdReplica:
         if all(np.array_equal(earlier[name], scaling[name]) for name in earlier):
             self.weights = {name: value + delta[name] for name, value in self.weights.items()}
         else:
-            # Training makes up for a lost update of the weights, but never for one of the control
-            # variate.
+            # Zero sum: training makes up for a lost update of the weights, but never for one of
+            # the control variate, which is therefore converted to the new scaling.
             control_change = gossip_sgd.rescale_control(
                 self._task, control_change, earlier, scaling
             )
@@ -81,6 +95,7 @@ class SgdReplica:
         follow a target that proves to be much narrower.
         """
         task = self._task
+        # Zero sum: all devices must convert h alike, so a young model's limits do not apply to it.
         self.control = gossip_sgd.rescale_control(task, self.control, before, after)
         if is_young:
             before = keep_target_unit(before, after)
