@@ -20,6 +20,11 @@ POLICIES: Final[tuple[str, ...]] = get_args(UpdatePolicy)
 
 QUESTION: Final = "Whose data does this device hold?"
 
+GOSSIP_CAVEAT: Final = (
+    "A gossip task shows others this device's own sums, and its consent form says so."
+)
+"""The update policy governs only secure aggregation, so no answer may promise more."""
+
 
 class PolicyChoice(NamedTuple):
     """One answer to the first-run question, with the policy that it selects and the consequence for
@@ -36,14 +41,16 @@ CHOICES: Final = (
     PolicyChoice(
         "per-site",
         "An organisation's records about many people or things",
-        "Other members can work out this site's totals, but not a single edit. Nothing waits for another owner's approval.",
-        "An organisation's: members can work out its totals, but no single edit",
+        "Under secure aggregation, other members can work out this site's totals, but not a single edit. "
+        f"Nothing waits for another owner's approval. {GOSSIP_CAVEAT}",
+        "An organisation's: secure tasks reveal its totals, but no single edit",
     ),
     PolicyChoice(
         "batched",
         "One person's or one household's data",
-        "Other members see only totals over several devices. Changes can wait for new rows or approvals on other devices.",
-        "A person's or household's: members see only multi-device totals; updates can wait",
+        "Under secure aggregation, other members see only totals over several devices. "
+        f"Changes can wait for new rows or approvals on other devices. {GOSSIP_CAVEAT}",
+        "A person's or household's: secure tasks reveal only multi-device totals; updates can wait",
     ),
     PolicyChoice(
         own_devices.UPDATES,

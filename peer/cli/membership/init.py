@@ -191,11 +191,12 @@ def needs_update_policy(out: CommandOutput) -> bool:
 
 def ask_for_update_policy(out: CommandOutput) -> str:
     """Ask whose data the device holds, and return the update policy that suits the answer."""
-    from ...home.default_updates import CHOICES, QUESTION, STRICTEST
+    from ...home.default_updates import CHOICES, GOSSIP_CAVEAT, QUESTION, STRICTEST
 
     out.print_info(out.strong(QUESTION))
     for number, choice in enumerate(CHOICES, start=1):
         out.print_info(f"  {number}  {choice.summary}")
+    out.print_info(GOSSIP_CAVEAT)
     default = [choice.updates for choice in CHOICES].index(STRICTEST) + 1
     answer: int = click.prompt(
         "Choose", type=click.IntRange(1, len(CHOICES)), default=default, err=True
