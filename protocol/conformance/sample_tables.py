@@ -28,7 +28,7 @@ CLASSES: Final = ("2", "10", "33")
 CATEGORIES: Final = ("pump", "lüfter", "弁")
 
 NON_NEGATIVE_MODELS: Final = ("multinomial-nb", "bernoulli-nb")
-"""The models that exclude rows with negative values (SPEC 7.3.5)."""
+"""The models that exclude rows with a negative feature (SPEC 7.3.5)."""
 
 WIDE_COLUMNS: Final = 260
 """A number of columns at which the statistics of `ridge` need two chunks."""

@@ -62,7 +62,7 @@ def check_averaging(exchange: ScriptedExchange) -> None:
 def _add_model_case(model: str) -> None:
     def run(t: Trial) -> None:
         fields = describe_open_task(model)
-        if model in NON_NEGATIVE_MODELS:
+        if model in (*NON_NEGATIVE_MODELS, "poisson"):  # These exclude rows with negative values.
             table = make_table(t.fresh_seed(), 31, fields["target"].classes)
         else:
             fields = use_awkward_values(fields)
