@@ -75,7 +75,8 @@ BAD = {
         lambda path: write_sparse(path, 200 * 2**20, HEADER.encode()), "is a binary file"
     ),
     "one-endless-line": BadFile(
-        lambda path: path.write_bytes(HEADER.encode() + b"1" * 2**26), "a line of more than"
+        lambda path: path.write_bytes(HEADER.encode() + b"1" * 2**26),
+        "has more than 1,048,576 characters",
     ),
     "one-column": BadFile(lambda path: path.write_text("leak\nyes\nno\n"), "has one column only"),
     "ten-thousand-columns": BadFile(
