@@ -15,6 +15,8 @@ from .shadowed_packages import check_packages
 from peer import __version__
 
 if TYPE_CHECKING:
+    from peer.client.model_adapters import ModelError
+    from peer.local_api.api_client import ControlError
     from scenarios.algorithms.messages import Message
     from scenarios.algorithms.user_peer import Peer
     from scenarios.notebook import Run, Scenario
@@ -36,10 +38,10 @@ if TYPE_CHECKING:
     from .vertical import VerticalTask, VerticalTaskError
 
 __all__ = [
-    "GossipClassifier", "GossipClusterer", "GossipForecaster", "GossipRegressor",
-    "GossipTransformer", "Message", "Network", "NetworkWarning", "Peer", "Run", "Scenario", "Study",
-    "StudyError", "VerticalTask", "VerticalTaskError", "__version__", "allow", "disallow",
-    "load_model", "main", "participate", "validate",
+    "ControlError", "GossipClassifier", "GossipClusterer", "GossipForecaster", "GossipRegressor",
+    "GossipTransformer", "Message", "ModelError", "Network", "NetworkWarning", "Peer", "Run",
+    "Scenario", "Study", "StudyError", "VerticalTask", "VerticalTaskError", "__version__", "allow",
+    "disallow", "load_model", "main", "participate", "validate",
 ]  # fmt: skip
 
 _LAZY_MODULES = {
@@ -47,8 +49,10 @@ _LAZY_MODULES = {
     **dict.fromkeys(("Study", "StudyError"), "chinwag.studies.study"),
     **dict.fromkeys(("VerticalTask", "VerticalTaskError"), "chinwag.vertical"),
     **dict.fromkeys(("allow", "disallow"), "chinwag.standing_consent"),
+    "ControlError": "peer.local_api.api_client",
     "GossipForecaster": "chinwag.forecaster",
     "Message": "scenarios.algorithms.messages",
+    "ModelError": "peer.client.model_adapters",
     "Peer": "scenarios.algorithms.user_peer",
     "load_model": "chinwag.served_models",
     "participate": "chinwag.custom_models.training_loop",

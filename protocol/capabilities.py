@@ -63,6 +63,7 @@ FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = (
     "auto-tune",
     "single-class",
     "tail-bins",
+    "precise-rounds",
 )
 """The later capabilities. The position of each is its bit, so new ones are appended and none is
 removed.

@@ -16,7 +16,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from peer.client.model_adapters import ModelAdapter, ModelError, initialize_estimator
+from peer.client.frameworks.estimators import DataShape, initialize_estimator
+from peer.client.model_adapters import ModelAdapter, ModelError
 from peer.learning.custom_models.weight_updates import Layout
 from peer.learning.encoded_dataset import Rows
 from peer.learning.learners.auto_tuning import compute_penalty
@@ -258,7 +259,7 @@ class UserTraining(LocalTraining):
             labels = self._examples.labels.tolist()
         model = build.call(n_features=n_features, n_classes=n_classes)
         try:
-            initialize_estimator(model, n_features, labels or None)
+            initialize_estimator(model, DataShape(n_features, labels or None))
             return model, ModelAdapter(model)
         except (TypeError, ValueError) as error:
             raise ScenarioError(

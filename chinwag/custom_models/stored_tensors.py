@@ -1,5 +1,5 @@
-"""The files that a training script keeps in the home folder: its local layers, its tensor names and
-its last reported round.
+"""The files that a training script keeps in the home folder: its tensor names and its last reported
+round. `local_layers.py` keeps its local layers.
 """
 
 from __future__ import annotations
@@ -9,34 +9,10 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
-import safetensors.numpy
 
-from peer.client.model_adapters import ModelAdapter
 from peer.home.atomic_files import make_private_folder, write_atomic
 from peer.home.model_checkpoints import locate_checkpoint
 from protocol.custom_models.task_definition import SharedTensor
-
-
-def save_local_layers(home: Path, task_id: str, adapter: ModelAdapter) -> None:
-    if adapter.local:
-        save_task_file(home, task_id, "local", safetensors.numpy.save(adapter.copy_local()))
-
-
-def restore_local_layers(home: Path, task_ids: Sequence[str], adapter: ModelAdapter) -> None:
-    """Load the local layers of the first of these tasks that has any."""
-    paths = [locate_checkpoint(home, bytes.fromhex(task_id), "local") for task_id in task_ids]
-    path = next((path for path in paths if path.exists()), None)
-    if path is None or not adapter.local:
-        return
-    current = adapter.copy_local()
-    stored = safetensors.numpy.load_file(path)
-    adapter.write(
-        {
-            name: array
-            for name, array in stored.items()
-            if name in current and current[name].shape == array.shape
-        }
-    )
 
 
 def save_tensor_list(home: Path, task_id: str, tensors: Sequence[SharedTensor]) -> None:

@@ -14,18 +14,18 @@ from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
+from numpy.typing import DTypeLike
 
-from peer.client.frozen_checksums import encode_buffer_checksums, encode_checksums
-from peer.client.model_adapters import ModelAdapter, ModelError, initialize_estimator
+from peer.client.frameworks.estimators import DataShape, explain_failed_fit, initialize_estimator
+from peer.client.model_adapters import ModelAdapter, ModelError
 from peer.core.tasks.activity_kinds import group_tasks
 from peer.home.config import Home
 from peer.home.model_checkpoints import describe_missing_best, read_checkpoint
-from peer.learning.custom_models.weight_updates import Delta, Layout, encode_delta
+from peer.learning.custom_models.weight_updates import Layout
 from peer.local_api.api_client import Control, ControlError, Exit
 from peer.local_api.script_instructions import Instruction
 from peer.local_api.training_script_client import RETRY_S, ScriptClient, request_checkpoint
 from peer.privacy.accounting import DELTA
-from peer.privacy.device_level import compute_unit, privatize_update
 from protocol.custom_models import tensor_groups
 from protocol.custom_models.messages import MAX_EXAMPLES, MAX_MAGNITUDE, MAX_METRICS, MAX_ROUNDS
 from protocol.custom_models.task_builder import (
@@ -48,11 +48,10 @@ from .equal_steps import (
     is_progress_bar,
     is_very_unequal,
 )
+from .local_layers import LocalLayers
 from .run_results import RoundReport
 from .stored_tensors import (
     load_reported_round,
-    restore_local_layers,
-    save_local_layers,
     save_reported_round,
     save_tensor_list,
 )
@@ -66,6 +65,8 @@ from .task_lookup import (
     resolve_settings,
 )
 from .twin_tasks import list_twins
+from .update_encoding import NOT_FINITE_ADVICE as NOT_FINITE_ADVICE
+from .update_encoding import UpdateEncoder
 
 RoundCallback = Callable[[dict[str, Any]], object]
 
@@ -79,14 +80,14 @@ PRIVACY_SETTINGS = (
 )
 """The settings in which a script must not differ from an existing task."""
 
-NOT_FINITE_ADVICE = (
-    "Check the data, or lower the learning rate. If the script goes on, it must create a new "
-    "optimizer, because the state of the old one may not be finite either."
-)
-
 SKIPPED_ROUNDS_WARNING = (
     "this device has skipped rounds; if the script has a learning-rate schedule, derive it from "
     "round.number, because scheduler.step() falls behind the other devices"
+)
+
+UNFINISHED_LOOP_WARNING = (
+    "the loop was left after its last submit, so the model holds this device's own weights and not "
+    "the final ones; let the loop over run.rounds() end, for example with zip(..., strict=True)"
 )
 
 
@@ -104,6 +105,8 @@ def participate(
     on_round: RoundCallback | None = None,
     n_features: int | None = None,
     classes: Sequence[Any] | None = None,
+    n_targets: int | None = None,
+    dtype: DTypeLike | None = None,
     **settings: Any,
 ) -> TrainingRun:
     """Train `model` together with the other devices of the local daemon's network.
@@ -142,23 +145,26 @@ def participate(
         Called once for each completed round with a dict of its `round`, `devices`, `examples` and
         averaged `metrics`. A restarted script receives only the rounds that it has not received
         before.
-    n_features, classes
-        The shapes for an unfitted scikit-learn estimator.
+    n_features, classes, n_targets, dtype
+        The data of an unfitted scikit-learn estimator, which is first fitted on synthetic rows.
+        By default, they are float64 and have one target. For multilabel data, `n_targets` is the
+        number of labels.
     **settings
         The protocol, thresholds and stopping rule of a new task; see
         docs/reference/custom-models.md.
 
     Raises
     ------
-    ValueError
-        If the model or a setting does not fit.
-    ControlError
+    chinwag.ModelError
+        If the model or a setting does not fit. It is a ValueError.
+    chinwag.ControlError
         If the daemon is not running or refuses the request.
     """
-    initialize_estimator(model, n_features, classes)
+    is_synthetic = initialize_estimator(model, DataShape(n_features, classes, n_targets, dtype))
     adapter = ModelAdapter(model, [local] if isinstance(local, str) else local)
     checked, create = resolve_settings(settings, create=create)
     folder = Home.find(None if home is None else Path(home)).path
+    _check_home(folder)
     return TrainingRun(
         task,
         adapter,
@@ -169,7 +175,20 @@ def participate(
         cluster=cluster,
         extend=extend,
         on_round=on_round,
+        is_synthetic=is_synthetic,
     )
+
+
+def _check_home(home: Path) -> None:
+    """Raise ControlError if the folder has no peer. A traceback shows only the error's sentence, so
+    that names the command.
+    """
+    if not (home / "identity").exists() and not (home / "control.json").exists():
+        raise ControlError(
+            f"There is no peer in {home}. Create one with `chinwag setup`, or pass home=FOLDER.",
+            "chinwag setup",
+            Exit.NOT_RUNNING,
+        )
 
 
 class Round:
@@ -254,6 +273,7 @@ class TrainingRun:
         cluster: str | None,
         extend: bool,
         on_round: RoundCallback | None,
+        is_synthetic: bool = False,
     ) -> None:
         self._name = name
         self._adapter = adapter
@@ -269,6 +289,12 @@ class TrainingRun:
         groups of tensors.
         """
         self._card_layout = self._layout
+        self._local_layers = LocalLayers(home, adapter, reporter)
+        self._is_synthetic = is_synthetic
+        """True while an estimator has been fitted only on synthetic rows."""
+        self._is_last_submitted = False
+        """True from the last round's `submit` until the script resumes the loop."""
+        self._count: int | None = None
         self._shared, self._change = np.empty((2, self._layout.size), np.float32)
         self._client: ScriptClient | None = None
         self._task: CustomTask
@@ -286,8 +312,12 @@ class TrainingRun:
     def __enter__(self) -> TrainingRun:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         self.close()
+        if self._is_synthetic:
+            explain_failed_fit(self._adapter.framework.model, error)
+        if self._is_last_submitted and error is None:
+            self._reporter.warn(UNFINISHED_LOOP_WARNING)
 
     def close(self) -> None:
         self.cycles = {}
@@ -316,6 +346,7 @@ class TrainingRun:
         return self._iterate_rounds(count)
 
     def _iterate_rounds(self, count: int | None) -> Iterator[Round]:
+        self._count = count
         self._reporter.start_waiting()
         while self._client is None:
             if (found := find_task(self._home, self._name)) is not None:
@@ -337,6 +368,7 @@ class TrainingRun:
                 "chinwag task accept TASK",
                 Exit.REFUSED,
             )
+        self._adapter.check_unshared(is_thorough=True)
         self._check_pace(turn)
         if turn.state == "ended":
             self._reporter.report(turn.why or "the task has ended")
@@ -366,6 +398,7 @@ class TrainingRun:
 
         Checkpoints are ranked by the metric in the task's `monitor` setting. Raises ModelError if
         there is none, and warns if the task had a better one that this device could not fetch.
+        The local layers return to their state at the start of the best round.
         """
         request_checkpoint(self._home, self._task_id)
         task_id = bytes.fromhex(self._task_id)
@@ -379,6 +412,7 @@ class TrainingRun:
         if warning is not None:
             self._reporter.warn(warning)
         self._adapter.write(self._layout.split(checkpoint.state[0]))
+        self._local_layers.load_best(self._task, checkpoint.progress)
         self._version = ""
         return self._earlier_rounds + checkpoint.progress.round
 
@@ -409,9 +443,11 @@ class TrainingRun:
             self._reporter.warn(
                 "the update is all zeros; check that the optimizer trains the model that was passed to participate()"
             )
-        delta = self._encode_change()
+        self._show_model_warnings()
+        encoder = UpdateEncoder(self._task, self._layout, self._card_layout, self._reporter)
+        delta = encoder.encode(self._shared, self._change, turn)
         self._examples = examples
-        save_local_layers(self._home, self._task_id, self._adapter)
+        self._local_layers.save()
         self._reporter.start_waiting()
         header = {
             "base": turn.base,
@@ -420,22 +456,17 @@ class TrainingRun:
             "metrics": metrics,
             "scales": delta.scales.tolist(),
         }
-        self._client.submit_update(header, delta.words.data)
+        statistics = b""
+        if turn.takes_statistics:
+            statistics = b"".join(values.tobytes() for values in delta.exact.values())
+        self._client.submit_update(header, delta.words.data, statistics)
+        self._is_synthetic = False
+        last = min(self._count or MAX_ROUNDS, self._earlier_rounds + self._task.training.rounds)
+        self._is_last_submitted = self._last_number >= last
 
-    def _encode_change(self) -> Delta:
-        try:
-            if self._task.training.is_private or self._card_layout is not self._layout:
-                self._layout.measure_peaks(self._change)
-            if not self._task.training.is_private:
-                return encode_delta(
-                    self._card_layout, self._change, self._task.training.update_bits
-                )
-        except ValueError as error:
-            raise ModelError(f"{error}, so nothing was sent. {NOT_FINITE_ADVICE}") from None
-        return Delta(
-            privatize_update(self._task, self._change, os.urandom),
-            np.full(len(self._task.tensors), compute_unit(self._task)),
-        )
+    def _show_model_warnings(self) -> None:
+        for warning in self._adapter.warnings:
+            self._reporter.warn(warning)
 
     def _read_status(self) -> dict[str, Any]:
         tasks = Control.of(self._home).get("/status")["tasks"]
@@ -452,7 +483,7 @@ class TrainingRun:
             and "noise_multiplier" not in settings
         )
         settings.setdefault("protocol", "gossip" if is_pair else "synchronous")
-        if settings["protocol"] == "synchronous" and self._adapter.is_module:
+        if settings["protocol"] == "synchronous" and self._adapter.framework.is_network:
             settings.setdefault("optimizer", "auto")
         return settings
 
@@ -481,9 +512,7 @@ class TrainingRun:
             "initial": self._read_initial_weights(),
             "frozen": frozen.hex(),
         }
-        frozen_checksums = encode_checksums(self._adapter.compute_frozen_checksums())
-        frozen_checksums += encode_buffer_checksums(self._adapter.buffer_checksums)
-        if frozen_checksums:
+        if frozen_checksums := self._adapter.encode_checksums():
             request["frozen_checksums"] = frozen_checksums
         return create_task(self._home, request, self._cluster, self._reporter)
 
@@ -525,7 +554,8 @@ class TrainingRun:
         self._task_id = task_id
         self._client = client
         task_ids = [task_id, *self._list_predecessors()]
-        restore_local_layers(self._home, task_ids, self._adapter)
+        self._local_layers.restore(task_ids)
+        self._show_model_warnings()
         self._announced_round = max(
             self._announced_round, load_reported_round(self._home, task_ids)
         )
@@ -638,7 +668,9 @@ class TrainingRun:
         # The first turn includes a framework's warm-up, and each check costs a request.
         if self._n_turns > 2 and self._n_turns.bit_count() == 1:
             self._check_pace(turn)
+        self._local_layers.start_round(turn)
         yield current
+        self._is_last_submitted = False
         self._keep_cycles(current.cycles or self.cycles)
         if current.state == "open":
             raise ModelError(
@@ -646,6 +678,7 @@ class TrainingRun:
             )
         if current.state == "refused":
             self._version = ""
+            self._local_layers.rewind()
 
     def _keep_cycles(self, cycles: dict[int, BatchCycle[Any]]) -> None:
         """Replace the loaders to continue, and warn if one of the earlier ones missed batches."""
@@ -686,10 +719,12 @@ class TrainingRun:
                 self._client.upload("/initial-weights", {}, self._shared.data)
             else:
                 self._reporter.wait_for_daemon(turn)
+        self._local_layers.keep_if_best(turn)
         if turn.has_weights:
             # An interrupted download must not damage the old weights.
             self._shared, self._change = self._change, self._shared
             self._adapter.write(self._layout.split(self._shared))
+            self._local_layers.undo_best()
             self._version = turn.version
             if turn.round:
                 self._announce_round(self._earlier_rounds + turn.round, turn)

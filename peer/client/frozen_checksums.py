@@ -3,17 +3,19 @@ the author's.
 
 The card's digest of all frozen tensors decides whether a model fits. These checksums only explain a
 mismatch. Integer and Boolean buffers follow them with a digest and checksums of their own. Released
-scripts know nothing of those, and could not reproduce a digest that covered both.
+scripts know nothing of those, and could not reproduce a digest that covered both. An estimator has
+neither kind of tensor, and its only text covers the names of its columns.
 """
 
 from __future__ import annotations
 
 import itertools
+import json
 import math
 import textwrap
 import zlib
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Final, Literal
 
 from peer.text.formatting import format_list
 
@@ -30,6 +32,31 @@ MAX_LISTED: Final = 4
 
 BUFFERS_PREFIX: Final = "buffers "
 """The start of the text with the digest of the buffers, which precedes their checksums."""
+
+COLUMNS_PREFIX: Final = "columns "
+"""The start of the text with the checksums of an estimator's sorted and ordered column names."""
+
+
+def encode_column_checksums(columns: Sequence[str]) -> list[str]:
+    """Return the card's text for the names of an estimator's columns, if it knows them."""
+    if not columns:
+        return []
+    unordered = zlib.crc32(json.dumps(sorted(columns)).encode())
+    ordered = zlib.crc32(json.dumps(columns).encode())
+    return [f"{COLUMNS_PREFIX}{unordered:08x} {ordered:08x}"]
+
+
+def compare_columns(
+    columns: Sequence[str], encoded: Sequence[str]
+) -> Literal["order", "names"] | None:
+    """Return how an estimator's columns differ from those behind a card's texts. Return None if
+    they are equal, or if either side has no names.
+    """
+    ours = encode_column_checksums(columns)
+    theirs = [text for text in encoded if text.startswith(COLUMNS_PREFIX)]
+    if not ours or not theirs or ours == theirs:
+        return None
+    return "order" if ours[0].split()[:2] == theirs[0].split()[:2] else "names"
 
 
 def encode_checksums(checksums: Mapping[str, int]) -> list[str]:
@@ -51,6 +78,7 @@ def encode_buffer_checksums(checksums: Mapping[str, int]) -> list[str]:
 
 def split_checksums(encoded: Sequence[str]) -> tuple[list[str], list[str]]:
     """Split a card's texts into those for frozen parameters and those for buffers."""
+    encoded = [text for text in encoded if not text.startswith(COLUMNS_PREFIX)]
     frozen = list(itertools.takewhile(lambda text: not text.startswith(BUFFERS_PREFIX), encoded))
     return frozen, list(encoded[len(frozen) :])
 

@@ -1,46 +1,44 @@
-"""Uniform, in-place access to the tensors of PyTorch modules, scikit-learn estimators and
-dictionaries of arrays.
+"""The checks and transfers that the models of all frameworks share (see `frameworks/`).
 
 A tensor is shared, local (trained but never sent) or frozen (never sent, and equal on all devices).
 Integer and Boolean buffers cannot be averaged, so they too must be equal on all devices.
-Tensors are looked up on every access, because training code may replace them. Neither framework is
-imported here.
 """
 
 from __future__ import annotations
 
 import hashlib
 import math
-import sys
 import zlib
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from fnmatch import fnmatchcase
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 import numpy as np
-from numpy.typing import NDArray
 
+from protocol.custom_models.messages import MAX_MAGNITUDE
 from protocol.custom_models.task_definition import CustomTask, SharedTensor
 from protocol.custom_models.tensor_groups import hash_grouped, is_grouped
 from protocol.wire import WireError
 
-from ..local_api.api_client import ControlError, Exit
-from .frozen_checksums import describe_differences, encode_buffer_checksums, split_checksums
+from ..text.formatting import format_list
+from .frameworks.array_trees import ArrayTree
+from .frameworks.interface import Array, Framework, ModelTensor
+from .frameworks.interface import ModelError as ModelError
+from .frameworks.selection import select_framework
+from .frozen_checksums import (
+    MAX_LISTED,
+    compare_columns,
+    describe_differences,
+    encode_buffer_checksums,
+    encode_checksums,
+    encode_column_checksums,
+    split_checksums,
+)
+from .frozen_values import FrozenValues
 
 FLOAT_TYPES: Final = {"float16": "F16", "bfloat16": "BF16", "float32": "F32", "float64": "F64"}
 
-ROLES: Final = {
-    "running_mean": "buffer",
-    "moving_mean": "buffer",
-    "running_var": "variance",
-    "moving_variance": "variance",
-}
-"""The roles of batch normalization statistics, by the ending of their names in PyTorch and
-Keras.
-"""
-
 FROZEN_ADVICE: Final = (
-    "Frozen parameters are never sent. Load the same pretrained weights and call torch.manual_seed before you build the model on every "
+    "Frozen parameters are never sent. Load the same pretrained weights and call {seed_function} before you build the model on every "
     "device, or list them in local=[...]."
 )
 
@@ -50,104 +48,118 @@ BUFFER_ADVICE: Final = (
 )
 
 
-class ModelError(ControlError, ValueError):
-    """Raised when a user's model, setting or update is invalid or incompatible with the federated
-    task. The invalid data is not sent.
-    """
-
-    def __init__(self, sentence: str, next: str | None = None, exit: int = Exit.SCHEMA) -> None:
-        super().__init__(sentence, next, exit)
-
-
 class ModelAdapter:
-    """A uniform interface for reading and writing the tensors of a PyTorch module, a scikit-learn
-    estimator or a dict of arrays.
+    """Reads and writes the tensors of a model, and checks that they fit a task.
 
     `local` holds the names, name prefixes or glob patterns of the tensors that must never leave
-    this device.
+    this device. `warnings` collects what the user should be told about the model.
     """
 
     def __init__(self, model: Any, local: Iterable[str] = ()) -> None:
-        self._model = model
         self.is_module = hasattr(model, "named_parameters")
-        tensors = self._list_tensors()
-        chosen = {name for pattern in local for name in _match_names(pattern, tensors)}
-        chosen_ids = {id(tensors[name]) for name in chosen}
+        self.warnings: list[str] = []
+        self._patterns = list(local)
+        self._has_resized_buffers = False
+        self._classify(select_framework(model))
+
+    def _classify(self, framework: Framework) -> None:
+        """Sort the tensors of a model into the shared, local, frozen and constant ones."""
+        self.framework = framework
+        tensors = framework.list_tensors()
+        local_ids = {id(tensors[name].handle) for name in self._match_local(tensors)}
         # Tied weights have several names. The first one stands for all of them.
-        unique = sorted({id(tensor): name for name, tensor in reversed(tensors.items())}.values())
-        parameters = dict(model.named_parameters(remove_duplicate=False)) if self.is_module else {}
+        first_names = {id(tensor.handle): name for name, tensor in reversed(tensors.items())}
         self.shared: list[SharedTensor] = []
         self.local: list[str] = []
-        self._frozen: list[str] = []
+        self._frozen: dict[str, FrozenValues] = {}
         self._buffers: list[str] = []
-        for name in unique:
-            tensor, is_buffer = tensors[name], self.is_module and name not in parameters
-            if id(tensor) in chosen_ids:
+        for name in sorted(first_names.values()):
+            tensor = tensors[name]
+            if tensor.treatment == "opaque":
+                continue
+            if id(tensor.handle) in local_ids:
                 self.local.append(name)
-            elif name in parameters and not tensor.requires_grad:
-                self._frozen.append(name)
-            elif _can_average(name, tensor, is_buffer=is_buffer):
-                self.shared.append(_describe_tensor(name, tensor, is_buffer=is_buffer))
-            elif self._is_fixed_buffer(name, tensor):
+            elif tensor.treatment == "frozen":
+                self._frozen[name] = FrozenValues(framework, tensor)
+            elif self._can_average(name, tensor):
+                self.shared.append(_describe_tensor(name, tensor))
+            elif tensor.treatment == "buffer" and tensor.is_integer:
                 self._buffers.append(name)
         if not self.shared:
             raise ModelError(
-                "The model has no floating-point tensor to share. Check `local` and `requires_grad`."
+                f"The model has no floating-point tensor to share. Check `local` and {framework.trainable_setting}."
             )
         self._known_names = set(tensors)
-        self._frozen_versions = {name: tensors[name]._version for name in self._frozen}
-        self._frozen_digest: bytes | None = None
         self.buffer_checksums = self._compute_buffer_checksums()
         """The CRC-32 of each integer or Boolean buffer before training."""
 
-    def _is_fixed_buffer(self, name: str, tensor: Any) -> bool:
-        """Return True for an integer or Boolean tensor that is not a record of local training."""
-        if not _get_type_name(tensor).startswith(("bool", "int", "uint")):
+    def _match_local(self, tensors: Mapping[str, ModelTensor]) -> list[str]:
+        """Return the names that `local` covers. Raises ModelError if an entry covers none, because
+        ignoring a typo would send a private layer to other devices.
+        """
+        names = []
+        for pattern in self._patterns:
+            matches = self.framework.match_names(pattern, tensors)
+            if not matches:
+                raise ModelError(
+                    f"local: no tensor matches {pattern!r}. The model's last tensors are {', '.join(list(tensors)[-6:])}."
+                )
+            names += matches
+        return names
+
+    def _can_average(self, name: str, tensor: ModelTensor) -> bool:
+        """Return True if a tensor can be averaged across devices. Integers, empty tensors and
+        buffers with infinite or huge values, such as attention masks, cannot.
+        """
+        if tensor.treatment not in ("parameter", "buffer", "variance"):
             return False
-        if self.is_module:
-            return not name.endswith("num_batches_tracked")
-        # A dict may hold such counters under any name, and an estimator holds results like labels_.
-        return isinstance(self._model, dict) and tensor.ndim > 0
+        if tensor.type_name.startswith("complex"):
+            raise ModelError(
+                f"The tensor {name!r} is complex. Store it as real pairs or list it in local=[...]."
+            )
+        if tensor.type_name not in FLOAT_TYPES or 0 in tensor.shape:
+            return False
+        if tensor.treatment == "parameter":
+            return True
+        return not (np.abs(self.framework.read(tensor)) > np.float64(MAX_MAGNITUDE)).any()
 
-    def _compute_buffer_checksums(self) -> dict[str, int]:
-        tensors = self._list_tensors()
-        checksums = {}
-        for name in self._buffers:
-            tensor = tensors.get(name, np.empty(0))
-            if hasattr(tensor, "to_dense"):
-                tensor = tensor.to_dense()
-            checksums[name] = zlib.crc32(np.ascontiguousarray(_to_numpy(tensor), "<i8").data)
-        return checksums
-
-    def list_changed_buffers(self) -> list[str]:
-        """Return the integer and Boolean buffers that training has changed, except for counters."""
-        if not self._buffers:
-            return []
-        tensors = self._list_tensors()
-        checksums = self._compute_buffer_checksums()
-        changed = [name for name in checksums if checksums[name] != self.buffer_checksums[name]]
-        return [name for name in changed if name in tensors and math.prod(tensors[name].shape) > 1]
+    # The card
 
     def hash_frozen(self) -> bytes:
         """Return a SHA-256 digest of the model's non-trainable parameters and class labels, used to
         check that they match on all devices.
         """
-        hasher = hashlib.sha256(
-            repr(np.asarray(getattr(self._model, "classes_", ())).tolist()).encode()
-        )
-        tensors = self._list_tensors()
+        classes = getattr(self.framework.model, "classes_", ())
+        hasher = hashlib.sha256(repr(np.asarray(classes).tolist()).encode())
+        tensors = self.framework.list_tensors()
         for name in self._frozen:
             hasher.update(name.encode() + b"\0")
-            hasher.update(np.ascontiguousarray(_to_numpy(tensors[name]), "<f4").data)
+            hasher.update(np.ascontiguousarray(self.framework.read(tensors[name]), "<f4").data)
         return hasher.digest()
 
-    def compute_frozen_checksums(self) -> dict[str, int]:
-        """Return the CRC-32 of each frozen parameter."""
-        tensors = self._list_tensors()
-        return {
-            name: zlib.crc32(np.ascontiguousarray(_to_numpy(tensors[name]), "<f4").data)
-            for name in self._frozen
-        }
+    def encode_checksums(self) -> list[str]:
+        """Return the texts with which a card describes the parts that are never sent."""
+        return [
+            *encode_column_checksums(self._columns),
+            *encode_checksums(self._frozen_checksums),
+            *encode_buffer_checksums(self.buffer_checksums),
+        ]
+
+    @property
+    def _columns(self) -> list[str]:
+        return [str(name) for name in getattr(self.framework.model, "feature_names_in_", ())]
+
+    @property
+    def _frozen_checksums(self) -> dict[str, int]:
+        return {name: values.checksum for name, values in self._frozen.items()}
+
+    def _compute_buffer_checksums(self) -> dict[str, int]:
+        tensors = self.framework.list_tensors()
+        checksums = {}
+        for name in self._buffers:
+            values = self.framework.read(tensors[name]) if name in tensors else np.empty(0)
+            checksums[name] = zlib.crc32(np.ascontiguousarray(values, "<i8").data)
+        return checksums
 
     def check_against(self, task: CustomTask) -> None:
         """Raise ModelError if this model is incompatible with the federated task.
@@ -155,7 +167,12 @@ class ModelAdapter:
         The names and shapes of the tensors to be averaged, and the values of non-trainable
         parameters and of integer and Boolean buffers, must match. Precision may differ.
         """
-        self._check_parameters(task)
+        if is_grouped(task.tensors):
+            self._check_groups(task)
+        else:
+            self._check_shared(task)
+            self._check_frozen(task)
+        self._check_columns(task)
         _, theirs = split_checksums(task.frozen_checksums)
         if theirs and theirs != encode_buffer_checksums(self.buffer_checksums):
             differences = describe_differences(self.buffer_checksums, theirs[1:], "buffers")
@@ -164,15 +181,14 @@ class ModelAdapter:
                 f"{differences or 'at least one of them'}. {BUFFER_ADVICE}"
             )
 
-    def _check_parameters(self, task: CustomTask) -> None:
-        self._frozen_digest = self.hash_frozen()
-        if is_grouped(task.tensors):
-            if hash_grouped(self.shared, self._frozen_digest) != task.frozen:
-                self._check_frozen_checksums(task)
-                raise ModelError(
-                    f"The names or shapes of this model's tensors, or its frozen parameters, differ from those of the task {task.name!r}."
-                )
-            return
+    def _check_groups(self, task: CustomTask) -> None:
+        if hash_grouped(self.shared, self.hash_frozen()) != task.frozen:
+            self._check_frozen_checksums(task)
+            raise ModelError(
+                f"The names or shapes of this model's tensors, or its frozen parameters, differ from those of the task {task.name!r}."
+            )
+
+    def _check_shared(self, task: CustomTask) -> None:
         ours = {tensor.name: tensor.shape for tensor in self.shared}
         theirs = {tensor.name: tensor.shape for tensor in task.tensors}
         for name, shape in theirs.items():
@@ -191,204 +207,165 @@ class ModelAdapter:
             raise ModelError(
                 f"The task {task.name!r} does not share the tensor {extra[0]!r}. Freeze it or list it in local=[...]."
             )
-        if self._frozen_digest != task.frozen:
-            if hasattr(self._model, "classes_"):
-                raise ModelError(
-                    f"This estimator's classes differ from those of the task {task.name!r}. Pass the same classes everywhere."
-                )
-            self._check_frozen_checksums(task)
+
+    def _check_frozen(self, task: CustomTask) -> None:
+        if self.hash_frozen() == task.frozen:
+            return
+        if hasattr(self.framework.model, "classes_"):
             raise ModelError(
-                f"Some frozen parameters differ from those of the task {task.name!r}. {FROZEN_ADVICE}"
+                f"This estimator's classes differ from those of the task {task.name!r}. Pass the same classes everywhere."
             )
+        self._check_frozen_checksums(task)
+        raise ModelError(
+            f"Some frozen parameters differ from those of the task {task.name!r}. {self._frozen_advice}"
+        )
 
     def _check_frozen_checksums(self, task: CustomTask) -> None:
         """Raise ModelError with the names of the frozen parameters that differ, if the card's
         checksums show any.
         """
         theirs, _ = split_checksums(task.frozen_checksums)
-        differences = describe_differences(self.compute_frozen_checksums(), theirs)
+        differences = describe_differences(self._frozen_checksums, theirs)
         if differences is not None:
             raise ModelError(
-                f"The frozen parameters differ from those of the task {task.name!r}: {differences}. {FROZEN_ADVICE}"
+                f"The frozen parameters differ from those of the task {task.name!r}: {differences}. {self._frozen_advice}"
             )
 
-    def check_unshared(self) -> None:
+    @property
+    def _frozen_advice(self) -> str:
+        return FROZEN_ADVICE.format(seed_function=self.framework.seed_function)
+
+    def _check_columns(self, task: CustomTask) -> None:
+        difference = compare_columns(self._columns, task.frozen_checksums)
+        listed = format_list(self._columns, 2 * MAX_LISTED)
+        if difference == "order":
+            raise ModelError(
+                f"This estimator has the columns of the task {task.name!r} in another order: "
+                f"{listed}. Weights are averaged by position, so order them as the task's author does."
+            )
+        if difference == "names":
+            self.warnings.append(
+                f"this estimator's columns have other names than the author's: {listed}; weights "
+                "are averaged by position, so check that each column means the same on all devices"
+            )
+
+    # Training
+
+    def list_changed_buffers(self) -> list[str]:
+        """Return the integer and Boolean buffers that training has changed, except for counters."""
+        if not self._buffers:
+            return []
+        tensors = self.framework.list_tensors()
+        checksums = self._compute_buffer_checksums()
+        changed = [name for name in checksums if checksums[name] != self.buffer_checksums[name]]
+        return [name for name in changed if name in tensors and math.prod(tensors[name].shape) > 1]
+
+    def check_unshared(self, *, is_thorough: bool = False) -> None:
         """Raise ModelError if training has changed a parameter that the task does not share. Each
         device would end with its own model.
-        """
-        if not self.is_module:
-            return
-        parameters = dict(self._model.named_parameters(remove_duplicate=False))
-        if added := [
-            name
-            for name, tensor in parameters.items()
-            if tensor.requires_grad and name not in self._known_names
-        ]:
-            raise ModelError(
-                f"The parameter {added[0]!r} was added after participate(), so it is not shared. Add it before the call."
-            )
-        # PyTorch counts in-place changes, so the frozen values are hashed again only if there is a
-        # reason.
-        frozen = {name: parameters[name] for name in self._frozen if name in parameters}
-        touched = [
-            name
-            for name, tensor in frozen.items()
-            if tensor.requires_grad or tensor._version != self._frozen_versions[name]
-        ]
-        if touched and self.hash_frozen() != self._frozen_digest:
-            raise ModelError(
-                f"The parameter {touched[0]!r} was frozen when participate() was called, so it is not shared, but training has changed it. "
-                "To unfreeze a layer later, leave it trainable for that call and freeze it afterwards."
-            )
-        self._frozen_versions |= {name: frozen[name]._version for name in touched}
 
-    def read_change(
-        self, before: Mapping[str, NDArray[Any]], change: Mapping[str, NDArray[Any]]
-    ) -> None:
+        Without `is_thorough`, a change to a few values of a large tensor can be missed.
+        """
+        if isinstance(self.framework, ArrayTree):
+            return  # It has no frozen tensors, and a new entry may be a result of training.
+        tensors = self.framework.list_tensors()
+        known_ids = {id(tensors[name].handle) for name in tensors.keys() & self._known_names}
+        for name, tensor in tensors.items():
+            if tensor.treatment == "parameter" and id(tensor.handle) not in known_ids:
+                raise ModelError(
+                    f"The parameter {name!r} was added after participate(), so it is not shared. Add it before the call."
+                )
+            frozen = self._frozen.get(name)
+            if frozen is not None and frozen.has_changed(tensor, is_thorough=is_thorough):
+                raise ModelError(
+                    f"The parameter {name!r} was frozen when participate() was called, so it is not shared, but training has changed it. "
+                    "To unfreeze a layer later, or to share a moving average of the weights, leave it trainable for that call and "
+                    "freeze it afterwards. To keep it on this device, list it in local=[...]."
+                )
+
+    def read_change(self, before: Mapping[str, Array], change: Mapping[str, Array]) -> None:
         """Write the difference between the model's tensors and the arrays in `before` into
         `change`.
         """
-        with np.errstate(over="ignore", invalid="ignore"):
-            for name, (tensor, view) in zip(change, self._pair(change), strict=True):
-                np.subtract(_to_numpy(tensor), before[name], out=view, dtype=view.dtype)
+        tensors = self._find_tensors(change)
+        for name, view in change.items():
+            if name not in tensors:
+                view[...] = 0.0
+                continue
+            with np.errstate(over="ignore", invalid="ignore"):
+                values = self.framework.read(tensors[name])
+                np.subtract(values, before[name], out=view, dtype=view.dtype)
 
-    def read_into(self, views: Mapping[str, NDArray[Any]]) -> None:
+    def read_into(self, views: Mapping[str, Array]) -> None:
         """Copy the model's tensors into arrays of the same names and shapes."""
-        for tensor, view in self._pair(views):
+        tensors = self._find_tensors(views)
+        for name, view in views.items():
             with np.errstate(over="ignore"):
-                view[...] = _to_numpy(tensor)
+                view[...] = self.framework.read(tensors[name]) if name in tensors else 0.0
 
-    def write(self, views: Mapping[str, NDArray[Any]]) -> None:
+    def write(self, views: Mapping[str, Array]) -> None:
         """Overwrite the model's tensors with the arrays of the same names in `views`.
 
         If the model has lower precision, the arrays are also rounded in place. Otherwise the
         rounding error would look like a training update.
         """
-        for tensor, view in self._pair(views):
-            if isinstance(tensor, np.ndarray):
-                tensor[...] = view
-            else:
-                tensor.detach().copy_(sys.modules["torch"].from_numpy(view))
-            if tensor.itemsize < view.itemsize:
-                view[...] = _to_numpy(tensor)
+        tensors = self._find_tensors(views)
+        self.framework.write(tensors, {name: views[name] for name in tensors})
+        rounded = {
+            name: views[name]
+            for name, tensor in tensors.items()
+            if tensor.type_name in ("float16", "bfloat16")
+        }
+        if rounded:
+            self.read_into(rounded)
 
-    def copy_local(self) -> dict[str, NDArray[Any]]:
-        tensors = self._list_tensors()
-        return {name: np.array(_to_numpy(tensors[name]), order="C") for name in self.local}
+    def copy_local(self) -> dict[str, Array]:
+        if not self.local:
+            return {}
+        tensors = self.framework.list_tensors()
+        return {
+            name: np.array(self.framework.read(tensors[name]), order="C") for name in self.local
+        }
 
-    def _pair(self, views: Mapping[str, NDArray[Any]]) -> list[tuple[Any, NDArray[Any]]]:
-        tensors = self._list_tensors()
+    def write_local(self, arrays: Mapping[str, Array]) -> None:
+        """Overwrite the local tensors for which `arrays` has values of the same shape."""
+        tensors = self.framework.list_tensors()
+        names = [name for name in self.local if name in arrays]
+        fitting = {
+            name: arrays[name] for name in names if arrays[name].shape == tensors[name].shape
+        }
+        self.framework.write(tensors, fitting)
+
+    def _find_tensors(self, views: Mapping[str, Array]) -> dict[str, ModelTensor]:
+        """Return the tensors that `views` names, except for buffers whose shape has changed.
+
+        Raises ModelError if a tensor is missing, or a parameter has another shape.
+        """
+        tensors = self.framework.list_tensors()
+        found = {}
+        resized = []
         for name, view in views.items():
             if name not in tensors:
                 raise ModelError(f"The model no longer has the tensor {name!r}.")
-            _check_shape(name, tuple(tensors[name].shape), view.shape)
-        return [(tensors[name], view) for name, view in views.items()]
-
-    def _list_tensors(self) -> dict[str, Any]:
-        model = self._model
-        if self.is_module:
-            return {
-                name: value
-                for name, value in model.state_dict(keep_vars=True).items()
-                if hasattr(value, "detach")
-            }
-        if hasattr(model, "partial_fit"):
-            return _list_fitted_arrays(model)
-        if not isinstance(model, dict):
-            raise ModelError(
-                f"Expected a torch module, an estimator with partial_fit or a dict of arrays, not {type(model).__name__}."
+            tensor = tensors[name]
+            if tensor.shape != view.shape and tensor.treatment in ("buffer", "variance"):
+                resized.append(name)
+                continue
+            _check_shape(name, tensor.shape, view.shape)
+            found[name] = tensor
+        if resized and not self._has_resized_buffers:
+            self._has_resized_buffers = True
+            self.warnings.append(
+                "training has changed the shape of some buffers, so they are not averaged and the "
+                f"devices' models may differ: {format_list(resized, MAX_LISTED)}"
             )
-        for name, value in model.items():
-            if isinstance(value, float | np.generic) or (
-                isinstance(value, np.ndarray) and not value.flags.writeable
-            ):
-                model[name] = np.array(value)
-            elif not isinstance(value, np.ndarray) and not hasattr(value, "detach"):
-                raise ModelError(
-                    f"The entry {name!r} is a {type(value).__name__}. Use a NumPy array or a torch tensor."
-                )
-        return dict(model)
+        return found
 
 
-def initialize_estimator(model: Any, n_features: int | None, classes: Sequence[Any] | None) -> None:
-    """Allocate the weights of an unfitted scikit-learn estimator by fitting it on a few synthetic
-    rows. Other models are left unchanged.
-
-    Real rows are not used, because the initial weights are sent to other devices.
-    """
-    if not hasattr(model, "partial_fit") or _list_fitted_arrays(model):
-        return
-    needs_classes = (
-        hasattr(model, "__sklearn_tags__")
-        and model.__sklearn_tags__().estimator_type == "classifier"
-    )
-    if n_features is None or (needs_classes and classes is None):
-        arguments = "n_features=... and classes=[...]" if needs_classes else "n_features=..."
-        raise ModelError(
-            f"This {type(model).__name__} is not fitted, so its shapes are unknown. Pass {arguments} to participate()."
-        )
-    labels = np.zeros(getattr(model, "n_clusters", 1)) if classes is None else np.asarray(classes)
-    rows = 1e-3 * np.random.default_rng(0).random((2 * len(labels), n_features))
-    model.partial_fit(rows, np.tile(labels, 2), **({} if classes is None else {"classes": labels}))
-
-
-def _list_fitted_arrays(estimator: Any) -> dict[str, NDArray[Any]]:
-    if getattr(estimator, "average", False):
-        raise ModelError(
-            "An estimator with average=True trains private copies of its weights, which cannot be shared. Set average=False."
-        )
-    arrays: dict[str, NDArray[Any]] = {}
-    for name, value in vars(estimator).items():
-        if name.endswith("_") and not name.startswith("_") and name != "classes_":
-            if isinstance(value, list):
-                items = {f"{name}.{k}": item for k, item in enumerate(value)}
-            else:
-                items = {name: value}
-            arrays |= {key: item for key, item in items.items() if isinstance(item, np.ndarray)}
-    return arrays
-
-
-def _match_names(pattern: str, names: Collection[str]) -> list[str]:
-    """Return the tensor names that match a name, prefix or glob pattern. Raises ModelError if none
-    does.
-
-    The patterns select layers to keep private, so ignoring a typo would send such a layer to other
-    devices.
-    """
-    matches = [
-        name
-        for name in names
-        if name == pattern
-        or fnmatchcase(name, pattern)
-        or name.startswith(pattern.rstrip(".") + ".")
-    ]
-    if not matches:
-        raise ModelError(
-            f"local: no tensor matches {pattern!r}. The model's last tensors are {', '.join(list(names)[-6:])}."
-        )
-    return matches
-
-
-def _can_average(name: str, tensor: Any, *, is_buffer: bool) -> bool:
-    """Return True if a tensor can be averaged across devices. Integer counters, empty tensors and
-    buffers with infinities cannot.
-    """
-    if _get_type_name(tensor).startswith("complex"):
-        raise ModelError(
-            f"The tensor {name!r} is complex. Store it as real pairs or list it in local=[...]."
-        )
-    if _get_type_name(tensor) not in FLOAT_TYPES or 0 in tensor.shape:
-        return False
-    return not (is_buffer and np.isinf(_to_numpy(tensor)).any())
-
-
-def _describe_tensor(name: str, tensor: Any, *, is_buffer: bool) -> SharedTensor:
-    role = next(
-        (role for ending, role in ROLES.items() if str(name).endswith(ending)),
-        "buffer" if is_buffer else None,
-    )
+def _describe_tensor(name: str, tensor: ModelTensor) -> SharedTensor:
+    role = None if tensor.treatment == "parameter" else tensor.treatment
     try:
-        return SharedTensor(name, FLOAT_TYPES[_get_type_name(tensor)], tuple(tensor.shape), role)
+        return SharedTensor(name, FLOAT_TYPES[tensor.type_name], tensor.shape, role)
     except WireError as error:
         raise ModelError(f"The tensor {name!r} cannot be shared: {error}.") from None
 
@@ -398,14 +375,3 @@ def _check_shape(name: str, actual: tuple[int, ...], expected: tuple[int, ...]) 
         raise ModelError(
             f"The tensor {name!r} has shape {actual} here, but the task needs {expected}."
         )
-
-
-def _get_type_name(tensor: Any) -> str:
-    return str(tensor.dtype).removeprefix("torch.")
-
-
-def _to_numpy(tensor: Any) -> NDArray[Any]:
-    if isinstance(tensor, np.ndarray):
-        return tensor
-    values = tensor.detach().cpu()
-    return np.asarray((values.float() if _get_type_name(tensor) == "bfloat16" else values).numpy())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from protocol.custom_models.messages import CONTROL_VARIATES, PACED_GOSSIP
+from protocol.custom_models.messages import CONTROL_VARIATES, PACED_GOSSIP, PRECISE_ROUNDS
 from protocol.custom_models.reduce_scatter import DIRECT_ROUNDS
 from protocol.media_preprocessing import MEDIA_2
 from protocol.membership.identity import PeerId
@@ -57,6 +57,7 @@ class ExtensionRouter:
             LARGE_STUDIES,
             CONTROL_VARIATES,
             PACED_GOSSIP,
+            PRECISE_ROUNDS,
         )
 
     @property

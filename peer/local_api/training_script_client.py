@@ -112,20 +112,23 @@ class ScriptClient:
             self._connect(), "POST", route, (_encode_line(header), *pieces), None
         )
 
-    def submit_update(self, header: Mapping[str, Any], words: memoryview) -> None:
+    def submit_update(
+        self, header: Mapping[str, Any], words: memoryview, statistics: bytes = b""
+    ) -> None:
         """Upload a quantized model update, through shared memory if possible. Like `upload`, this
         is not retried.
+
+        `statistics` holds the changes of the running statistics in single precision.
         """
         connection = self._connect()
+        route = f"/update?statistics={json.dumps(bool(statistics))}"
+        body: list[bytes | memoryview] = [_encode_line(header) + statistics]
         if self._buffer is None:
-            self._try_request(
-                connection, "POST", "/update", (_encode_line(header), words.cast("B")), None
-            )
-            return
-        self._buffer.update[:] = words.cast("B")
-        self._try_request(
-            connection, "POST", f"/update?buffer={self._buffer.name}", (_encode_line(header),), None
-        )
+            body.append(words.cast("B"))
+        else:
+            self._buffer.update[:] = words.cast("B")
+            route += f"&buffer={self._buffer.name}"
+        self._try_request(connection, "POST", route, body, None)
 
     def _try_request(
         self,

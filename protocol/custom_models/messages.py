@@ -34,6 +34,11 @@ PACED_GOSSIP: Final = "paced-gossip"
 partner in a pair, and can decode a card with `exact_parts`.
 """
 
+PRECISE_ROUNDS: Final = "precise-rounds"
+"""The HELLO capability of peers that sum small running statistics without rounding, and leave the
+momentum out of a task's first and last round. A roster does so only if all of its members have it.
+"""
+
 MAX_ROSTER: Final = 32
 """Maximum number of devices in one round. They need a full mesh, and a peer keeps 32 inbound
 connections.

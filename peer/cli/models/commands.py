@@ -175,6 +175,11 @@ def _describe_choices(
     help="For a custom model, export the weights with the best monitored metric.",
 )
 @click.option(
+    "--with-local",
+    is_flag=True,
+    help="For a custom model, add the layers that this device keeps to itself.",
+)
+@click.option(
     "--target",
     "column",
     metavar="COLUMN",
@@ -187,6 +192,7 @@ def export(
     use: str | None,
     personalized: bool,
     is_best: bool,
+    with_local: bool,
     column: str | None,
 ) -> None:
     """Export the served model of TASK to FILE.
@@ -225,7 +231,7 @@ def export(
     form = form or extension or "safetensors"
     writer = OutputWriter(out.home)
     writer.check(target)
-    if export_custom(out, task, target, form, is_best=is_best):
+    if export_custom(out, task, target, form, is_best=is_best, with_local=with_local):
         return
     card_path, page_path = target.with_suffix(".json"), target.with_suffix(".html")
     if target in (card_path, page_path):

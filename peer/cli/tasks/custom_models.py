@@ -104,7 +104,15 @@ def accept_custom(out: CommandOutput, control: Control, card: Task, chosen: Acce
     out.next("chinwag watch", "after starting the script")
 
 
-def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_best: bool) -> bool:
+def export_custom(
+    out: CommandOutput,
+    name: str,
+    target: Path,
+    form: str,
+    *,
+    is_best: bool,
+    with_local: bool = False,
+) -> bool:
     """Write the federated weights of a user-defined model to the safetensors file `target`.
 
     Return False if `name` is not the name or id of a task with such a model.
@@ -129,8 +137,9 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
         for task_id, task in tasks.items()
         if task.name == name or (len(name) >= 6 and task_id.hex().startswith(name))
     ]
-    if not matches and is_best:
-        raise click.UsageError("--best applies only to custom models.")
+    if not matches and (is_best or with_local):
+        option = "--best" if is_best else "--with-local"
+        raise click.UsageError(f"{option} applies only to custom models.")
     if not matches:
         return False
     if form != "safetensors":
@@ -143,6 +152,7 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
         matches, key=lambda match: (tasks[match].created, tasks[match].training.earlier_rounds or 0)
     )
     task = tasks[task_id]
+    local = _read_local_layers(out.home, task_id, task, is_best=is_best) if with_local else {}
     if task.app is not None:
         tensors, facts = _read_app_model(out.home, task_id, name, is_best=is_best)
     else:
@@ -159,11 +169,15 @@ def export_custom(out: CommandOutput, name: str, target: Path, form: str, *, is_
         if missing:
             facts["missing_devices"] = missing
             out.print_info(f"{out.bad('warning')}: {describe_missing_devices(missing)}")
-        tensors = _remove_wrapper_names(out, tensors)
+        tensors = _remove_wrapper_names(out, tensors | local)
+    if local:
+        facts["local_tensors"] = len(local)
     metadata = {"format": "pt", "chinwag.custom": json.dumps(facts)}
     content = _sort_metadata(safetensors.numpy.save(tensors, metadata))
     OutputWriter(out.home).write({target: content})
-    summary = f"Wrote {plural(len(tensors), 'shared tensor')} of {task.name} ({task_id.hex()[:8]}) after round {facts['round']} to {target}."
+    summary = f"Wrote {plural(len(tensors) - len(local), 'shared tensor')} of {task.name} ({task_id.hex()[:8]}) after round {facts['round']} to {target}."
+    if local:
+        summary += f" It also holds {plural(len(local), 'private tensor')} of this device, which can reveal its data."
     out.print_result(facts | {"path": str(target)}, summary)
     return True
 
@@ -213,6 +227,36 @@ def _read_shared_tensors(
             )
         tensors = msgspec.json.decode(path.read_bytes(), type=tuple[SharedTensor, ...])
     return Layout(tensors).split(checkpoint.state[0]), offset + checkpoint.progress.round
+
+
+def _read_local_layers(
+    home: Path, task_id: bytes, task: CustomTask, *, is_best: bool
+) -> dict[str, NDArray[Any]]:
+    """Return the private layers that this device's script has stored with the latest or the best
+    weights.
+    """
+    from ...home.local_layers import MISSING_BEST_WARNING, read_best_layers, read_layers
+    from ...home.model_checkpoints import read_checkpoint
+    from ...local_api.training_script_client import request_checkpoint
+
+    layers = read_layers(home, task_id)
+    if layers is None:
+        raise ControlError(
+            f"This device has stored no private layers of {task.name}. A script stores those in "
+            "its local=[...] after each round.",
+            "omit --with-local",
+            Exit.FAILED,
+        )
+    if not is_best:
+        return layers
+    request_checkpoint(home, task_id.hex())
+    checkpoint = read_checkpoint(home, task_id, "best", with_values=False)
+    if checkpoint is None:
+        return layers  # Reading the shared tensors reports it.
+    best = read_best_layers(home, task_id, task, checkpoint.progress)
+    if best is None:
+        click.echo(f"warning: {MISSING_BEST_WARNING}", err=True)
+    return best or layers
 
 
 def _read_app_model(

@@ -4,6 +4,10 @@ The members agree on keys and compute a small secure sum of their example counts
 per-tensor scales. The summed scales give a common unit in which the total cannot overflow. A masked
 reduce-scatter then adds the updates.
 
+Small running statistics enter the first sum themselves. Giving each of their values a scale would
+also keep their precision, but the sum of the magnitudes beside the sum of the values could reveal a
+single member's update.
+
 Each round has new keys, because keeping them would save little time and would need rules against
 the reuse of masks. Chunks are masked and sent on the event loop: a round is limited by CPU time,
 which a worker thread would not reduce.
@@ -21,6 +25,7 @@ from numpy.typing import NDArray
 from protocol.custom_models.messages import (
     MAX_EXAMPLES,
     MAX_MAGNITUDE,
+    PRECISE_ROUNDS,
     Progress,
     Roster,
     RoundSummary,
@@ -38,8 +43,20 @@ from protocol.membership.identity import PeerId
 from protocol.secagg.masking import FixedPointVector
 from protocol.tensors import digest
 
-from ...learning.custom_models.weight_updates import Delta, Layout, Requantizer, Update
-from ...learning.secagg.wide_range_sums import decode_wide, encode_wide
+from ...learning.custom_models.weight_updates import (
+    Delta,
+    Layout,
+    Requantizer,
+    Update,
+    split_blocks,
+)
+from ...learning.secagg.wide_range_sums import (
+    LIMBS,
+    decode_wide,
+    decode_wide_array,
+    encode_wide,
+    encode_wide_array,
+)
 from ...privacy.device_level import compute_unit
 from ..events import Action, Seconds, Send
 from .base import RoundProtocol
@@ -56,7 +73,8 @@ class Aggregation:
     """One device's state in an attempt to securely aggregate a round's model updates. It ends with
     either `result` or `failure`.
 
-    `context` is any further data on which the members must agree. It enters the session id.
+    `context` is any further data on which the members must agree. It enters the session id, and
+    so does `is_precise`, which is true if they all have the capability `precise-rounds`.
     """
 
     def __init__(
@@ -66,12 +84,20 @@ class Aggregation:
         update: Update,
         now: Seconds,
         context: bytes = b"",
+        *,
+        is_precise: bool = False,
     ) -> None:
         assert owner.run.checkpoint is not None
         self._owner = owner
         self.roster = roster
         self.summed = update
         """This device's input to the sum."""
+        self.is_precise = is_precise
+        self._wide_blocks: list[tuple[int, slice]] = []
+        if is_precise:
+            context += PRECISE_ROUNDS.encode()
+        if is_precise and not owner.settings.is_private:
+            self._wide_blocks = owner.layout.wide_blocks
         self._before = owner.run.checkpoint.progress
         self._channel, self._sums = owner.channel, owner.channel.context.sums
         self.session = hashlib.sha256(
@@ -175,21 +201,27 @@ class Aggregation:
             *(value * count for value, count in metrics),
         ]
         values += (self._weight * self._scales).tolist()
-        return self._owner.record_release(self.members) + self._sums.contribute(
-            self.session, encode_wide(values), now
-        )
+        blocks = [update.delta.read_block(index, block) for index, block in self._wide_blocks]
+        statistics = self._weight * np.concatenate([np.empty(0, np.float64), *blocks])
+        words = np.concatenate([encode_wide(values), encode_wide_array(statistics)])
+        actions = self._owner.record_release(self.members)
+        return actions + self._sums.contribute(self.session, words, now)
 
     def on_total(self, total: FixedPointVector, now: Seconds) -> list[Action]:
         owner = self._owner
         n_metrics = len(self.roster.metrics)
         n_members = len(self.members)
-        values = np.array(decode_wide(total), np.float64)
+        n_words = LIMBS * (2 + 2 * n_metrics + len(self._scales))
+        values = np.array(decode_wide(total[:n_words]), np.float64)
+        statistics = decode_wide_array(total[n_words:])
         (examples, retries), counts, sums, scales = np.split(
             values, [2, 2 + n_metrics, 2 + 2 * n_metrics]
         )
         weight = examples if owner.settings.weighting == "examples" else n_members
         units = self._compute_units(scales, weight, n_members)
-        if units is None or not 1 <= examples <= MAX_EXAMPLES or np.any(counts < 1):
+        has_valid_counts = 1 <= examples <= MAX_EXAMPLES and np.all(counts >= 1)
+        is_bounded = np.all(np.abs(statistics) <= 2 * MAX_MAGNITUDE * weight)
+        if units is None or not has_valid_counts or not is_bounded:
             return self.on_abort("a member contributed impossible values", now)
         means = np.clip(sums / counts, -MAX_MAGNITUDE, MAX_MAGNITUDE).tolist()
         summary = RoundSummary(
@@ -204,7 +236,8 @@ class Aggregation:
         if owner.settings.control_variates:
             progress = record_contributors(progress, self.roster)
         self._has_total = True
-        self.result = (progress, Delta(self._total, units / weight))
+        exact = split_blocks((statistics / weight).astype(np.float32), self._wide_blocks)
+        self.result = (progress, Delta(self._total, units / weight, exact))
         return self._start_reduction(owner.layout, units, now)
 
     def _compute_units(

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import ClassVar, Final
 
 import numpy as np
@@ -137,8 +137,7 @@ class MixingProtocol(RoundProtocol):
         if update is None or self.run.checkpoint is None or update.base != self._digest:
             return
         state = self.run.checkpoint.state.copy()
-        delta = replace(update.delta, scales=update.delta.scales / staleness)
-        apply_outer_step(self.layout, self.settings, state, delta, 0)
+        apply_outer_step(self.layout, self.settings, state, update.delta.divide(staleness), 0)
         values = tuple(value for value, _ in update.metrics.values())
         summary = RoundSummary(self._round + 1, 1, update.examples, tuple(update.metrics), values)
         self.published = Checkpoint(Progress(summary.round, update.base, (summary,)), state)

@@ -12,6 +12,7 @@ from typing import Final
 
 import numpy as np
 
+from protocol.custom_models.messages import Progress
 from protocol.custom_models.task_definition import RoundSettings
 
 from .weight_updates import Delta, Layout, Weights
@@ -28,6 +29,20 @@ still converges if the update is up to 2 times too long, but Nesterov momentum o
 times. Half a step raises that limit to 2.8. Resetting the velocity instead would also discard the
 progress in the directions that do not oscillate.
 """
+
+
+def choose_outer_step(settings: RoundSettings, progress: Progress) -> RoundSettings:
+    """Return the settings for the round that has led to `progress`, in a roster with the capability
+    `precise-rounds`.
+
+    `damped-momentum` takes a plain step in the first round, because that update covers the distance
+    from random weights and predicts nothing about the next. It also does in the last round, after
+    which no update could correct an overshoot.
+    """
+    is_first_or_last = progress.round == 1 or progress.stopped is not None
+    if settings.optimizer == "damped-momentum" and is_first_or_last:
+        return replace(settings, optimizer="fedavg")
+    return settings
 
 
 def apply_outer_step(

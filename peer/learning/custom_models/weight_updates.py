@@ -5,6 +5,9 @@ memory of the model. All functions work in blocks, so their temporary arrays sta
 however large the model is.
 
 The training script quantizes its own update, which halves the transfer to the daemon.
+
+Running statistics are also kept in single precision. The variances of raw columns can differ by
+twelve orders of magnitude within one tensor, so a common scale would erase the small ones.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ import bisect
 import itertools
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Final
 
 import numpy as np
@@ -26,6 +30,12 @@ Weights = NDArray[np.float32]
 BLOCK: Final = 1 << 15
 """The number of values processed at a time. Three blocks of 128 KiB in single precision fit into a
 small level 2 cache.
+"""
+
+MAX_WIDE_TENSOR: Final = 4096
+MAX_WIDE_VALUES: Final = 16_384
+"""The most values of one running statistic, and of all, that a masked round sums without rounding.
+Each takes 56 bytes. ResNet-18 has 9,600.
 """
 
 
@@ -58,6 +68,28 @@ class Layout:
             yield index, slice(start, end)
             start = end
 
+    @cached_property
+    def statistic_blocks(self) -> list[tuple[int, slice]]:
+        """The tensor indices and blocks of the running statistics."""
+        return [
+            (index, block) for index, block in self.iterate_blocks() if self.tensors[index].role
+        ]
+
+    @cached_property
+    def wide_blocks(self) -> list[tuple[int, slice]]:
+        """The running statistics that a masked round sums without rounding (SPEC 14.3.9). Each is
+        one block.
+        """
+        blocks = []
+        n_values = 0
+        for index, block in sorted(self.statistic_blocks, key=lambda at: self.tensors[at[0]].size):
+            size = self.tensors[index].size
+            n_values += size
+            if size > MAX_WIDE_TENSOR or n_values > MAX_WIDE_VALUES:
+                break
+            blocks.append((index, block))
+        return blocks
+
     def measure_peaks(self, vector: NDArray[Any]) -> NDArray[np.float64]:
         """Return the largest magnitude in each tensor. Raises ValueError, naming the tensor, if one
         is not finite or too large.
@@ -81,12 +113,18 @@ class Layout:
 class Delta:
     """A quantized model update. Each weight changes by its integer in `words` times its tensor's
     entry in `scales`.
+
+    `exact` holds blocks in single precision, by their start. They take the place of their words.
     """
 
     words: NDArray[Any]
     scales: NDArray[np.float64]
+    exact: Mapping[int, Weights] = field(default_factory=dict)
 
     def read_block(self, index: int, block: slice) -> Weights:
+        """Return a copy of one of the blocks into which `Layout.iterate_blocks` divides a model."""
+        if block.start in self.exact:
+            return self.exact[block.start].copy()
         # Converting first is about twice as fast as multiplying mixed types, which NumPy does
         # through a small buffer.
         values = self.words[block].astype(np.float32)
@@ -98,6 +136,21 @@ class Delta:
         for index, block in layout.iterate_blocks():
             values[block] = self.read_block(index, block)
         return values
+
+    def divide(self, divisor: int) -> Delta:
+        exact = {start: values / np.float32(divisor) for start, values in self.exact.items()}
+        return Delta(self.words, self.scales / divisor, exact)
+
+
+def split_blocks(values: Weights, blocks: Sequence[tuple[int, slice]]) -> dict[int, Weights]:
+    """Divide the concatenated values of some blocks, and return each block's by its start."""
+    pieces = {}
+    offset = 0
+    for _, block in blocks:
+        end = offset + block.stop - block.start
+        pieces[block.start] = values[offset:end]
+        offset = end
+    return pieces
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +179,8 @@ def encode_delta(layout: Layout, change: Weights, bits: int) -> Delta:
     for index, block in layout.iterate_blocks():
         values = change[block] * np.float32(1 / scales[index])
         words[block] = np.rint(values, out=values)
-    return Delta(words, scales)
+    exact = {block.start: change[block].copy() for _, block in layout.statistic_blocks}
+    return Delta(words, scales, exact)
 
 
 class Requantizer:

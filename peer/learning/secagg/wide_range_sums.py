@@ -58,6 +58,30 @@ def decode_wide(total: FixedPointVector) -> list[Fraction]:
     ]
 
 
+def encode_wide_array(values: Floats) -> FixedPointVector:
+    """Return the same words as `encode_wide` for finite floats below 2^231, about 50 times faster.
+
+    Every operation on the floats is exact.
+    """
+    limbs = np.empty((len(values), LIMBS), np.int64)
+    rest = np.rint(values * float(ONE))
+    for position in range(LIMBS):
+        shifted = np.ldexp(rest, -LIMB_BITS)
+        rest = np.rint(shifted)
+        rest += shifted - rest == 0.5  # The range of a limb excludes its upper end.
+        limbs[:, position] = np.ldexp(shifted - rest, LIMB_BITS)
+    return limbs.ravel()
+
+
+def decode_wide_array(total: FixedPointVector) -> Floats:
+    """Convert a sum of wide values to floats, adding the limbs from the most significant one."""
+    limbs = total.reshape(-1, LIMBS)
+    values = np.zeros(len(limbs))
+    for position in reversed(range(LIMBS)):
+        values = np.ldexp(values, LIMB_BITS) + limbs[:, position]
+    return values / float(ONE)
+
+
 def sum_floats(values: Floats) -> Algorithm[Floats]:
     """Sum a float array elementwise over all participating devices in one secure aggregation
     step.

@@ -32,6 +32,8 @@ from protocol.custom_models.messages import (
     MAX_METRICS,
     METRIC_NAME,
     PACED_GOSSIP,
+    PRECISE_ROUNDS,
+    Progress,
 )
 from protocol.custom_models.task_definition import OPTIMIZER_SLOTS, AppSettings, SharedTensor
 from protocol.signed_envelopes import card_id, sign_card
@@ -42,7 +44,7 @@ from ...core.events import AddTask, ExtensionCommand, TaskId
 from ...core.tasks.lifecycle import TaskLifecycle
 from ...local_api.api_client import ControlError, Exit
 from ...local_api.script_buffer import ScriptBuffer, create_buffer
-from ..auth import MAX_BODY_BYTES, read_bounded_body
+from ..auth import MAX_BODY_BYTES
 from ..requests import RequestModel, parse_body
 from ..responses import TaskNamed
 from ..routing import (
@@ -155,10 +157,12 @@ class TurnQuery(RequestModel, frozen=True):
 
 class UpdateQuery(RequestModel, frozen=True):
     """Query parameters of a model update. `buffer` names the shared memory that holds its values,
-    if they are not in the body.
+    if they are not in the body. With `statistics`, the header line is followed first by the changes
+    of the tensors with a role, as float32 values.
     """
 
     buffer: str = ""
+    statistics: bool = False
 
 
 class UpdateHeader(RequestModel, frozen=True):
@@ -198,6 +202,10 @@ class TurnHeader(msgspec.Struct, kw_only=True):
     devices: int | UnsetType = UNSET
     examples: int | UnsetType = UNSET
     is_buffered: bool | UnsetType = UNSET
+    takes_statistics: bool | UnsetType = UNSET
+    has_older_participant: bool | UnsetType = UNSET
+    candidate: str | UnsetType = UNSET
+    best: str | UnsetType = UNSET
 
 
 class FiniteStream(StreamingResponse):
@@ -363,14 +371,26 @@ class ScriptApi:
         """Submit a locally trained model update as a line of JSON (`base`, `examples`, `metrics`,
         `scales`) followed by quantized integers.
         """
-        from ...learning.custom_models.weight_updates import Delta, Update
+        from ...learning.custom_models.weight_updates import Delta, Update, split_blocks
 
         protocol = _resolve_rounds(self._daemon, request)
-        words = np.empty(protocol.layout.size, f"<i{protocol.settings.update_bits // 8}")
-        header = parse_body(UpdateHeader, await self._read_update(request, protocol, words))
+        query = parse_query(request, UpdateQuery)
+        blocks = protocol.layout.statistic_blocks if query.statistics else []
+        n_statistics = sum(block.stop - block.start for _, block in blocks)
+        word_size = protocol.settings.update_bits // 8
+        body = np.empty(4 * n_statistics + word_size * protocol.layout.size, np.uint8)
+        statistics = body[: 4 * n_statistics].view("<f4")
+        words = body[statistics.nbytes :].view(f"<i{word_size}")
+        if query.buffer:
+            line = await read_tensors(request, statistics)
+            words.data.cast("B")[:] = self._get_buffer(protocol, query.buffer).update
+        else:
+            line = await read_tensors(request, body)
+        header = parse_body(UpdateHeader, line)
         if (
             len(header.scales) != len(protocol.task.tensors)
             or max(header.scales) * np.iinfo(words.dtype).max > 1.01 * MAX_MAGNITUDE
+            or not np.all(np.abs(statistics) <= MAX_MAGNITUDE)
         ):
             raise ControlError(
                 "An update needs one scale per tensor, within the limit on magnitudes.",
@@ -386,7 +406,7 @@ class ScriptApi:
             raise ControlError(f"Invalid {error}.", None, Exit.SCHEMA) from None
         update = Update(
             bytes.fromhex(header.base),
-            Delta(words, np.array(header.scales)),
+            Delta(words, np.array(header.scales), split_blocks(statistics, blocks)),
             header.examples,
             metrics,
             header.is_retry,
@@ -402,24 +422,14 @@ class ScriptApi:
         await send_command(self._daemon, protocol.run.task_id, "save", None)
         return TaskNamed(id=protocol.run.task_id.hex())
 
-    async def _read_update(
-        self, request: Request, protocol: RoundProtocol, words: NDArray[Any]
-    ) -> bytes:
-        """Fill `words` from the body or from the shared memory that the request names, and return
-        the header line.
-        """
-        name = parse_query(request, UpdateQuery).buffer
-        if not name:
-            return await read_tensors(request, words)
-        line = await read_bounded_body(request)
+    def _get_buffer(self, protocol: RoundProtocol, name: str) -> ScriptBuffer:
         buffer = self._buffers.get((protocol.run.task_id, name))
         if buffer is None:
             # The script treats this like a restart of the daemon, and attaches again.
             raise ControlError(
                 "The script that had this buffer is no longer attached.", None, Exit.NOT_RUNNING
             )
-        words.data.cast("B")[:] = buffer.update
-        return line
+        return buffer
 
     def _choose_optimizer(self, *, has_momentum: bool) -> str:
         """Return the default optimizer for neural networks, or the closest one that a connected
@@ -571,7 +581,24 @@ def _describe_turn(protocol: RoundProtocol, query: TurnQuery) -> TurnHeader:
         header.metrics = latest.metrics
         header.devices = latest.devices
         header.examples = latest.examples
+    header.takes_statistics = True
+    links = protocol.channel.links.values()
+    header.has_older_participant = not all(link.supports(PRECISE_ROUNDS) for link in links)
+    if protocol.settings.monitor is not None:
+        _name_scored_weights(protocol, progress, header)
     return header
+
+
+def _name_scored_weights(protocol: RoundProtocol, progress: Progress, header: TurnHeader) -> None:
+    """Tell a script which of its local layers belong to the best weights."""
+    from ...home.local_layers import name_weights, scores_common_models
+
+    task = protocol.task
+    base = protocol.turn.base
+    if base != progress.digest or not scores_common_models(task):
+        header.candidate = name_weights(task, progress.round, base)
+    if progress.best is not None:
+        header.best = name_weights(task, progress.best.round - 1, progress.best_digest or b"")
 
 
 async def _stream_turn(
@@ -598,7 +625,8 @@ async def read_tensors(request: Request, target: NDArray[Any]) -> bytes:
 
     Raises ControlError if the size of the values differs from that of the array.
     """
-    line, free = b"", target.data.cast("B")
+    line = b""
+    free = target.view(np.uint8).data
     with suppress(ClientDisconnect):
         async for received in request.stream():
             start = 0 if line.endswith(b"\n") else received.find(b"\n") + 1 or len(received)

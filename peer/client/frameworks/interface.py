@@ -1,0 +1,113 @@
+"""The interface through which `ModelAdapter` lists, reads and writes the tensors of a model."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import Any, ClassVar, Final, Literal
+
+from numpy.typing import NDArray
+
+from ...local_api.api_client import ControlError, Exit
+
+Array = NDArray[Any]
+
+Treatment = Literal["parameter", "buffer", "variance", "frozen", "ignored", "opaque"]
+"""What Chinwag does with a tensor that `local` does not name.
+
+parameter  It is averaged by the outer optimizer, if it holds floating-point values.
+buffer     It is averaged plainly. If it holds integers, it must be equal on all devices.
+variance   It is a buffer that is never negative.
+frozen     It is never sent, and must be equal on all devices.
+ignored    It is left alone.
+opaque     It is left alone even if `local` names it, because it is no plain array.
+"""
+
+STATISTICS: Final[Mapping[str, Treatment]] = {
+    "running_mean": "buffer",
+    "moving_mean": "buffer",
+    "running_var": "variance",
+    "moving_variance": "variance",
+}
+"""The statistics of batch normalization, by the ending of their names in PyTorch and Keras."""
+
+
+class ModelError(ControlError, ValueError):
+    """Raised when a user's model, setting or update is invalid or incompatible with the federated
+    task. The invalid data is not sent.
+    """
+
+    def __init__(self, sentence: str, next: str | None = None, exit: int = Exit.SCHEMA) -> None:
+        super().__init__(sentence, next, exit)
+
+
+@dataclass(frozen=True, slots=True)
+class ModelTensor:
+    """One tensor of a model. `handle` is the framework's own object, with a shape and a dtype."""
+
+    handle: Any
+    treatment: Treatment
+
+    @property
+    def shape(self) -> tuple[int, ...]:
+        return tuple(self.handle.shape)
+
+    @property
+    def type_name(self) -> str:
+        return str(self.handle.dtype).removeprefix("torch.")
+
+    @property
+    def is_integer(self) -> bool:
+        return self.type_name.startswith(("bool", "int", "uint"))
+
+
+class Framework(ABC):
+    """The tensors of one model. They are looked up on every access, because training code may
+    replace them.
+    """
+
+    is_network: bool = False
+    """True if the model tells its statistics from its parameters, which outer momentum needs."""
+
+    seed_function: ClassVar[str] = "the framework's seed function"
+    trainable_setting: ClassVar[str] = "the types of its arrays"
+    """The framework's own terms, for advice."""
+
+    def __init__(self, model: Any) -> None:
+        self.model = model
+
+    @abstractmethod
+    def list_tensors(self) -> dict[str, ModelTensor]:
+        """Return the tensors by name. Tied weights have several names and one handle."""
+
+    @abstractmethod
+    def read(self, tensor: ModelTensor) -> Array:
+        """Return a tensor's values, which may share its memory."""
+
+    @abstractmethod
+    def write(self, tensors: Mapping[str, ModelTensor], arrays: Mapping[str, Array]) -> None:
+        """Copy each array into the tensor of the same name."""
+
+    def read_sample(self, tensor: ModelTensor, step: int) -> Array:
+        """Return every `step`-th value of a tensor."""
+        return self.read(tensor).ravel()[::step]
+
+    def match_names(self, pattern: str, tensors: Mapping[str, ModelTensor]) -> list[str]:
+        """Return the names of the tensors that an entry of `local` covers."""
+        return [name for name in tensors if matches_pattern(name, pattern)]
+
+
+def matches_pattern(name: str, pattern: str) -> bool:
+    """Return True if `pattern` is the name, a prefix of it or a glob pattern that matches it."""
+    is_prefix = name.startswith(pattern.rstrip(".") + ".")
+    return name == pattern or is_prefix or fnmatchcase(name, pattern)
+
+
+def classify_by_name(name: str, default: Treatment) -> Treatment:
+    """Return the treatment of a running statistic, or `default` if the name is not that of one."""
+    for ending, treatment in STATISTICS.items():
+        if name.endswith(ending):
+            return treatment
+    return default

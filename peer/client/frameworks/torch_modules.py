@@ -1,0 +1,79 @@
+"""PyTorch modules, including those of Lightning and Transformers."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from .interface import Array, Framework, ModelError, ModelTensor, Treatment, classify_by_name
+
+
+class TorchModule(Framework):
+    """The entries of a module's `state_dict`."""
+
+    is_network = True
+    seed_function = "torch.manual_seed"
+    trainable_setting = "`requires_grad`"
+
+    def list_tensors(self) -> dict[str, ModelTensor]:
+        # Wrappers such as activation checkpointing rename the entries, so identities are compared.
+        parameters = {id(parameter): parameter for parameter in self.model.parameters()}
+        unlisted = parameters.copy()
+        tensors = {}
+        for name, value in self.model.state_dict(keep_vars=True).items():
+            if hasattr(value, "detach"):
+                treatment = _classify(name, value, is_parameter=id(value) in parameters)
+                tensors[name] = ModelTensor(value, treatment)
+                unlisted.pop(id(value), None)
+        if any(parameter.requires_grad for parameter in unlisted.values()):
+            raise ModelError(
+                "The module trains a parameter that its state_dict() omits, so it cannot be "
+                "shared. Pass the module without the wrapper or hook that changes state_dict()."
+            )
+        return tensors
+
+    def read(self, tensor: ModelTensor) -> Array:
+        handle = tensor.handle
+        if not isinstance(handle, sys.modules["torch"].nn.Parameter):
+            # A tensor that NumPy has seen can never be resized, as quantization observers do.
+            handle = handle.detach().clone()
+        return read_tensor(handle)
+
+    def read_sample(self, tensor: ModelTensor, step: int) -> Array:
+        return read_tensor(tensor.handle.detach().to_dense().reshape(-1)[::step])
+
+    def write(self, tensors: Mapping[str, ModelTensor], arrays: Mapping[str, Array]) -> None:
+        for name, array in arrays.items():
+            write_tensor(tensors[name].handle, array)
+
+
+def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
+    if is_parameter and sys.modules["torch"].nn.parameter.is_lazy(tensor):
+        raise ModelError(
+            f"The lazy parameter {name!r} has no shape yet. Call the model on one batch first."
+        )
+    if is_parameter and not tensor.requires_grad:
+        return "frozen"
+    is_sparse = tensor.layout != sys.modules["torch"].strided
+    if is_sparse and is_parameter:
+        raise ModelError(f"The parameter {name!r} is sparse. Make it dense, or freeze it.")
+    if is_sparse and tensor.is_floating_point():
+        return "opaque"
+    if name.endswith("num_batches_tracked"):
+        return "ignored"
+    return classify_by_name(name, "parameter" if is_parameter else "buffer")
+
+
+def read_tensor(tensor: Any) -> Array:
+    """Return the values of a PyTorch tensor, without a copy where possible."""
+    values = tensor.detach().cpu().to_dense()
+    if values.dtype == sys.modules["torch"].bfloat16:
+        values = values.float()
+    return np.asarray(values.numpy())
+
+
+def write_tensor(tensor: Any, array: Array) -> None:
+    tensor.detach().copy_(sys.modules["torch"].from_numpy(array))

@@ -1,0 +1,73 @@
+"""Noticing that training has changed a frozen parameter, which no other device would learn of.
+
+Reading a large frozen backbone in every round would cost more than training its adapters. A round
+therefore compares only a sample of each tensor. A whole tensor is read if its framework reports a
+write, and once when training ends.
+"""
+
+from __future__ import annotations
+
+import math
+import zlib
+from typing import Final
+
+import numpy as np
+
+from .frameworks.interface import Array, Framework, ModelTensor
+
+SAMPLE_SIZE: Final = 1024
+"""The approximate number of values of each tensor that are compared in every round."""
+
+ROUNDING_TOLERANCE: Final = 1e-5
+"""The change, as a share of a sample's largest value, that counts as rounding. Merging a LoRA
+adapter into its layer and taking it out again leaves such a change.
+"""
+
+
+def compute_checksum(values: Array) -> int:
+    return zlib.crc32(np.ascontiguousarray(values, "<f4").data)
+
+
+class FrozenValues:
+    """The checksum and a sample of one frozen tensor, from before training."""
+
+    def __init__(self, framework: Framework, tensor: ModelTensor) -> None:
+        self._framework = framework
+        self._record(tensor)
+
+    def _record(self, tensor: ModelTensor) -> None:
+        self.checksum = compute_checksum(self._framework.read(tensor))
+        self._type_name = tensor.type_name
+        self._shape = tensor.shape
+        self._writes = _count_writes(tensor)
+        self._sample = self._read_sample(tensor)
+
+    def _read_sample(self, tensor: ModelTensor) -> Array:
+        # An odd step does not stay in one column of a matrix whose width is a power of two.
+        step = (math.prod(tensor.shape) // SAMPLE_SIZE) | 1
+        sample = self._framework.read_sample(tensor, step)
+        return np.nan_to_num(sample.astype(np.float32), posinf=0.0, neginf=0.0)
+
+    def has_changed(self, tensor: ModelTensor, *, is_thorough: bool) -> bool:
+        """Return True if the tensor differs from its record. With `is_thorough`, read all of it."""
+        if tensor.shape != self._shape:
+            return True
+        if tensor.type_name != self._type_name:
+            # The script has converted the model to another precision, which rounds every value.
+            self._record(tensor)
+            return False
+        drift = np.abs(self._read_sample(tensor) - self._sample).max(initial=0.0)
+        if drift > ROUNDING_TOLERANCE * np.abs(self._sample).max(initial=0.0):
+            return True
+        is_written = tensor.treatment != "frozen" or _count_writes(tensor) != self._writes
+        if not is_written and (drift > 0.0 or not is_thorough):
+            return False
+        if compute_checksum(self._framework.read(tensor)) != self.checksum:
+            return True
+        self._writes = _count_writes(tensor)
+        return False
+
+
+def _count_writes(tensor: ModelTensor) -> int:
+    """Return PyTorch's count of in-place changes, which omits those through `.data`."""
+    return int(getattr(tensor.handle, "_version", 0))
