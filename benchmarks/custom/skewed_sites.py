@@ -12,8 +12,9 @@ from sklearn.datasets import load_digits
 from torch import nn
 from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
-from peer.learning.custom_models.optimizers import apply_outer_step
+from peer.learning.custom_models.optimizers import apply_precise_step
 from peer.learning.custom_models.weight_updates import Layout, encode_delta
+from protocol.custom_models.messages import Progress
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import SharedTensor
 
@@ -74,9 +75,10 @@ def train(X, y, optimizer: str, epochs: int, rounds: int, seed: int) -> float:
             train_locally(model, X[site], y[site], epochs)
             trained = parameters_to_vector(model.parameters()).detach().numpy()
             mean += len(site) / TRAIN_ROWS * (trained - state[0])
-        apply_outer_step(
-            layout, settings, state, encode_delta(layout, mean, settings.bits), completed
-        )
+        stopped = "rounds" if completed + 1 == rounds else None
+        progress = Progress(completed + 1, bytes(32), (), stopped=stopped)
+        delta = encode_delta(layout, mean, settings.bits)
+        apply_precise_step(layout, settings, state, delta, progress)
     vector_to_parameters(torch.tensor(state[0]), model.parameters())
     predictions = model(X[FIRST_TEST_ROW:]).argmax(1)
     return (predictions == y[FIRST_TEST_ROW:]).float().mean().item()

@@ -275,8 +275,8 @@ class ModelAdapter:
                 raise ModelError(
                     f"The parameter {name!r} was added after participate(), so it is not shared. Add it before the call."
                 )
-            frozen = self._frozen.get(name)
-            if frozen is not None and frozen.has_changed(tensor, is_thorough=is_thorough):
+        for name, frozen in self._frozen.items():
+            if name in tensors and frozen.has_changed(tensors[name], is_thorough=is_thorough):
                 raise ModelError(
                     f"The parameter {name!r} was frozen when participate() was called, so it is not shared, but training has changed it. "
                     "To unfreeze a layer later, or to share a moving average of the weights, leave it trainable for that call and "

@@ -5,10 +5,12 @@ error.
 import subprocess
 import sys
 
+import numpy as np
 import pytest
 import safetensors.torch
 import torch
 from torch import nn
+from torch.distributed.algorithms._checkpoint.checkpoint_wrapper import checkpoint_wrapper
 
 from chinwag.custom_models.local_test_network import start_local_peers
 from peer.client.model_adapters import ModelAdapter
@@ -81,3 +83,73 @@ def test_buffers_of_a_module_are_compared_except_for_the_batch_counter():
     model.steps += 1
     model.mask[1] = True
     assert adapter.list_changed_buffers() == ["mask"]
+
+
+def make_backbone():
+    return nn.Sequential(nn.Linear(300, 300).requires_grad_(False), nn.Linear(300, 1))
+
+
+def test_write_through_data_is_found_by_the_sample_or_at_the_end():
+    model = make_backbone()
+    adapter = ModelAdapter(model)
+    model[0].weight.data[0, 1] += 1
+    adapter.check_unshared()
+    with pytest.raises(ValueError, match=r"'0\.weight' was frozen"):
+        adapter.check_unshared(is_thorough=True)
+    model[0].weight.data = 0.999 * model[0].weight.data
+    with pytest.raises(ValueError, match=r"'0\.weight' was frozen"):
+        adapter.check_unshared()
+
+
+def test_rounding_of_a_frozen_parameter_is_no_change():
+    model = make_backbone()
+    adapter = ModelAdapter(model)
+    model[0].weight.data += 0.01
+    model[0].weight.data -= 0.01
+    adapter.check_unshared(is_thorough=True)
+    model.to(torch.bfloat16)
+    adapter.check_unshared(is_thorough=True)
+
+
+def test_round_reads_no_whole_frozen_tensor(monkeypatch):
+    adapter = ModelAdapter(make_backbone())
+    reads = []
+    monkeypatch.setattr(adapter.framework, "read", reads.append)
+    adapter.check_unshared()
+    assert reads == []
+
+
+def test_checkpointed_layers_are_parameters():
+    model = nn.Sequential(*map(checkpoint_wrapper, make_backbone()))
+    adapter = ModelAdapter(model)
+    adapter.check_unshared()
+    shared = [(tensor.name, tensor.role) for tensor in adapter.shared]
+    assert shared == [("1.bias", None), ("1.weight", None)]
+
+
+def test_masks_and_sparse_buffers_are_left_alone():
+    model = nn.Linear(2, 1, bias=False)
+    model.register_buffer("mask", torch.full((2,), torch.finfo().min))
+    model.register_buffer("limit", torch.tensor(torch.inf, dtype=torch.float16))
+    model.register_buffer("graph", torch.eye(2).to_sparse())
+    assert [tensor.name for tensor in ModelAdapter(model).shared] == ["weight"]
+    assert ModelAdapter(model, ["graph"]).local == []
+
+
+def test_lazy_module_is_refused_with_advice():
+    with pytest.raises(ValueError, match="Call the model on one batch"):
+        ModelAdapter(nn.LazyLinear(2))
+
+
+def test_resized_buffer_sends_zeros_and_keeps_its_values():
+    model = nn.Linear(1, 1, bias=False)
+    model.register_buffer("scale", torch.ones(1))
+    adapter = ModelAdapter(model)
+    shared = {"scale": np.ones(1, np.float32)}
+    change = {"scale": np.ones(1, np.float32)}
+    adapter.read_into(shared)
+    model.scale.resize_(3).fill_(5)
+    adapter.read_change(shared, change)
+    adapter.write(shared)
+    assert (change["scale"].tolist(), model.scale.tolist()) == ([0], [5, 5, 5])
+    assert len(adapter.warnings) == 1

@@ -14,7 +14,7 @@ from protocol.custom_models.messages import MAX_CONTRIBUTORS, PRECISE_ROUNDS, Ro
 from protocol.custom_models.task_definition import MAX_8_BIT_ROSTER, OPTIMIZER_SLOTS
 from protocol.membership.identity import PeerId
 
-from ...learning.custom_models.optimizers import apply_outer_step, choose_outer_step
+from ...learning.custom_models.optimizers import apply_outer_step, apply_precise_step
 from ...learning.custom_models.weight_updates import Weights
 from ..events import Action, Seconds
 from .aggregation import Aggregation
@@ -173,10 +173,10 @@ class SynchronousProtocol(RosterProtocol):
         (progress, mean), before = attempt.result, self.run.checkpoint
         self._keep_if_best(progress)
         state = before.state.copy() if before.readers else before.state
-        settings = self.settings
         if attempt.is_precise:
-            settings = choose_outer_step(settings, progress)
-        apply_outer_step(self.layout, settings, state, mean, before.progress.round)
+            apply_precise_step(self.layout, self.settings, state, mean, progress)
+        else:
+            apply_outer_step(self.layout, self.settings, state, mean, before.progress.round)
         self._mark_stragglers(self._list_outstanding(self._find_ready_peers()))
         self._attempt = self.update = self.run.notice = None
         for member in attempt.members:

@@ -7,6 +7,7 @@ weights on any CPU.
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 from typing import Final
 
@@ -30,19 +31,29 @@ times. Half a step raises that limit to 2.8. Resetting the velocity instead woul
 progress in the directions that do not oscillate.
 """
 
+REVERSAL_COSINE: Final = -0.8
+"""The cosine between the update and the velocity below which nearly all of the velocity is an
+overshoot, so that a reset loses nothing. That happens when one direction dominates, such as the
+bias for a target with a large mean. A threshold of -0.5 slowed training on skewed digits.
+"""
 
-def choose_outer_step(settings: RoundSettings, progress: Progress) -> RoundSettings:
-    """Return the settings for the round that has led to `progress`, in a roster with the capability
-    `precise-rounds`.
+
+def apply_precise_step(
+    layout: Layout, settings: RoundSettings, state: Weights, mean: Delta, progress: Progress
+) -> None:
+    """Apply the outer step of a roster with the capability `precise-rounds` (SPEC 14.3.9).
+    `progress` already includes the round.
 
     `damped-momentum` takes a plain step in the first round, because that update covers the distance
     from random weights and predicts nothing about the next. It also does in the last round, after
-    which no update could correct an overshoot.
+    which no update could correct an overshoot, and when the update reverses the velocity.
     """
-    is_first_or_last = progress.round == 1 or progress.stopped is not None
-    if settings.optimizer == "damped-momentum" and is_first_or_last:
-        return replace(settings, optimizer="fedavg")
-    return settings
+    if settings.optimizer == "damped-momentum":
+        is_first_or_last = progress.round == 1 or progress.stopped is not None
+        if is_first_or_last or _is_reversed(layout, state[1], mean):
+            state[1] = 0.0
+            settings = replace(settings, optimizer="fedavg")
+    apply_outer_step(layout, settings, state, mean, progress.round - 1)
 
 
 def apply_outer_step(
@@ -58,7 +69,7 @@ def apply_outer_step(
     if settings.optimizer == "damped-momentum":
         if completed_rounds == 0:
             settings = replace(settings, momentum=0.0)
-        elif _is_opposed(layout, state[1], mean):
+        elif _compute_product(layout, state[1], mean) < 0.0:
             rate *= DAMPING
     for index, block in layout.iterate_blocks():
         role = layout.tensors[index].role
@@ -73,19 +84,34 @@ def apply_outer_step(
             np.maximum(weights, 0.0, out=weights)
 
 
-def _is_opposed(layout: Layout, velocity: Weights, mean: Delta) -> bool:
-    """Return True if the update has a negative inner product with the velocity, which means that
-    the last step overshot.
+def _compute_product(layout: Layout, velocity: Weights, mean: Delta) -> float:
+    """Return the inner product of the update and the velocity. It is negative if the last step
+    overshot.
 
     The products are exact in double precision, so the order of summation matters only if they
     cancel to about one part in 10^13.
     """
     product = 0.0
     for index, block in layout.iterate_blocks():
-        product += float(
-            np.einsum("i,i", velocity[block], mean.read_block(index, block), dtype=np.float64)
-        )
-    return product < 0.0
+        product += _multiply(velocity[block], mean.read_block(index, block))
+    return product
+
+
+def _is_reversed(layout: Layout, velocity: Weights, mean: Delta) -> bool:
+    """Return True if the cosine between the update and the velocity is below `REVERSAL_COSINE`."""
+    product = _compute_product(layout, velocity, mean)
+    if product >= 0.0:
+        return False
+    squared_norm = 0.0
+    for index, block in layout.iterate_blocks():
+        if layout.tensors[index].role is None:
+            change = mean.read_block(index, block)
+            squared_norm += _multiply(change, change)
+    return product < REVERSAL_COSINE * math.sqrt(squared_norm * _multiply(velocity, velocity))
+
+
+def _multiply(first: Weights, second: Weights) -> float:
+    return float(np.einsum("i,i", first, second, dtype=np.float64))
 
 
 def _compute_direction(settings: RoundSettings, slots: Weights, change: Weights) -> Weights:

@@ -3,8 +3,9 @@
 import numpy as np
 import pytest
 
-from peer.learning.custom_models.optimizers import apply_outer_step
+from peer.learning.custom_models.optimizers import apply_outer_step, apply_precise_step
 from peer.learning.custom_models.weight_updates import Layout, Requantizer, encode_delta
+from protocol.custom_models.messages import Progress
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import SharedTensor
 
@@ -90,3 +91,14 @@ def test_damped_momentum_converges_wherever_averaging_does(curvature):
 
 def test_plain_momentum_diverges_if_the_update_overshoots():
     assert abs(run_outer_steps("momentum", lambda weight: -1.9 * weight, 20)[-1]) > 100
+
+
+@pytest.mark.parametrize(("sideways", "is_reset"), [(0.74, True), (0.76, False)])
+def test_velocity_is_reset_only_by_an_update_that_reverses_it(sideways, is_reset):
+    layout = Layout([SharedTensor("w", "F32", (2,)), SharedTensor("var", "F32", (), "variance")])
+    settings = draft_custom_task("t", layout.tensors, {"optimizer": "damped-momentum"}).training
+    state = np.array([[0, 0, 0], [1, 0, 0]], np.float32)
+    mean = encode_delta(layout, np.array([-1, sideways, 1e6], np.float32), 32)
+    apply_precise_step(layout, settings, state, mean, Progress(3, bytes(32), ()))
+    assert state[1].any() != is_reset
+    assert state[0, 0] == pytest.approx(-1 if is_reset else 0.5 * (-1 - 0.7 * 0.3))
