@@ -8,7 +8,7 @@
 # make versions     Run the unit tests on the other installed Python versions.
 # make lan          Test real daemons in network namespaces.
 # make page         Test the web page in Chromium. Screenshots go to build/page.
-# make examples     Run the PyTorch, Transformers and Flower examples, in their own environment.
+# make examples     Run the PyTorch, Keras, JAX and Flower examples, in their own environment.
 # make conformance  Run the conformance kit against the daemon and the JavaScript peer.
 # make mutants      Check that the conformance kit catches every mutant (MUTANTS=REGEX).
 # make soak         Simulate networks with random faults (SEEDS=0-999).
@@ -136,7 +136,7 @@ lan: .venv/tools
 page: .venv/tools
 	@.venv/bin/python $(RERUN) tests/page
 
-examples: .venv-examples/tools
+examples: .venv-examples/$(if $(GATE),tools,tensorflow)
 	@OMP_NUM_THREADS=1 .venv-examples/bin/python $(RERUN) tests/examples
 
 picture: page
@@ -234,6 +234,11 @@ clean:
 	@# PyTorch always comes from pip, which may be configured to find the much smaller CPU build.
 	@.venv-examples/bin/python $(PIP) --no-compile --no-deps $$(grep -o 'torch==.*' setup.cfg)
 	@$(call tools,.venv-examples) --editable '.[examples]'
+	@touch $@
+
+.venv-examples/tensorflow: .venv-examples/tools
+	@echo "Installing TensorFlow into .venv-examples" >&2
+	@$(call tools,.venv-examples) --editable '.[examples-full]'
 	@touch $@
 
 .venv/fuzz: constraints.txt setup.cfg pyproject.toml | .venv/bin/python

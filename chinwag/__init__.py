@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from scenarios.algorithms.user_peer import Peer
     from scenarios.notebook import Run, Scenario
 
+    from .custom_models.exported_weights import load_weights
     from .custom_models.training_loop import participate
     from .forecaster import GossipForecaster
     from .networks import (
@@ -41,7 +42,7 @@ __all__ = [
     "ControlError", "GossipClassifier", "GossipClusterer", "GossipForecaster", "GossipRegressor",
     "GossipTransformer", "Message", "ModelError", "Network", "NetworkWarning", "Peer", "Run",
     "Scenario", "Study", "StudyError", "VerticalTask", "VerticalTaskError", "__version__", "allow",
-    "disallow", "load_model", "main", "participate", "validate",
+    "disallow", "load_model", "load_weights", "main", "participate", "validate",
 ]  # fmt: skip
 
 _LAZY_MODULES = {
@@ -55,6 +56,7 @@ _LAZY_MODULES = {
     "ModelError": "peer.client.model_adapters",
     "Peer": "scenarios.algorithms.user_peer",
     "load_model": "chinwag.served_models",
+    "load_weights": "chinwag.custom_models.exported_weights",
     "participate": "chinwag.custom_models.training_loop",
     "validate": "chinwag.validation",
 }

@@ -16,6 +16,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from peer.client.frameworks.array_trees import ArrayTree
 from peer.client.frameworks.estimators import DataShape, initialize_estimator
 from peer.client.model_adapters import ModelAdapter, ModelError
 from peer.learning.custom_models.weight_updates import Layout
@@ -260,11 +261,17 @@ class UserTraining(LocalTraining):
         model = build.call(n_features=n_features, n_classes=n_classes)
         try:
             initialize_estimator(model, DataShape(n_features, labels or None))
-            return model, ModelAdapter(model)
+            adapter = ModelAdapter(model)
         except (TypeError, ValueError) as error:
             raise ScenarioError(
                 f"{build.label} returned no usable model for this target: {error}", CODE_HINT
             ) from error
+        if not adapter.is_module and not isinstance(adapter.framework, ArrayTree):
+            raise ScenarioError(
+                f"{build.label} returned a JAX or TensorFlow model, which a scenario cannot run.",
+                "try its script with chinwag rehearse, or run Keras with KERAS_BACKEND=torch",
+            )
+        return model, adapter
 
     def _train_peer(self, weights: Array, peer: int, rows: Rows, round: int) -> Array:
         train = self._functions["train"]
@@ -343,7 +350,7 @@ class UserTraining(LocalTraining):
         """Return the accuracy or R² of a module's outputs or of an estimator's predictions."""
         model = self._scored_model
         hint = "add a function score(model, X, y) to [model]"
-        if isinstance(model, dict):
+        if isinstance(model, dict | list | tuple):
             raise ScenarioError(
                 "[model] needs score, because a dictionary of arrays cannot predict.", hint
             )

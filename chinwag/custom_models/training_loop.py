@@ -121,10 +121,12 @@ def participate(
     task : str
         The name or id of the task. The first device creates it, and the other owners accept it with
         `chinwag task accept`.
-    model : torch module, estimator with partial_fit, or dict of arrays
-        The model, which is updated in place.
+    model : PyTorch, Keras or Flax NNX model, estimator with partial_fit, or tree of arrays
+        The model, which is updated in place. A tree of JAX arrays cannot be, so the script reads
+        `run.model` in each round, and passes its result to `round.submit(..., model=...)`.
     local : list of str
-        Names, prefixes or glob patterns of the tensors that never leave this device.
+        Names, prefixes or glob patterns of the tensors or Keras layers that never leave this
+        device.
     home : path
         The daemon's home folder, by default that of the `chinwag` command.
     create : bool
@@ -238,16 +240,21 @@ class Round:
             self.cycles[key] = self._earlier_cycles.get(key) or BatchCycle(loader)
         return islice(self.cycles[key], steps)
 
-    def submit(self, examples: int, metrics: Mapping[str, Any] | None = None) -> None:
+    def submit(
+        self, examples: int, metrics: Mapping[str, Any] | None = None, *, model: Any = None
+    ) -> None:
         """Contribute the model's current weights, which were trained on `examples` examples.
 
         A metric is a number, or a pair of a number and the count of examples on which it was
         measured. Raises ValueError, and sends nothing, if a tensor has the wrong shape or a value
         is not finite.
+
+        `model` is the result of training `run.model`, if that is a tree of JAX arrays.
         """
         if self.state == "submitted":
             raise ModelError(f"Round {self.number} has already been submitted.")
         self.state = "refused"
+        self._run.accept_model(model)
         if not hasattr(examples, "__index__") or not 0 <= operator.index(examples) <= MAX_EXAMPLES:
             raise ModelError(f"examples must be the number of training examples, not {examples!r}.")
         measured = _convert_metrics(metrics or {}, int(examples))
@@ -296,6 +303,8 @@ class TrainingRun:
         """True from the last round's `submit` until the script resumes the loop."""
         self._count: int | None = None
         self._shared, self._change = np.empty((2, self._layout.size), np.float32)
+        self._is_model_read = False
+        """True if the script has read `model` since it last received the shared weights."""
         self._client: ScriptClient | None = None
         self._task: CustomTask
         self._task_id = ""
@@ -378,6 +387,15 @@ class TrainingRun:
             self._reporter.report(f"this script stops after round {count}")
 
     @property
+    def model(self) -> Any:
+        """The model. At the start of a round it holds the shared weights, and after the loop the
+        final ones. It is the object that was passed to `participate`, except for a tree of JAX
+        arrays.
+        """
+        self._is_model_read = True
+        return self._adapter.framework.model
+
+    @property
     def history(self) -> list[RoundReport]:
         """One dict per completed round, with its round number, device count, example count and
         averaged metrics.
@@ -416,6 +434,17 @@ class TrainingRun:
         self._version = ""
         return self._earlier_rounds + checkpoint.progress.round
 
+    def accept_model(self, model: Any) -> None:
+        """Take over the result of a round's training. Scripts call `Round.submit` instead."""
+        is_in_place = self._adapter.framework.is_in_place
+        if not is_in_place and (model is None or not self._is_model_read):
+            raise ModelError(
+                "JAX arrays cannot be updated in place. Start each round from run.model, and pass "
+                "the trained tree to round.submit(..., model=...)."
+            )
+        if model is not None:
+            self._adapter.replace_model(model)
+
     def send_update(
         self, turn: Instruction, examples: int, metrics: dict[str, tuple[float, int]]
     ) -> None:
@@ -441,7 +470,8 @@ class TrainingRun:
         )
         if examples and not self._change[:1024].any() and not self._change.any():
             self._reporter.warn(
-                "the update is all zeros; check that the optimizer trains the model that was passed to participate()"
+                "the update is all zeros; check that the optimizer trains the model that was passed to participate(), "
+                "and that no trainer has reached its last epoch, as a Lightning Trainer has after its first fit()"
             )
         self._show_model_warnings()
         encoder = UpdateEncoder(self._task, self._layout, self._card_layout, self._reporter)
@@ -492,7 +522,9 @@ class TrainingRun:
             raise ModelError(
                 "Differential privacy needs a number of rounds, because each one adds to epsilon."
             )
+        self._adapter.prepare_new_task()
         tensors = self._adapter.shared
+        self._layout = Layout(tensors)
         frozen = self._adapter.hash_frozen()
         if not tensor_groups.fits_on_card(tensors):
             self._layout = Layout(tensor_groups.sort_by_role(tensors))
@@ -520,6 +552,8 @@ class TrainingRun:
         """Record the model's current weights as the initial global weights, and return their
         SHA-256 digest in hexadecimal.
         """
+        if len(self._shared) != self._layout.size:  # A card of release 0.14 can share less.
+            self._shared, self._change = np.empty((2, self._layout.size), np.float32)
         self._adapter.read_into(self._layout.split(self._shared))
         try:
             self._layout.measure_peaks(self._shared)
@@ -725,6 +759,7 @@ class TrainingRun:
             self._shared, self._change = self._change, self._shared
             self._adapter.write(self._layout.split(self._shared))
             self._local_layers.undo_best()
+            self._is_model_read = False
             self._version = turn.version
             if turn.round:
                 self._announce_round(self._earlier_rounds + turn.round, turn)

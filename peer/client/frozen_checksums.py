@@ -104,6 +104,12 @@ def describe_differences(
     return format_list(names, MAX_LISTED) or None
 
 
+def has_same_values(checksums: Mapping[str, int], encoded: Sequence[str]) -> bool:
+    """Return True if a card's texts show the same frozen tensors, under any names."""
+    theirs = textwrap.wrap("".join(encoded), DIGITS)
+    return sorted(_shorten_checksums(checksums)[1:]) == sorted(theirs[1:])
+
+
 def _group_names(names: list[str]) -> list[list[str]]:
     size = max(math.ceil(len(names) / MAX_GROUPS), 1)
     return [names[start : start + size] for start in range(0, len(names), size)]

@@ -21,7 +21,7 @@ from protocol.wire import WireError
 
 from ..text.formatting import format_list
 from .frameworks.array_trees import ArrayTree
-from .frameworks.interface import Array, Framework, ModelTensor
+from .frameworks.interface import Array, Framework, Identities, ModelTensor
 from .frameworks.interface import ModelError as ModelError
 from .frameworks.selection import select_framework
 from .frozen_checksums import (
@@ -31,6 +31,7 @@ from .frozen_checksums import (
     encode_buffer_checksums,
     encode_checksums,
     encode_column_checksums,
+    has_same_values,
     split_checksums,
 )
 from .frozen_values import FrozenValues
@@ -57,18 +58,21 @@ class ModelAdapter:
 
     def __init__(self, model: Any, local: Iterable[str] = ()) -> None:
         self.is_module = hasattr(model, "named_parameters")
-        self.warnings: list[str] = []
-        self._patterns = list(local)
         self._has_resized_buffers = False
-        self._classify(select_framework(model))
+        framework = select_framework(model)
+        tensors = framework.list_tensors()
+        self._listed_local = _match_local(framework, tensors, local)
+        self._classify(framework, tensors)
 
-    def _classify(self, framework: Framework) -> None:
+    def _classify(self, framework: Framework, tensors: Mapping[str, ModelTensor]) -> None:
         """Sort the tensors of a model into the shared, local, frozen and constant ones."""
         self.framework = framework
-        tensors = framework.list_tensors()
-        local_ids = {id(tensors[name].handle) for name in self._match_local(tensors)}
+        unlisted = {
+            name: each for name, each in tensors.items() if each.identity not in self._listed_local
+        }
+        self.warnings = framework.list_warnings(unlisted)
         # Tied weights have several names. The first one stands for all of them.
-        first_names = {id(tensor.handle): name for name, tensor in reversed(tensors.items())}
+        first_names = {tensor.identity: name for name, tensor in reversed(list(tensors.items()))}
         self.shared: list[SharedTensor] = []
         self.local: list[str] = []
         self._frozen: dict[str, FrozenValues] = {}
@@ -77,7 +81,7 @@ class ModelAdapter:
             tensor = tensors[name]
             if tensor.treatment == "opaque":
                 continue
-            if id(tensor.handle) in local_ids:
+            if name not in unlisted or tensor.treatment == "private":
                 self.local.append(name)
             elif tensor.treatment == "frozen":
                 self._frozen[name] = FrozenValues(framework, tensor)
@@ -92,20 +96,6 @@ class ModelAdapter:
         self._known_names = set(tensors)
         self.buffer_checksums = self._compute_buffer_checksums()
         """The CRC-32 of each integer or Boolean buffer before training."""
-
-    def _match_local(self, tensors: Mapping[str, ModelTensor]) -> list[str]:
-        """Return the names that `local` covers. Raises ModelError if an entry covers none, because
-        ignoring a typo would send a private layer to other devices.
-        """
-        names = []
-        for pattern in self._patterns:
-            matches = self.framework.match_names(pattern, tensors)
-            if not matches:
-                raise ModelError(
-                    f"local: no tensor matches {pattern!r}. The model's last tensors are {', '.join(list(tensors)[-6:])}."
-                )
-            names += matches
-        return names
 
     def _can_average(self, name: str, tensor: ModelTensor) -> bool:
         """Return True if a tensor can be averaged across devices. Integers, empty tensors and
@@ -124,6 +114,14 @@ class ModelAdapter:
         return not (np.abs(self.framework.read(tensor)) > np.float64(MAX_MAGNITUDE)).any()
 
     # The card
+
+    def prepare_new_task(self) -> None:
+        """Give the tensors the names under which a new card lists them."""
+        self._switch_to(self.framework.name_for_new_task(self._listed_local))
+
+    def _switch_to(self, framework: Framework) -> None:
+        if framework is not self.framework:
+            self._classify(framework, framework.list_tensors())
 
     def hash_frozen(self) -> bytes:
         """Return a SHA-256 digest of the model's non-trainable parameters and class labels, used to
@@ -166,7 +164,19 @@ class ModelAdapter:
 
         The names and shapes of the tensors to be averaged, and the values of non-trainable
         parameters and of integer and Boolean buffers, must match. Precision may differ.
+        Afterwards, the tensors have the names that the card gives them.
         """
+        names = [tensor.name for tensor in task.tensors]
+        errors = []
+        for variant in self.framework.list_variants(names, self._listed_local):
+            try:
+                self._switch_to(variant)
+                return self._check_variant(task)
+            except ModelError as error:
+                errors.append(error)
+        raise errors[0]
+
+    def _check_variant(self, task: CustomTask) -> None:
         if is_grouped(task.tensors):
             self._check_groups(task)
         else:
@@ -211,11 +221,15 @@ class ModelAdapter:
     def _check_frozen(self, task: CustomTask) -> None:
         if self.hash_frozen() == task.frozen:
             return
+        theirs, _ = split_checksums(task.frozen_checksums)
+        if not self.framework.has_authors_names and has_same_values(self._frozen_checksums, theirs):
+            return
         if hasattr(self.framework.model, "classes_"):
             raise ModelError(
                 f"This estimator's classes differ from those of the task {task.name!r}. Pass the same classes everywhere."
             )
-        self._check_frozen_checksums(task)
+        if self.framework.has_authors_names:
+            self._check_frozen_checksums(task)
         raise ModelError(
             f"Some frozen parameters differ from those of the task {task.name!r}. {self._frozen_advice}"
         )
@@ -251,6 +265,24 @@ class ModelAdapter:
 
     # Training
 
+    def replace_model(self, model: Any) -> None:
+        """Continue with the tree that the script's training has returned."""
+        if model is self.framework.model:
+            return
+        if not self.framework.is_replaceable:
+            raise ModelError(
+                "This model is updated in place, so train the one that was passed to "
+                "participate(), and call submit() without model=."
+            )
+        framework = select_framework(model)
+        tensors = framework.list_tensors()
+        for name in [*(tensor.name for tensor in self.shared), *self.local]:
+            if name not in tensors:
+                raise ModelError(
+                    f"The submitted model has no tensor {name!r}. It needs the structure of run.model."
+                )
+        self.framework = framework
+
     def list_changed_buffers(self) -> list[str]:
         """Return the integer and Boolean buffers that training has changed, except for counters."""
         if not self._buffers:
@@ -269,9 +301,9 @@ class ModelAdapter:
         if isinstance(self.framework, ArrayTree):
             return  # It has no frozen tensors, and a new entry may be a result of training.
         tensors = self.framework.list_tensors()
-        known_ids = {id(tensors[name].handle) for name in tensors.keys() & self._known_names}
+        known_ids = {tensors[name].identity for name in tensors.keys() & self._known_names}
         for name, tensor in tensors.items():
-            if tensor.treatment == "parameter" and id(tensor.handle) not in known_ids:
+            if tensor.treatment == "parameter" and tensor.identity not in known_ids:
                 raise ModelError(
                     f"The parameter {name!r} was added after participate(), so it is not shared. Add it before the call."
                 )
@@ -330,6 +362,9 @@ class ModelAdapter:
     def write_local(self, arrays: Mapping[str, Array]) -> None:
         """Overwrite the local tensors for which `arrays` has values of the same shape."""
         tensors = self.framework.list_tensors()
+        local = {name: tensors[name] for name in self.local}
+        own_names = self.framework.translate(arrays, local)
+        arrays = {own_names[name]: array for name, array in arrays.items()}
         names = [name for name in self.local if name in arrays]
         fitting = {
             name: arrays[name] for name in names if arrays[name].shape == tensors[name].shape
@@ -360,6 +395,23 @@ class ModelAdapter:
                 f"devices' models may differ: {format_list(resized, MAX_LISTED)}"
             )
         return found
+
+
+def _match_local(
+    framework: Framework, tensors: Mapping[str, ModelTensor], patterns: Iterable[str]
+) -> Identities:
+    """Return the tensors that `local` covers. Raises ModelError if an entry covers none, because
+    ignoring a typo would send a private layer to other devices.
+    """
+    identities = set()
+    for pattern in patterns:
+        names = framework.match_names(pattern, tensors)
+        if not names:
+            raise ModelError(
+                f"local: no tensor matches {pattern!r}. {framework.describe_names(tensors)}"
+            )
+        identities |= {tensors[name].identity for name in names}
+    return identities
 
 
 def _describe_tensor(name: str, tensor: ModelTensor) -> SharedTensor:

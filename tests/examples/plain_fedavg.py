@@ -149,13 +149,17 @@ def train_with_chinwag(networks, subject, data, n_rounds, protocol):
     """Return each device's model after `participate` with its defaults."""
     peers, name = networks.take(protocol)
 
-    def train(site, model, current):
+    runs = {}
+
+    def train(site, _, current):
+        runs[site] = current._run
+        model = runs[site].model
         train_site(subject, model, data, site, current.number)
-        current.submit(examples=SITE_SIZES[site])
+        current.submit(examples=SITE_SIZES[site], model=model)
 
     models = [subject.build(data) for _ in peers]
     train_together(peers, name, models, train, n_rounds, verbose=False, **subject.options(data))
-    return models
+    return [runs[site].model for site in range(len(peers))]
 
 
 def check_against_fedavg(networks, subject, units, n_rounds, protocol):

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import chinwag
-from tests.examples.ordinary_models import SUBJECTS
+from tests.examples import framework_models, ordinary_models
 from tests.examples.plain_fedavg import (
     Data,
     Networks,
@@ -19,6 +19,8 @@ from tests.examples.plain_fedavg import (
 )
 
 pytestmark = pytest.mark.filterwarnings("ignore:Got `batch_size`", "ignore:torch.ao.quantization")
+
+SUBJECTS = ordinary_models.SUBJECTS | framework_models.SUBJECTS
 
 REFUSED = {
     # A frozen parameter is never sent, so each device would end with its own moving average.

@@ -1,29 +1,35 @@
-"""Dictionaries of NumPy arrays or PyTorch tensors, which are updated in place."""
+"""Nested dictionaries and lists of NumPy arrays or PyTorch tensors, which are updated in place."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
 
 import numpy as np
 
-from .interface import Array, Framework, ModelError, ModelTensor, classify_by_name
+from ...text.formatting import format_list
+from .interface import Array, Framework, ModelError, ModelTensor, Treatment, classify_by_name
 from .torch_modules import read_tensor, write_tensor
+
+Path = tuple[str, ...]
 
 
 class ArrayTree(Framework):
-    """The arrays of a dictionary."""
+    """The arrays of a dictionary, list or tuple, named by their paths."""
+
+    is_replaceable = True
 
     def list_tensors(self) -> dict[str, ModelTensor]:
-        tensors = {}
-        for name, value in self.model.items():
-            is_read_only = isinstance(value, np.ndarray) and not value.flags.writeable
-            if is_read_only or isinstance(value, float | np.generic):
-                self.model[name] = np.array(value)
-            elif not isinstance(value, np.ndarray) and not hasattr(value, "detach"):
-                raise ModelError(
-                    f"The entry {name!r} is a {type(value).__name__}. Use a NumPy array or a torch tensor."
-                )
-            tensors[name] = describe_array(name, self.model[name])
+        roots: set[Path] = set()
+        tensors: dict[str, ModelTensor] = {}
+        for path, array in _iterate_arrays(self.model, (), roots):
+            name = join_path(path, tensors)
+            treatment = classify_collection(path, roots) or classify_by_name(name, "parameter")
+            tensor = ModelTensor(array, treatment)
+            if tensor.is_integer and treatment != "ignored":
+                # A single integer is taken for a counter of local training, whatever its name.
+                tensor = ModelTensor(array, "buffer" if array.ndim else "ignored")
+            tensors[name] = tensor
         return tensors
 
     def read(self, tensor: ModelTensor) -> Array:
@@ -39,10 +45,64 @@ class ArrayTree(Framework):
             else:
                 write_tensor(handle, array)
 
+    def list_warnings(self, tensors: Mapping[str, ModelTensor]) -> list[str]:
+        return describe_unshared(tensors)
 
-def describe_array(name: str, array: Array) -> ModelTensor:
-    tensor = ModelTensor(array, classify_by_name(name, "parameter"))
-    if not tensor.is_integer:
-        return tensor
-    # A single integer is taken for a counter of local training, whatever its name.
-    return ModelTensor(array, "buffer" if array.ndim else "ignored")
+
+def _iterate_arrays(node: Any, path: Path, roots: set[Path]) -> Iterator[tuple[Path, Any]]:
+    """Yield the arrays below a container, after making them writable. Add the paths of Linen's
+    variables to `roots`.
+    """
+    if isinstance(node, dict) and isinstance(node.get("params"), dict):
+        roots.add(path)
+    for key, value in node.items() if isinstance(node, dict) else enumerate(node):
+        child = (*path, str(key))
+        if isinstance(value, dict | list | tuple):
+            yield from _iterate_arrays(value, child, roots)
+            continue
+        is_read_only = isinstance(value, np.ndarray) and not value.flags.writeable
+        is_immutable = is_read_only or isinstance(value, float | np.generic)
+        if is_immutable and not isinstance(node, tuple):
+            node[key] = np.array(value)
+        elif is_immutable or not (isinstance(value, np.ndarray) or hasattr(value, "detach")):
+            raise ModelError(
+                f"The entry {'.'.join(child)!r} is a {type(value).__name__} that cannot be updated. "
+                "Use a writable NumPy array or a torch tensor."
+            )
+        yield child, node[key]
+
+
+def join_path(path: Path, taken: Collection[str]) -> str:
+    """Return the name of the tensor at `path`. Raises ModelError if another has the same."""
+    name = ".".join(path)
+    if name in taken:
+        raise ModelError(f"Two tensors have the path {name!r}. Rename the key that has a dot.")
+    return name
+
+
+def classify_collection(path: Path, roots: Collection[Path]) -> Treatment | None:
+    """Return the treatment of an array among the variables of Flax Linen, whose paths are `roots`,
+    or None if it lies elsewhere.
+    """
+    for depth, collection in enumerate(path):
+        if path[:depth] not in roots:
+            continue
+        if collection == "batch_stats":
+            return "variance" if path[-1] == "var" else "buffer"
+        return "parameter" if collection == "params" else "ignored"
+    return None
+
+
+def describe_unshared(tensors: Mapping[str, ModelTensor]) -> list[str]:
+    """Return a warning if a tree has floating-point arrays in collections that are not shared."""
+    names = [
+        name
+        for name, tensor in tensors.items()
+        if tensor.treatment == "ignored" and not tensor.is_integer
+    ]
+    if not names:
+        return []
+    return [
+        f"only parameters and batch statistics are shared, so the devices may differ in "
+        f"{format_list(names)}; if that is intended, list them in local=[...]"
+    ]

@@ -17,6 +17,8 @@ from .interface import Array, ModelError, ModelTensor
 class Estimator(ArrayTree):
     """The fitted arrays of an estimator."""
 
+    is_replaceable = False
+
     def list_tensors(self) -> dict[str, ModelTensor]:
         arrays = _list_fitted_arrays(self.model)
         return {name: ModelTensor(array, "parameter") for name, array in arrays.items()}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any, ClassVar, Final, Literal
@@ -14,13 +14,17 @@ from ...local_api.api_client import ControlError, Exit
 
 Array = NDArray[Any]
 
-Treatment = Literal["parameter", "buffer", "variance", "frozen", "ignored", "opaque"]
+Identities = Collection[int | str]
+"""Some tensors of a model, by their `identity`."""
+
+Treatment = Literal["parameter", "buffer", "variance", "frozen", "private", "ignored", "opaque"]
 """What Chinwag does with a tensor that `local` does not name.
 
 parameter  It is averaged by the outer optimizer, if it holds floating-point values.
 buffer     It is averaged plainly. If it holds integers, it must be equal on all devices.
 variance   It is a buffer that is never negative.
 frozen     It is never sent, and must be equal on all devices.
+private    It is local, although `local` does not name it.
 ignored    It is left alone.
 opaque     It is left alone even if `local` names it, because it is no plain array.
 """
@@ -45,10 +49,18 @@ class ModelError(ControlError, ValueError):
 
 @dataclass(frozen=True, slots=True)
 class ModelTensor:
-    """One tensor of a model. `handle` is the framework's own object, with a shape and a dtype."""
+    """One tensor of a model. `handle` is the framework's own object, with a shape and a dtype.
+
+    Tensors with the same handle are tied, unless they have a `place` that tells them apart.
+    """
 
     handle: Any
     treatment: Treatment
+    place: str | None = None
+
+    @property
+    def identity(self) -> int | str:
+        return id(self.handle) if self.place is None else self.place
 
     @property
     def shape(self) -> tuple[int, ...]:
@@ -70,6 +82,15 @@ class Framework(ABC):
 
     is_network: bool = False
     """True if the model tells its statistics from its parameters, which outer momentum needs."""
+
+    is_in_place: bool = True
+    """False if `write` replaces `model`, because its tensors are immutable."""
+
+    is_replaceable: bool = False
+    """True if a script may submit another object than `model`."""
+
+    has_authors_names: bool = True
+    """False if the frozen tensors have other names than in the card's digest."""
 
     seed_function: ClassVar[str] = "the framework's seed function"
     trainable_setting: ClassVar[str] = "the types of its arrays"
@@ -98,10 +119,45 @@ class Framework(ABC):
         """Return the names of the tensors that an entry of `local` covers."""
         return [name for name in tensors if matches_pattern(name, pattern)]
 
+    def describe_names(self, tensors: Mapping[str, ModelTensor]) -> str:
+        """Return a sentence with examples of what `local` can name."""
+        return f"The model's last tensors are {', '.join(list(tensors)[-6:])}."
 
-def matches_pattern(name: str, pattern: str) -> bool:
+    def list_warnings(self, tensors: Mapping[str, ModelTensor]) -> list[str]:
+        """Return what the user should know about the tensors that `local` does not name."""
+        return []
+
+    # Only Keras has several ways of naming one model's tensors.
+
+    def name_for_new_task(self, local: Identities) -> Framework:
+        """Return the view of this model that a new card describes."""
+        return self
+
+    def list_variants(self, names: Collection[str], local: Identities) -> list[Framework]:
+        """Return the views of this model that a card with these names may describe, the most likely
+        first.
+        """
+        return [self]
+
+    def translate(
+        self, names: Collection[str], tensors: Mapping[str, ModelTensor]
+    ) -> dict[str, str]:
+        """Return the name in `tensors` for each name of a card or file, or else that name."""
+        return {name: name for name in names}
+
+
+def select_averaged(tensors: Mapping[str, ModelTensor]) -> dict[str, ModelTensor]:
+    """Return the floating-point parameters and buffers."""
+    return {
+        name: tensor
+        for name, tensor in tensors.items()
+        if tensor.treatment in ("parameter", "buffer", "variance") and not tensor.is_integer
+    }
+
+
+def matches_pattern(name: str, pattern: str, separator: str = ".") -> bool:
     """Return True if `pattern` is the name, a prefix of it or a glob pattern that matches it."""
-    is_prefix = name.startswith(pattern.rstrip(".") + ".")
+    is_prefix = name.startswith(pattern.rstrip(separator) + separator)
     return name == pattern or is_prefix or fnmatchcase(name, pattern)
 
 

@@ -2,22 +2,44 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 from .array_trees import ArrayTree
 from .estimators import Estimator
 from .interface import Framework, ModelError
+from .jax_trees import JaxTree, holds_jax_arrays
+from .keras_models import KerasModel
 from .torch_modules import TorchModule
 
 
 def select_framework(model: Any) -> Framework:
     """Return the access to a model's tensors. Raises ModelError if no framework is recognized."""
+    if _is_keras_model(model):
+        return KerasModel(model)
     if hasattr(model, "named_parameters"):
         return TorchModule(model)
     if hasattr(model, "partial_fit"):
         return Estimator(model)
-    if isinstance(model, dict):
+    if holds_jax_arrays(model):
+        return JaxTree(model)
+    if isinstance(model, dict | list | tuple):
         return ArrayTree(model)
+    advice = ""
+    if hasattr(model, "init") and hasattr(model, "apply"):
+        advice = " For Flax Linen, pass the variables that its init() returns."
     raise ModelError(
-        f"Expected a torch module, an estimator with partial_fit or a dict of arrays, not {type(model).__name__}."
+        "Expected a PyTorch, Keras 3 or Flax model, an estimator with partial_fit or a tree of "
+        f"arrays, not {type(model).__name__}.{advice}"
     )
+
+
+def _is_keras_model(model: Any) -> bool:
+    """Return True for a model of Keras 3, unless it wraps a PyTorch module. Only `state_dict` lists
+    the buffers of such a module.
+    """
+    keras: Any = sys.modules.get("keras")
+    if not hasattr(keras, "ops") or not isinstance(model, keras.layers.Layer):
+        return False
+    wrapper = keras.layers.TorchModuleWrapper
+    return not any(isinstance(layer, wrapper) for layer in model._flatten_layers())
