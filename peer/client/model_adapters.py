@@ -120,8 +120,13 @@ class ModelAdapter:
         self._switch_to(self.framework.name_for_new_task(self._listed_local))
 
     def _switch_to(self, framework: Framework) -> None:
+        tensors = framework.list_tensors()
         if framework is not self.framework:
-            self._classify(framework, framework.list_tensors())
+            self._classify(framework, tensors)
+        # A script may load its frozen weights between participate() and the first round.
+        for name, frozen in self._frozen.items():
+            if frozen.has_changed(tensors[name], is_thorough=False):
+                self._frozen[name] = FrozenValues(framework, tensors[name])
 
     def hash_frozen(self) -> bytes:
         """Return a SHA-256 digest of the model's non-trainable parameters and class labels, used to

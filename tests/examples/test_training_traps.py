@@ -153,3 +153,12 @@ def test_resized_buffer_sends_zeros_and_keeps_its_values():
     adapter.write(shared)
     assert (change["scale"].tolist(), model.scale.tolist()) == ([0], [5, 5, 5])
     assert len(adapter.warnings) == 1
+
+
+def test_frozen_weights_may_be_loaded_before_the_task_is_created():
+    model = make_backbone()
+    adapter = ModelAdapter(model)
+    model.load_state_dict(make_backbone().state_dict())
+    adapter.prepare_new_task()
+    adapter.check_unshared(is_thorough=True)
+    assert adapter.encode_checksums() == ModelAdapter(model).encode_checksums()
