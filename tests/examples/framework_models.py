@@ -31,6 +31,7 @@ class KerasSubject:
     has_labels: bool = False
     normalizes_inputs: bool = False
     local: tuple = ()
+    outer_optimizer: str | None = None
 
     def build(self, data):
         keras.utils.set_random_seed(0)
@@ -41,7 +42,7 @@ class KerasSubject:
         return model
 
     def options(self, data):
-        return {"local": self.local}
+        return {"local": self.local, "optimizer": self.outer_optimizer}
 
     def train(self, model, x, y, seed):
         for batch in draw_batches(x, y, seed):

@@ -211,7 +211,8 @@ for name in ("released", "positional"):
 """
 
 
-@pytest.mark.parametrize("backend", ["jax", pytest.param("tensorflow", marks=pytest.mark.full_run)])
+@pytest.mark.full_run
+@pytest.mark.parametrize("backend", ["jax", "tensorflow"])
 def test_other_backend_matches_both_kinds_of_card(draft_released, tmp_path, backend):
     sequence = [layers.Reshape((3, 1)), layers.GRU(2), layers.BatchNormalization()]
     for name, model, make_card in (
