@@ -236,9 +236,10 @@ clean:
 	@$(call tools,.venv-examples) --editable '.[examples]'
 	@touch $@
 
+# Only the full suite tests this third backend of Keras, because it is large.
 .venv-examples/tensorflow: .venv-examples/tools
 	@echo "Installing TensorFlow into .venv-examples" >&2
-	@$(call tools,.venv-examples) --editable '.[examples-full]'
+	@$(call tools,.venv-examples) --editable '.[examples]' 'tensorflow>=2.22'
 	@touch $@
 
 .venv/fuzz: constraints.txt setup.cfg pyproject.toml | .venv/bin/python

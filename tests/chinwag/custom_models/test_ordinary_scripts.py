@@ -124,7 +124,8 @@ def test_statistics_reach_the_daemon_unrounded(
         monkeypatch.setattr("peer.local_api.training_script_client.open_buffer", lambda _: None)
     variances = np.geomspace(1e-4, 1e9, size)
     final = train_statistics(peers, f"{protocol} {has_buffer}", variances, protocol=protocol)
-    assert final == pytest.approx(variances, rel=1e-5)
+    # The change from the initial value of 1 has single precision.
+    assert final == pytest.approx(variances, rel=1e-5, abs=1e-7)
     assert "running statistic" not in capsys.readouterr().err
 
 
