@@ -164,7 +164,8 @@ def test_every_method_that_names_a_file_is_listed():
                 continue
             if {"path", "folder", "out", "file"} & set(inspect.signature(function).parameters):
                 found.add(name if name == "export" else function.__qualname__)
-    assert found == {*FILE_METHODS, *FOLDER_METHODS}
+    readers = {"load_weights"}
+    assert found == {*FILE_METHODS, *FOLDER_METHODS, *readers}
 
 
 def run_command(*words):
