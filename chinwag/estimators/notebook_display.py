@@ -11,6 +11,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any, Final
 
+from peer.learning.stats.sufficient_statistics import has_several_peers
 from peer.text.formatting import format_bytes
 
 WIDTH: Final = 240
@@ -25,7 +26,7 @@ def render_summary(estimator: Any) -> str:
     points = [
         (p["exchanges"], p["score"]) for p in estimator.history_ if p.get("score") is not None
     ]
-    if estimator.peers_ > 1.5:
+    if has_several_peers(estimator.peers_):
         origin = f"fitted across {estimator.peers_:.0f} peers"
     else:  # The peer count is unknown until the average has propagated.
         origin = (

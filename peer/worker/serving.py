@@ -27,6 +27,7 @@ from ..learning.model_diagnostics import list_coefficients
 from ..learning.models import fit
 from ..learning.pooled_classes import PooledClasses
 from ..learning.score_fields import Assessment, HiddenClass, RareClass, TreeGain
+from ..learning.stats.sufficient_statistics import has_several_peers
 from ..learning.threshold_table import tabulate_thresholds
 from ..learning.variants.adapted_models import AdaptedModel
 from ..learning.variants.local_trees import adapt_model, sample_rows
@@ -160,7 +161,7 @@ class ModelServer:
         if not comparison.can_be_beaten("shared"):
             return None
         train = self.split.train
-        is_federated = (shared.about.get("peers") or 2.0) > 1.5
+        is_federated = has_several_peers(shared.about.get("peers") or 2.0)
         if is_federated:
             sample = np.random.default_rng(0).permutation(len(train))[:MAX_TRIAL_ROWS]
             folds = None if self.split.folds is None else self.split.folds[sample]

@@ -54,6 +54,7 @@ from peer.core.persisted_records import (
     Settle,
 )
 from peer.learning.local_statistics import layout
+from peer.learning.stats.sufficient_statistics import has_several_peers
 from peer.learning.training.gossip_sgd import rescale_control
 from peer.worker.jobs import select_prefixed
 from protocol.cards.tasks import Task
@@ -631,7 +632,9 @@ class InvariantChecker:
             # A result combined from several groups may carry a different epoch on each peer, so
             # compare its digest instead.
             shared = {
-                name: r for name, r in used.items() if r is not None and r.facts["peers"] > 1.5
+                name: r
+                for name, r in used.items()
+                if r is not None and has_several_peers(r.facts["peers"])
             }
             epochs = {
                 name: (0, hash_arrays(r.arrays)) if "groups" in r.facts else r.epoch

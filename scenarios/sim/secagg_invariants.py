@@ -27,7 +27,7 @@ from peer.core.secagg.contribution_history import CONTRIBUTION_PART
 from peer.core.secagg.statistics import GROUP_TOTAL_PREFIX, SecureStatistics
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.stats.standardization import convert_to_common_units
-from peer.learning.stats.sufficient_statistics import MOMENTS
+from peer.learning.stats.sufficient_statistics import MOMENTS, has_several_peers
 from protocol.exchange import Epoch
 from protocol.secagg.masking import CHECK_WORDS, WORD_DTYPE
 from protocol.tensors import Arrays
@@ -110,9 +110,10 @@ class SecAggChecker:
                     pass  # The devices that hold an unfinished model need not agree on it.
                 case KeepResult(_, "statistics", _, arrays, facts) if "groups" in facts:
                     self._check_combined_aggregate(host, arrays)
-                case KeepResult(_, "statistics", epoch, arrays, facts) if facts["peers"] > 1.5:
-                    self._check_aggregate(host, epoch, arrays)
-                    self._aggregates.setdefault(host, {})[epoch] = arrays
+                case KeepResult(_, "statistics", epoch, arrays, facts):
+                    if has_several_peers(facts["peers"]):
+                        self._check_aggregate(host, epoch, arrays)
+                        self._aggregates.setdefault(host, {})[epoch] = arrays
 
     def inspect_host(self, host: SimulatedHost) -> None:
         """Check that a device's inputs to its last two secure aggregation sessions are masked

@@ -31,7 +31,7 @@ from protocol.training_runs import (
     derive_epoch,
 )
 
-from ...learning.stats.sufficient_statistics import estimate_peer_count
+from ...learning.stats.sufficient_statistics import estimate_peer_count, has_several_peers
 from ...learning.training import shared_scaling
 from ..events import Action, LinkId, Notify, Persist, Seconds, TaskId
 from ..model_state.base import Scaling
@@ -287,7 +287,7 @@ class TrainingRunSync(Extension):
             part.name, statistics, 1
         ) is not None or not shared_scaling.is_usable(statistics):
             return None
-        return statistics if (estimate_peer_count(statistics) or 1.0) > 1.5 else None
+        return statistics if has_several_peers(estimate_peer_count(statistics)) else None
 
     # Contributors
 

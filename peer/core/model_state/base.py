@@ -21,6 +21,7 @@ from protocol.tensors import Arrays, Manifest
 
 from ...learning.evaluation import PooledEvaluation
 from ...learning.local_statistics import layout
+from ...learning.stats.sufficient_statistics import has_several_peers
 from ..events import TaskId, Train
 from ..gossip.rounds import USUAL_PERIOD_S, Rounds, create_rounds
 from ..gossip.state.device_sketch import DeviceSketch
@@ -72,7 +73,7 @@ class Scaling(NamedTuple):
     @property
     def is_shared(self) -> bool:
         """True if the statistics include more than one device."""
-        return self.peers > 1.5
+        return has_several_peers(self.peers)
 
 
 class ModelInUse(NamedTuple):

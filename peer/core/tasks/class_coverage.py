@@ -11,7 +11,7 @@ import numpy as np
 from protocol.membership.identity import PeerId
 from protocol.tensors import Arrays
 
-from ...learning.stats.sufficient_statistics import estimate_peer_count
+from ...learning.stats.sufficient_statistics import estimate_peer_count, has_several_peers
 from ...learning.variants.unsent_statistics import COUNT_TOLERANCE, Total, is_summed_classifier
 from ..events import TaskId
 from ..gossip.state.weights import WeightsPart
@@ -164,7 +164,7 @@ def _find_joint_total(
         total = _find_submodel_total(participation, result.arrays)
     elif total is None and result is not None and "counts" in result.arrays:
         total = Total(result.arrays, None)
-    if total is None or (estimate_peer_count(total.statistics) or 1.0) < 1.5:
+    if total is None or not has_several_peers(estimate_peer_count(total.statistics)):
         return None
     # Another package's model may count something else under this name, such as a histogram's bins.
     has_class_counts = total.statistics["counts"].shape == (len(task.target.classes),)

@@ -20,6 +20,7 @@ from protocol.tensors import Arrays
 
 from ...consent.grants import DenialReason
 from ...learning.local_statistics import StateRefused, validate
+from ...learning.stats.sufficient_statistics import has_several_peers
 from ..events import Action, Notify, Persist, TaskId, Trained
 from ..gossip.state.gossip_average import EPOCH_S
 from ..gossip.state.stored_statistics import StoredStatistics
@@ -570,7 +571,7 @@ class Participation:
 
     def _publish(self, partners: int, now: float) -> list[Action]:
         part = self.statistics
-        is_joint = part.result is not None and part.result.facts["peers"] > 1.5
+        is_joint = part.result is not None and has_several_peers(part.result.facts["peers"])
         if self._has_ended and (is_joint or part.exchanges_in_epoch > 0):
             return []
         # The delay of a requested epoch also lets the notice of a task's end arrive, which a

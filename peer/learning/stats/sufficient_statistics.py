@@ -252,6 +252,11 @@ def estimate_peer_count(statistics: Arrays) -> float | None:
     return max(1.0 / starter, 1.0) if starter > 1e-12 else None
 
 
+def has_several_peers(count: float | None) -> bool:
+    """Return True if an estimated peer count rounds to two or more. An unknown count does not."""
+    return count is not None and count > 1.5
+
+
 def pooled_rows(statistics: Arrays) -> float | None:
     """Estimate the total number of training rows across all peers, or return None if the peer count
     is unknown.

@@ -21,7 +21,7 @@ from ..encoded_dataset import Rows
 from ..local_statistics import compute_statistics
 from ..models import kind_of
 from ..stats.standardization import convert_units
-from ..stats.sufficient_statistics import MOMENTS, estimate_peer_count
+from ..stats.sufficient_statistics import MOMENTS, estimate_peer_count, has_several_peers
 
 COUNTED_PREFIX: Final = "counted/"
 """The prefix of a device's own part of a total among the arrays of a job."""
@@ -68,7 +68,7 @@ class Total:
         total = self.statistics
         peers = estimate_peer_count(total) or 1.0
         counted = self.counted
-        if peers < 1.5:
+        if not has_several_peers(peers):
             counted = total
         elif counted is None:
             # Only the rows of a class that the total lacks are certain to be unsent.

@@ -35,6 +35,7 @@ from protocol.membership.identity import PeerId
 from protocol.tensors import Arrays
 from protocol.training_runs import MAX_LISTED_CONTRIBUTORS
 
+from ....learning.stats.sufficient_statistics import has_several_peers
 from ....learning.training import gossip_sgd
 from ....learning.training.revised_weights import ScaledWeights
 from ...model_state.base import Scaling
@@ -83,7 +84,8 @@ class ServedWeights:
             return ServedPhase.EARLIER_REVISION if self._is_carried else ServedPhase.PREVIOUS_RUN
         if self.result is None:
             return ServedPhase.NONE
-        return ServedPhase.CURRENT if self.result.facts["peers"] > 1.5 else ServedPhase.LOCAL
+        is_joint = has_several_peers(self.result.facts["peers"])
+        return ServedPhase.CURRENT if is_joint else ServedPhase.LOCAL
 
     @property
     def is_frozen(self) -> bool:

@@ -30,7 +30,11 @@ from protocol.membership.identity import PeerId
 from protocol.merge_rules import measure_relative_distance
 from protocol.tensors import Arrays
 
-from ....learning.stats.sufficient_statistics import estimate_peer_count, pooled_rows
+from ....learning.stats.sufficient_statistics import (
+    estimate_peer_count,
+    has_several_peers,
+    pooled_rows,
+)
 from ....learning.variants.unsent_statistics import (
     Total,
     is_summed_classifier,
@@ -249,7 +253,7 @@ class StatisticsPart(AveragedPart):
             return []
         result = self._make_result(self.mixed, is_settled=False)
         self._use(result)
-        if result.facts["peers"] > 1.5:
+        if has_several_peers(result.facts["peers"]):
             self._shared = result
         return [result]
 
@@ -298,7 +302,7 @@ class StatisticsPart(AveragedPart):
         """Return the running average, or None while it reflects too few devices."""
         if self.mixed is None:
             return None
-        if self.rounds.is_settled and (estimate_peer_count(self.mixed) or 1.0) > 1.5:
+        if self.rounds.is_settled and has_several_peers(estimate_peer_count(self.mixed)):
             result = self._make_result(self.mixed, is_settled=True)
             return PooledEstimate(result.arrays, is_converged=True)
         if self.exchanges_in_epoch >= MIN_ESTIMATE_EXCHANGES:
@@ -464,7 +468,7 @@ class StatisticsPart(AveragedPart):
         return (
             self.result is not None
             and bool(self.result.facts["is_settled"])
-            and self.result.facts["peers"] > 1.5
+            and has_several_peers(self.result.facts["peers"])
         )
 
     @property
