@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from peer.client import subprocesses
 from peer.core.tasks.activity_kinds import group_tasks
+from peer.core.tasks.owner_decision import OwnerDecision
 from peer.demo.peer_processes import READY_TIMEOUT_S, DemoNetwork, DemoPeer
 from peer.home.config import Config, Home, load_config, save_config
 from peer.local_api.api_client import Control, ControlError, Exit
@@ -103,7 +104,7 @@ def accept_offers(control: Control) -> list[str]:
     """
     cards = control.get("/tasks")["tasks"]
     for card in group_tasks(cards)["custom"]:
-        if card["decision"] == "offered":
+        if card["decision"] == OwnerDecision.OFFERED:
             control.post(f"/tasks/{card['id']}/accept")
     return [card["name"] for card in cards]
 

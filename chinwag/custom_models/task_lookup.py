@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from peer.client.model_adapters import ModelError
 from peer.core.tasks.activity_kinds import group_tasks
+from peer.core.tasks.owner_decision import OwnerDecision
 from peer.local_api.api_client import Control, ControlError, Exit, check_task_supported
 from peer.local_api.script_instructions import Instruction
 from peer.text.formatting import escape_unprintable
@@ -109,7 +110,7 @@ def find_task(home: Path, name: str) -> FoundTask | None:
     cards = Control.of(home).get("/tasks")["tasks"]
     matches = [card for card in cards if card["name"] == name and not card["is_closed"]]
     matches = matches or [card for card in cards if len(name) >= 6 and card["id"].startswith(name)]
-    matches = [card for card in matches if card["decision"] != "left"] or matches
+    matches = [card for card in matches if card["decision"] != OwnerDecision.LEFT] or matches
     # An author who extends a task closes the finished one a moment after creating its continuation.
     extended = {
         card["author"]: card["custom"]["earlier_rounds"]
@@ -122,7 +123,9 @@ def find_task(home: Path, name: str) -> FoundTask | None:
         if card.get("custom", {}).get("earlier_rounds", 0) >= extended.get(card["author"], 0)
     ]
     if matches and all(_may_be_twins(card, matches[0]) for card in matches):
-        matches = [min(matches, key=lambda card: (card["decision"] != "accepted", card["id"]))]
+        matches = [
+            min(matches, key=lambda card: (card["decision"] != OwnerDecision.ACCEPTED, card["id"]))
+        ]
     if len(matches) > 1:
         ids = ", ".join(f"{card['id'][:8]} by {card['author_name']}" for card in matches)
         raise ModelError(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from peer.core.tasks.owner_decision import OwnerDecision
 from peer.home.store import read_saved
 from peer.local_api.api_client import Control
 from protocol.custom_models.task_builder import list_settings
@@ -19,7 +20,9 @@ def list_twins(home: Path, task: CustomTask) -> list[str]:
     cards = Control.of(home).get("/tasks")["tasks"]
     namesakes = [card for card in cards if card["name"] == task.name]
     ids = [
-        card["id"] for card in namesakes if card["decision"] == "accepted" and not card["is_closed"]
+        card["id"]
+        for card in namesakes
+        if card["decision"] == OwnerDecision.ACCEPTED and not card["is_closed"]
     ]
     if len(namesakes) < 2:
         return ids

@@ -17,6 +17,7 @@ from chinwag.dataframe_encoding import _to_strings
 from chinwag.estimators.backend_interface import NetworkUnavailable
 from peer.client.proposals import find_proposal, send_proposal
 from peer.client.task_lookup import fetch_task, load_saved_task
+from peer.core.tasks.owner_decision import OwnerDecision
 from peer.local_api.api_client import Control
 from protocol.cards.task_revisions import accepts_proposals
 
@@ -33,7 +34,7 @@ def propose_frame_values(home: Path, name: str, X: Any, y: Any) -> None:
     ControlError if the daemon is unreachable or refuses.
     """
     task_id, task, saved = load_saved_task(home, name)
-    if not accepts_proposals(task) or saved.tasks[task_id].decision != "offered":
+    if not accepts_proposals(task) or saved.tasks[task_id].decision != OwnerDecision.OFFERED:
         return
     if set(map(str, getattr(X, "columns", ()))) != {column.origin for column in task.columns}:
         return  # X is already encoded, or the fit is about to reject it.

@@ -34,6 +34,7 @@ from peer.client.models import find_published_result
 from peer.client.task_lookup import fetch_task, load_saved_task, open_data_sources
 from peer.core.events import TaskId
 from peer.core.persisted_records import Saved
+from peer.core.tasks.owner_decision import OwnerDecision
 from peer.core.tasks.revisions import TaskLineage
 from peer.daemon.data_sources import build_training_mapping
 from peer.home.atomic_files import make_private_folder, write_atomic
@@ -228,7 +229,7 @@ class TaskNetwork:
             )
         sources = open_data_sources(self._home.path, read_saved(self._home.path))
         table = sources.table(task_id, task.name)
-        is_in_use = fetch_task(control, task_id.hex()).decision == "accepted"
+        is_in_use = fetch_task(control, task_id.hex()).decision == OwnerDecision.ACCEPTED
         if is_in_use and table.source == str(path) and content == before:
             return False
         if (

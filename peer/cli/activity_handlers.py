@@ -17,6 +17,7 @@ import click
 from ..client import routes
 from ..client.responses import unwrap_response, view_response
 from ..core.tasks.activity import Activity, ActivityKind
+from ..core.tasks.owner_decision import OwnerDecision
 from ..local_api.api_client import (
     CALL_TIMEOUT_S,
     Control,
@@ -142,9 +143,9 @@ class TaskHandler(ActivityHandler):
             out.print_result(unwrap_response(card), *lines)
             return
         out.print_result(unwrap_response(card), *self.format_card(), f"  here      {card.decision}")
-        if card.decision == "accepted" and not card.custom and not out.is_json:
+        if card.decision == OwnerDecision.ACCEPTED and not card.custom and not out.is_json:
             self._print_progress()
-        if self._activity.decision == "offered" and not self._activity.is_closed:
+        if self._activity.decision == OwnerDecision.OFFERED and not self._activity.is_closed:
             out.next(f"chinwag task accept {format_reference(reference, self._activity.id)}")
 
     def accept(self, chosen: AcceptOptions) -> None:

@@ -10,6 +10,7 @@ import click
 
 from ..client import routes
 from ..client.responses import unwrap_response
+from ..core.tasks.owner_decision import OwnerDecision
 from ..home.phone_files import read_phone_port
 from ..local_api.api_client import Control
 from ..terminal.output import CommandOutput, format_time, get_output
@@ -101,7 +102,9 @@ def _suggest_standing_consent(out: CommandOutput, control: Control) -> None:
 
     if not owns_all_devices(Home(out.home)):
         return
-    cards = [card for card in routes.TASKS.call(control).tasks if card.decision == "offered"]
+    cards = [
+        card for card in routes.TASKS.call(control).tasks if card.decision == OwnerDecision.OFFERED
+    ]
     authors = {card.author for card in cards if not (card.declined or card.is_closed)}
     for peer in routes.PEERS.call(control).peers:
         if peer.id in authors and peer.state == "live" and not find_grants(control, peer.id):

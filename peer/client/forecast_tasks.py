@@ -11,6 +11,7 @@ from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
 from ..core.events import TaskId
+from ..core.tasks.owner_decision import OwnerDecision
 from ..home.config import Home, TaskTable, load_config
 from ..home.store import read_saved
 from ..local_api.api_client import ControlError, Exit
@@ -46,7 +47,7 @@ def load_forecast_task(home: Path, name: str | None) -> StoredForecastTask:
         raise ControlError(f"{task.name} is not a forecast task.", remedy, Exit.USAGE)
     # A served earlier revision counts as offered too, but has a result.
     result = saved.results.get((task_id, "statistics"))
-    if saved.tasks[task_id].decision == "offered" and result is None:
+    if saved.tasks[task_id].decision == OwnerDecision.OFFERED and result is None:
         remedy = shlex.join(["chinwag", "task", "accept", task.name])
         raise ControlError(
             f"This device does not take part in {task.name} yet.", remedy, Exit.FAILED

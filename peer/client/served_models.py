@@ -15,6 +15,7 @@ from protocol.tensors import Arrays
 from ..core.events import TaskId
 from ..core.model_jobs import Serving
 from ..core.persisted_records import Saved
+from ..core.tasks.owner_decision import OwnerDecision
 from ..core.tasks.revisions import TaskLineage
 from ..daemon.data_sources import build_open_settings
 from ..home.config import Home, TaskTable, load_identity
@@ -68,7 +69,7 @@ def _ask_daemon(home: Path, wanted: ServedTask) -> bool:
     It follows only the newest revision of an accepted task, and notices a taught example only some
     seconds later.
     """
-    is_accepted = wanted.saved.tasks[wanted.task_id].decision == "accepted"
+    is_accepted = wanted.saved.tasks[wanted.task_id].decision == OwnerDecision.ACCEPTED
     is_superseded = TaskLineage(wanted.saved).is_superseded(wanted.task_id)
     if is_accepted and not is_superseded and find_embedding(wanted.task) is None:
         with suppress(ControlError):

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
+from ..core.tasks.owner_decision import OwnerDecision
 from ..local_api.api_client import READ_TIMEOUT_S, Control
 from . import routes
 from .responses import decode_response, view_response
@@ -79,7 +80,7 @@ def _request_validation(
     if confirm is not None:
         confirm(f"Ask the other owners to accept {card.name} again, with validation?")
     revised_id = routes.REVISE_TASK.call(control, card.id, body={"is_validated": True}).id
-    if card.decision == "accepted":
+    if card.decision == OwnerDecision.ACCEPTED:
         routes.ACCEPT_TASK.call(control, revised_id, timeout_s=READ_TIMEOUT_S)
     command = shlex.join(["chinwag", "task", "accept", card.name])
     report(f"Requested. The other owners agree on their page, or with: {command}")

@@ -155,7 +155,7 @@ class DatasetCatalog:
         uses = []
         for task in node.tasks():
             task_id = TaskId(bytes.fromhex(task["id"]))
-            if task["decision"] != "accepted" or task_id not in built_in:
+            if task["decision"] != OwnerDecision.ACCEPTED or task_id not in built_in:
                 continue
             table = self._sources.table(task_id, task["name"])
             if table.source:

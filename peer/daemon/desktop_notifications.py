@@ -15,6 +15,7 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from ..core.tasks.owner_decision import OwnerDecision
 from ..text.formatting import escape_unprintable
 
 log = logging.getLogger(__name__)
@@ -55,7 +56,7 @@ def build_notification(
         offer = next((task for task in tasks() if task["id"] == facts["id"]), None)
         if (
             offer is None
-            or offer["decision"] != "offered"
+            or offer["decision"] != OwnerDecision.OFFERED
             or offer.get("declined")
             or offer.get("obstacle")
         ):

@@ -51,6 +51,7 @@ from ..core.node import Node, NodeConfig
 from ..core.notifications import MemberJoined
 from ..core.persisted_records import KeepAuthority, KeepLeaf, Saved
 from ..core.software_distribution import Releases
+from ..core.tasks.owner_decision import OwnerDecision
 from ..discovery.interfaces import (
     InterfaceChoice,
     list_advertised_addresses,
@@ -436,7 +437,7 @@ class PeerRuntime:
             time.tzset()
         if "mdns" not in self._sources.config.peer.discovery:
             self._poll_interfaces()
-        tasks = [task for task in self.node.tasks() if task["decision"] == "accepted"]
+        tasks = [task for task in self.node.tasks() if task["decision"] == OwnerDecision.ACCEPTED]
         await self._poll_conditions(
             at_network=any(task["grant"] and task["grant"]["not_metered"] for task in tasks)
         )

@@ -12,6 +12,7 @@ import msgspec
 from ..consent.consent_changes import ConsentChange, ConsentRecord, change_consent
 from ..core.events import TaskId
 from ..core.node import Node
+from ..core.tasks.owner_decision import OwnerDecision
 from ..home.config import TaskTable
 from ..tabular.io.source_spec import Source
 from .data_sources import DataSources, has_chosen_split
@@ -54,18 +55,20 @@ class TaskTables:
         table = self._sources.table(task, name)
         known = next((each for each in self._get_node().tasks() if each["id"] == task.hex()), None)
         # A new task may find the settings of an unrelated one of the same name.
-        if known is not None and (known["decision"] != "offered" or known["former_ids"]):
+        if known is not None and (
+            known["decision"] != OwnerDecision.OFFERED or known["former_ids"]
+        ):
             columns = [column.name for column in list_task_columns(known)]
             change = ConsentChange(mapping=mapping, columns=columns)
             mapping = change_consent(ConsentRecord(mapping=table.map), change, time.time()).mapping
         table = self._sources.apply_overrides(table, source, mapping, test, holdout)
-        if known is None or known["decision"] == "accepted":
+        if known is None or known["decision"] == OwnerDecision.ACCEPTED:
             return table
         card = self._get_node().built_in_tasks.get(task)
         is_validated = card is not None and card.is_validated
         if may_end_holdout and is_validated and not has_chosen_split(table):
             table = msgspec.structs.replace(table, holdout=0.0)
-        if known["decision"] == "offered":
+        if known["decision"] == OwnerDecision.OFFERED:
             table = self._sources.adopt_dataset_split(self._datasets.complete_table(table, known))
         return table
 
@@ -92,7 +95,7 @@ class TaskTables:
         accepted = {
             task["id"]: task["name"]
             for task in self._get_node().tasks()
-            if task["decision"] == "accepted"
+            if task["decision"] == OwnerDecision.ACCEPTED
         }
         sources = {
             task: self._sources.table(TaskId(bytes.fromhex(task)), name).source
@@ -111,7 +114,7 @@ class TaskTables:
             for t in self._get_node().tasks()
             if t["name"] == name
             and task.hex() not in (t["id"], *t["former_ids"])
-            and t["decision"] == "accepted"
+            and t["decision"] == OwnerDecision.ACCEPTED
         ]
         before = self._sources.table(task, name)
         self._sources.save_table(task, name, table, is_name_taken=bool(others))

@@ -463,7 +463,7 @@ class TrainerJobs:
         names = {
             TaskId(bytes.fromhex(task["id"])): str(task["name"])
             for task in tasks
-            if task["decision"] == "accepted"
+            if task["decision"] == OwnerDecision.ACCEPTED
         }
         return {
             task: self._sources.table(task, name)

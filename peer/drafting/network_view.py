@@ -8,6 +8,8 @@ from typing import Any
 
 import msgspec
 
+from ..core.tasks.owner_decision import OwnerDecision
+
 
 @dataclass(frozen=True, slots=True)
 class Member:
@@ -114,5 +116,5 @@ class NetworkView:
 
 def is_abandoned_by(card: Mapping[str, Any], peer: str) -> bool:
     """Return True if a new task of `peer` with the same name would replace the given one."""
-    is_over = card.get("decision") == "left" or bool(card.get("is_closed"))
+    is_over = card.get("decision") == OwnerDecision.LEFT or bool(card.get("is_closed"))
     return is_over and card.get("maintainer") == peer and not card.get("obstacle")

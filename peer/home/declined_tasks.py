@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, Literal, TypedDict
 
+from ..core.tasks.owner_decision import OwnerDecision
 from .atomic_files import write_atomic
 
 FILE: Final = "declined.json"
@@ -54,7 +55,7 @@ class DeclinedRequests:
 
         `task` is an entry of `Node.tasks`.
         """
-        if task["decision"] != "offered":
+        if task["decision"] != OwnerDecision.OFFERED:
             return None
         if task.get("author") in self.authors:
             return "forever"

@@ -39,6 +39,7 @@ from ..core.events import (
 )
 from ..core.studies.coordinator import Studies
 from ..core.tasks.activity_kinds import decode_task
+from ..core.tasks.owner_decision import OwnerDecision
 from ..core.tasks.summary import check_size
 from ..daemon.device_warnings import explain_internal_error
 from ..home.audit_log import AuditReport, read_audit_log
@@ -350,7 +351,7 @@ class Api:
             table = params.apply(table, summary)
         await self._change_terms(task, params.terms, is_in_advance=True)
         self._daemon.tables.save(task, summary["name"], table)
-        if summary["decision"] == "accepted" and not params.at_once:
+        if summary["decision"] == OwnerDecision.ACCEPTED and not params.at_once:
             await submit_command(self._daemon, RowsChanged(task))
         else:
             await submit_command(self._daemon, AcceptTask(task, params.at_once))

@@ -16,6 +16,7 @@ from ..background_loops import start_loop
 from ..consent.standing_consent import StandingTerms, Subscription, find_excess
 from ..core.events import ExtensionCommand
 from ..core.studies.coordinator import Studies
+from ..core.tasks.owner_decision import OwnerDecision
 from ..home.standing_grants import (
     AcceptedRequest,
     StandingGrant,
@@ -128,7 +129,7 @@ class StandingAcceptor:
             reasons = {}
             self._spelling_waits.is_pending = False
             for request in self.list_requests():
-                if request.decision != "offered":
+                if request.decision != OwnerDecision.OFFERED:
                     continue
                 try:
                     await self._review_request(request)
@@ -169,7 +170,9 @@ class StandingAcceptor:
 
     def _remember_refusals(self) -> None:
         grants = self.load()
-        refused = [request for request in self.list_requests() if request.decision == "left"]
+        refused = [
+            request for request in self.list_requests() if request.decision == OwnerDecision.LEFT
+        ]
         has_changed = False
         for grant in grants:
             device = grant.statement.terms.device

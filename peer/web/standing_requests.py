@@ -23,6 +23,7 @@ from ..core.events import AcceptTask, ExtensionCommand, LeaveTask, Seconds, SetG
 from ..core.studies.coordinator import Studies
 from ..core.studies.jobs import PreviewStudy, RegisterStudyFile, StudyFile, UnitsUnknown
 from ..core.studies.stored_state import TAKING_PART, Enrolment
+from ..core.tasks.owner_decision import OwnerDecision
 from ..daemon.dataset_catalog import list_study_columns
 from ..home.standing_grants import StandingGrant
 from ..local_api.api_client import ControlError, Exit
@@ -137,7 +138,9 @@ class TaskRequest(OwnerRequest):
 
     def may_revise(self, other: OwnerRequest) -> bool:
         is_namesake = (other.kind, other.card.name) == (self.kind, self.card.name)
-        return is_namesake and other.author == self.author and other.decision == "accepted"
+        return (
+            is_namesake and other.author == self.author and other.decision == OwnerDecision.ACCEPTED
+        )
 
     def get_mapping(self, source: str) -> dict[str, str]:
         return self.daemon.tables.resolve(TaskId(self.id), self.card.name, source).map
@@ -218,7 +221,10 @@ class TaskRequest(OwnerRequest):
     def _find_extension(self) -> TaskRequest:
         """Return this task with the classes and categories that members have added meanwhile."""
         for current in list_task_requests(self.daemon):
-            if current.decision == "offered" and current.original_id == self.original_id:
+            if (
+                current.decision == OwnerDecision.OFFERED
+                and current.original_id == self.original_id
+            ):
                 return current
         raise refuse("it has changed")
 

@@ -19,6 +19,7 @@ from starlette.requests import Request
 
 from ..core.events import RowsChanged, TaskId
 from ..core.tasks.class_coverage import ClassSummary
+from ..core.tasks.owner_decision import OwnerDecision
 from ..feeds.encoder_process import get_encoder_process
 from ..feeds.storage import Feed, MediaSettings, find_feed, list_feeds
 from ..feeds.taught_examples import TaughtExamples, find_taught_examples
@@ -99,7 +100,7 @@ class Teacher:
         feed = find_feed(self.daemon.home.path, source or "")
         settings = None if feed is None else feed.load_settings()
         if (
-            task["decision"] != "accepted"
+            task["decision"] != OwnerDecision.ACCEPTED
             or feed is None
             or not isinstance(settings, MediaSettings)
         ):

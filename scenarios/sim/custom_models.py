@@ -21,6 +21,7 @@ from peer.core import events as ev
 from peer.core.custom_models.base import RoundProtocol
 from peer.core.custom_models.roster_protocol import RosterProtocol
 from peer.core.custom_models.training_coordinator import CustomModels
+from peer.core.tasks.owner_decision import OwnerDecision
 from peer.learning.custom_models.weight_updates import Update, Weights, encode_delta
 from peer.learning.encoded_dataset import Rows
 from protocol.cards.tasks import TASK
@@ -119,7 +120,7 @@ class CustomSimulation(Simulation):
         super().start(host)
         host.outgoing = lambda data: self._check_outgoing(host, data)
         stored = host.disk.tasks.get(self.task_id)
-        if stored is None or stored.decision != "left":
+        if stored is None or stored.decision != OwnerDecision.LEFT:
             self.rejoin(host)
 
     def rejoin(self, host: SimulatedHost) -> None:

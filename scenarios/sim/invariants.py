@@ -53,6 +53,7 @@ from peer.core.persisted_records import (
     Prepare,
     Settle,
 )
+from peer.core.tasks.owner_decision import OwnerDecision
 from peer.learning.local_statistics import layout
 from peer.learning.stats.sufficient_statistics import has_several_peers
 from peer.learning.training.gossip_sgd import rescale_control
@@ -708,7 +709,7 @@ class InvariantChecker:
         host = self._hosts[number]
         accepted = (
             self._task_id in host.disk.tasks
-            and host.disk.tasks[self._task_id].decision == "accepted"
+            and host.disk.tasks[self._task_id].decision == OwnerDecision.ACCEPTED
         )
         return (
             accepted

@@ -29,6 +29,7 @@ import numpy as np
 from peer.core.events import TaskId
 from peer.core.overlay.partial_view import MAX_NEIGHBOURS
 from peer.core.persisted_records import HoldState, KeepResult, Saved
+from peer.core.tasks.owner_decision import OwnerDecision
 from protocol.cards.tasks import Task
 from protocol.membership.identity import PeerId
 from protocol.signed_envelopes import open_card
@@ -95,7 +96,7 @@ class NetworkSnapshot:
     def accepted(self, k: int) -> bool:
         """Return True if the owner of device `k` has accepted the task."""
         record = self.stores[k].tasks.get(self.task)
-        return record is not None and record.decision == "accepted"
+        return record is not None and record.decision == OwnerDecision.ACCEPTED
 
     def card(self) -> Task | None:
         """Return the task definition from the first device database that contains it, or None."""

@@ -19,6 +19,7 @@ from peer.core.node import NodeConfig
 from peer.core.persisted_records import HoldState
 from peer.core.release_rule.coordinator import REFUSED
 from peer.core.secagg.absence.attendance_record import TOTAL_PART
+from peer.core.tasks.owner_decision import OwnerDecision
 from peer.learning.encoded_dataset import Rows
 from protocol.cards.multi_model_tasks import draft_submodels
 from protocol.cards.task_drafts import draft_task
@@ -99,7 +100,7 @@ class Device(SimulatedHost):
 
     def has_accepted(self, task: TaskId) -> bool:
         task = self.resolve(task)
-        return task in self.disk.tasks and self.disk.tasks[task].decision == "accepted"
+        return task in self.disk.tasks and self.disk.tasks[task].decision == OwnerDecision.ACCEPTED
 
     def get_status(self, task: TaskId) -> dict[str, Any]:
         """Return this device's status for a task, as in `chinwag status`, or {} if the device does

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ...client import routes
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
 from ...terminal.output import format_time, get_output
 from ..activity_lists import describe_sharing
@@ -72,7 +73,7 @@ def _fetch_removals(home: Path) -> list[tuple[Task, Removal]] | None:
         cards = [
             card
             for card in routes.TASKS.call(control).tasks
-            if card.decision == "accepted" and not (card.custom or card.obstacle)
+            if card.decision == OwnerDecision.ACCEPTED and not (card.custom or card.obstacle)
         ]
         return list(zip(cards, describe_withdrawals(control, cards), strict=True))
     except ControlError:

@@ -17,6 +17,7 @@ from ...client.responses import unwrap_response, view_response
 from ...client.sources import resolve_source
 from ...client.task_lookup import find_task, load_saved_task, match_entries
 from ...core.tasks.activity_kinds import decode_task
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control, ControlError, Exit, check_task_supported
 from ...tabular.mapping.column_names import ABSENCE_COST, ABSENT, KIND_KEY_SUFFIX
 from ...terminal.output import CommandOutput, align_columns, get_output
@@ -204,7 +205,7 @@ def map_columns(
     mapping = _merge_mappings(load_mapping(out.home, task_info.id, task_info.name), updates)
     fields = build_dataset_fields(source, test, holdout)
     fields |= {} if cluster is None else {"cluster": cluster}
-    if task_info.decision != "accepted":
+    if task_info.decision != OwnerDecision.ACCEPTED:
         propose = False if no_propose else None
         proposal = find_proposal(control, task_info, fields.get("source"), mapping, propose)
         handler = create_handler(out, control, decode_task(unwrap_response(task_info)))

@@ -12,6 +12,7 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
 from ..root_command import Command, yes_option
@@ -75,7 +76,9 @@ def join(link: tuple[str, ...], at: tuple[str, ...], name: str | None, leave_net
             out.print_info(
                 "The network's tasks will appear after the first connection to a neighbour."
             )
-        offered = next((task.name for task in tasks if task.decision == "offered"), None)
+        offered = next(
+            (task.name for task in tasks if task.decision == OwnerDecision.OFFERED), None
+        )
         if offered:
             out.next(f"chinwag task accept {shlex.quote(offered)}")
         elif tasks:

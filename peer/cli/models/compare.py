@@ -11,6 +11,7 @@ from typing import Any, Final
 import click
 
 from ...client.responses import view_response
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import (
     METRIC_NAMES,
@@ -145,7 +146,7 @@ def _list_predictive_tasks(home: Path) -> dict[str, str]:
     saved = read_saved(home)
     tasks = {}
     for key, task in decode_built_in_tasks(saved).items():
-        if saved.tasks[key].decision == "accepted" and task.has_target:
+        if saved.tasks[key].decision == OwnerDecision.ACCEPTED and task.has_target:
             tasks[key] = task
     latest = {
         task.amends or key: key

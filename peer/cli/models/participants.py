@@ -11,6 +11,7 @@ from protocol.membership.peer_records import open_record
 
 from ...client import routes
 from ...client.models import StoredModel
+from ...core.tasks.owner_decision import OwnerDecision
 from ...home.config import Home, load_config, load_identity
 from ...local_api.api_client import Control, ControlError
 
@@ -44,7 +45,7 @@ def list_participants(
     own = load_identity(Home(home)).peer
     peers = [PeerId(bytes.fromhex(peer)) for peer in stored.result.facts.get("contributors", ())]
     if not peers:
-        if stored.saved.tasks[stored.task_id].decision == "accepted":
+        if stored.saved.tasks[stored.task_id].decision == OwnerDecision.ACCEPTED:
             peers.append(own)
         for card in stored.saved.records.values():
             peer, record = open_record(card)

@@ -13,6 +13,7 @@ from ...client import routes
 from ...client.proposals import find_proposal, send_proposal
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import resolve_storable_source
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput
 from ..consent.approve import offer_approval
@@ -61,7 +62,7 @@ def accept_built_in(
     fields = build_dataset_fields(source, chosen.test, chosen.holdout)
     fields |= {"at_once": True} if chosen.at_once else {}
     dataset = source or _find_saved_source(out, card)
-    if dataset is None and card.decision == "offered" and not card.former_ids:
+    if dataset is None and card.decision == OwnerDecision.OFFERED and not card.former_ids:
         message = f"This device has no rows for the task {card.name!r} yet."
         raise ControlError(message, out.settings.extend_command("--data", "FILE"), Exit.SCHEMA)
     is_prompted = out.is_terminal and not chosen.is_sure
@@ -80,7 +81,7 @@ def accept_built_in(
         *format_proposal(card, proposal), *([describe_at_once(card)] if chosen.at_once else [])
     )
     add_local_choices(out, card, fields, chosen)
-    if card.decision != "offered" or card.former_ids:
+    if card.decision != OwnerDecision.OFFERED or card.former_ids:
         columns = [*card.form.targets, *card.form.columns] if card.form else []
         out.print_info(*describe_kept_columns(own_mapping, mapping, columns))
     out.print_info(*format_consent_request(out, card, dataset, own_mapping), "")

@@ -11,6 +11,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...core.tasks.activity import Activity, describe_activity, is_paused
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...terminal.status_blocks import format_block
@@ -162,7 +163,7 @@ def _describe_state(activity: Activity, headline: Headline | None) -> str:
         return str(activity.description["obstacle"])
     if activity.list_requests():
         return "awaiting your approval"
-    if activity.decision == "left":
+    if activity.decision == OwnerDecision.LEFT:
         return "left"
     if is_paused(activity):
         return "paused"

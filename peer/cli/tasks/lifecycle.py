@@ -12,6 +12,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.task_lookup import fetch_task
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control
 from ...terminal.output import get_output
 from ...web.served_records import read_served
@@ -211,7 +212,7 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
     )
     require_consent(out, is_sure, "Replace the task by this revision?")
     revised = routes.REVISE_TASK.call(control, card.id, body=changes)
-    if card.decision == "accepted":
+    if card.decision == OwnerDecision.ACCEPTED:
         answer = unwrap_response(accept_task(out, control, revised.id, card.name, {}, None, {}))
     else:
         answer = {}

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import ControlError
 from ...terminal.output import CommandOutput
 
@@ -32,10 +33,15 @@ def add_local_choices(
     explain their effects.
     """
     is_prompted = out.is_terminal and not chosen.is_sure
-    if is_prompted and card.target and card.decision != "accepted" and "use" not in fields:
+    if (
+        is_prompted
+        and card.target
+        and card.decision != OwnerDecision.ACCEPTED
+        and "use" not in fields
+    ):
         fields["use"] = "auto"
         out.print_info(BEST_MODEL_NOTE)
-    is_joining = card.decision in (None, "offered") and not is_dry_run
+    is_joining = card.decision in (None, OwnerDecision.OFFERED) and not is_dry_run
     # A validated task trains on all rows, unless the owner chooses a split.
     if is_prompted and is_joining and not _is_validated(out, card, chosen):
         offer_time_split(out, card, fields)
@@ -69,7 +75,7 @@ def describe_cluster_choice(card: Task, cluster: str) -> list[str]:
         sentences.append(
             f"This device will train only with cluster {cluster}. Every member sees that name, and any member may join it."
         )
-    has_taken_part = card.decision not in (None, "offered")
+    has_taken_part = card.decision not in (None, OwnerDecision.OFFERED)
     if card.epsilon and has_taken_part and cluster != (card.cluster or ""):
         sentences.append(
             f"Training in another cluster spends epsilon {card.epsilon:g} again from this dataset's privacy budget."

@@ -15,6 +15,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.task_lookup import match_entries
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_columns, format_request
@@ -198,7 +199,7 @@ def _advise_others(out: CommandOutput, reference: str, *, is_agreed: bool) -> st
 
 def _warn_of_namesakes(out: CommandOutput, control: Control, name: str) -> None:
     for task in routes.TASKS.call(control).tasks:
-        if task.name == name and task.decision != "left" and not task.is_closed:
+        if task.name == name and task.decision != OwnerDecision.LEFT and not task.is_closed:
             out.print_info(
                 f"{out.bad('warning')}: A task called {name} exists already ({task.id[:8]}), and this creates a second one. "
                 "To change the first, its author can revise or close it."

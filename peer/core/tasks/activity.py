@@ -20,6 +20,7 @@ from protocol.light_dataclasses import dataclass
 
 from ...status.references import format_reference
 from ...status.status_fields import BlockFields
+from .owner_decision import OwnerDecision
 
 ActivityKind = Literal["task", "custom", "vertical", "study"]
 
@@ -156,7 +157,7 @@ def list_sharing(activities: Iterable[Activity]) -> list[Activity]:
     return [
         activity
         for activity in activities
-        if activity.decision == "accepted" and not activity.is_closed
+        if activity.decision == OwnerDecision.ACCEPTED and not activity.is_closed
     ]
 
 

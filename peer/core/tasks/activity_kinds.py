@@ -15,6 +15,7 @@ from protocol.light_dataclasses import dataclass
 
 from ...status.references import SHORT_ID_DIGITS, format_reference
 from .activity import PAUSE, Activity, ActivityKind, Blocker, Decision, OpenRequest, is_paused
+from .owner_decision import OwnerDecision
 
 Json = Mapping[str, Any]
 
@@ -93,7 +94,7 @@ class TaskActivity(_Described):
         is_settled = (
             self.is_closed or self.description.get("declined") or self.description.get("obstacle")
         )
-        if self.decision == "offered" and not is_settled:
+        if self.decision == OwnerDecision.OFFERED and not is_settled:
             requests.append(_request_task_consent(self.reference))
         return requests
 
@@ -127,7 +128,7 @@ class VerticalActivity(_Described):
 
     @property
     def is_over(self) -> bool:
-        return self.decision == "left" and not self.description["report"].get("batches")
+        return self.decision == OwnerDecision.LEFT and not self.description["report"].get("batches")
 
     @property
     def author(self) -> str:
@@ -153,9 +154,9 @@ class VerticalActivity(_Described):
         return list(self.description["disclosures"])
 
     def list_requests(self) -> list[OpenRequest]:
-        if self.decision == "offered":
+        if self.decision == OwnerDecision.OFFERED:
             return [_request_task_consent(self.reference)]
-        if self.decision == "accepted" and "request" in self.description["report"]:
+        if self.decision == OwnerDecision.ACCEPTED and "request" in self.description["report"]:
             answer = f"chinwag task answer {self.reference}"
             return [OpenRequest("scores", answer, f"{answer} --decline")]
         return []
@@ -177,7 +178,9 @@ class StudyActivity(_Described):
 
     @property
     def is_over(self) -> bool:
-        return self.is_closed or (self.decision == "left" and not self.description["is_analyst"])
+        return self.is_closed or (
+            self.decision == OwnerDecision.LEFT and not self.description["is_analyst"]
+        )
 
     @property
     def author(self) -> str:
@@ -206,7 +209,7 @@ class StudyActivity(_Described):
         if self.is_closed:
             return []
         requests = _list_approvals(self.description)
-        if self.decision == "offered" and not self.description["is_analyst"]:
+        if self.decision == OwnerDecision.OFFERED and not self.description["is_analyst"]:
             # An analyst need not contribute data.
             accept = f"chinwag study accept {self.reference}"
             requests.append(OpenRequest("consent", accept, f"chinwag study leave {self.reference}"))

@@ -34,6 +34,7 @@ from ..notifications import VerticalChanged, VerticalOffered
 from ..overlay.connection_table import Link
 from ..persisted_records import KeepGrant, Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
+from ..tasks.owner_decision import OwnerDecision
 from .jobs import AdvanceRun, CloseParty, StartPrediction, StartTraining
 from .message_routing import FinishedRun, Run, RunTable, get_consent
 from .stored_state import OFFERS, TASKS, LocalOffer, TableSettings, VerticalTask, VerticalTerms
@@ -122,7 +123,9 @@ class VerticalCoordinator(Extension):
         position = next(
             (index for index, party in enumerate(card.parties) if party.peer == self.context.me), 0
         )
-        unanswered = [task for task in self.tasks.values() if task.decision == "offered"]
+        unanswered = [
+            task for task in self.tasks.values() if task.decision == OwnerDecision.OFFERED
+        ]
         has_room = sum(task.peers[0] == sender for task in unanswered) < MAX_TASKS_PER_LEAD
         if (
             offer is None
@@ -137,14 +140,14 @@ class VerticalCoordinator(Extension):
         self, link: Link, position: int, task: VerticalTask, consent: VerticalConsent
     ) -> list[Action]:
         self._states.setdefault(link.id, {})[task.id] = consent.state
-        if consent.state == "left" and task.decision == "offered":
+        if consent.state == "left" and task.decision == OwnerDecision.OFFERED:
             del self.tasks[task.id], self._states[link.id][task.id]
             self._sent.get(link.id, {}).pop(task.id, None)
             return [
                 Persist((StoreValue(TASKS, task.id.hex(), None),)),
                 VerticalChanged(task.card.name, "left"),
             ]
-        if not task.is_lead and consent.state == "left" and task.decision != "left":
+        if not task.is_lead and consent.state == "left" and task.decision != OwnerDecision.LEFT:
             task.decision = "left"
         elif (
             task.is_lead
@@ -284,7 +287,7 @@ class VerticalCoordinator(Extension):
         status = outcome.status
         if run.id in self.predictions:
             self.predictions[run.id] = result
-        if run.kind is StartPrediction or task.decision != "accepted":
+        if run.kind is StartPrediction or task.decision != OwnerDecision.ACCEPTED:
             return []
         before = msgspec.msgpack.encode(task)
         task.report |= outcome.report
@@ -330,7 +333,7 @@ class VerticalCoordinator(Extension):
     def wanted(self) -> Collection[PeerId]:
         peers = list(self._local_offers)
         for task in self.tasks.values():
-            if task.decision != "left":
+            if task.decision != OwnerDecision.LEFT:
                 peers += task.counterparties
         return [peer for peer in peers if self.link_to(peer) is None]
 
@@ -403,7 +406,7 @@ class VerticalCoordinator(Extension):
         return tables + [offer.table for offer in self._local_offers.values()]
 
     def _get_own_state(self, task: VerticalTask) -> str:
-        if task.decision == "accepted" and self.context.gate.paused_since is not None:
+        if task.decision == OwnerDecision.ACCEPTED and self.context.gate.paused_since is not None:
             return "paused"
         return task.decision
 

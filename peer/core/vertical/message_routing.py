@@ -33,6 +33,7 @@ from ..jobs import JobFailed
 from ..notifications import VerticalProgress
 from ..overlay.connection_table import Link
 from ..protocol_extension import Extension
+from ..tasks.owner_decision import OwnerDecision
 from .jobs import (
     AdvanceRun,
     CloseParty,
@@ -109,7 +110,7 @@ def get_consent(task: VerticalTask, step: str = "") -> Consent:
     allowed predictions.
     """
     is_withheld = step in SCORE_STEPS and not task.is_lead and task.terms.predictions == "never"
-    if task.decision == "accepted" and not is_withheld:
+    if task.decision == OwnerDecision.ACCEPTED and not is_withheld:
         grant = Grant(only=tuple(task.counterparties))
     else:
         grant = None
@@ -206,7 +207,8 @@ class RunTable:
         stage, fraction = run.progress
         run.progress = (progress.stage, progress.fraction)
         is_abandoned = run.kind is not StartPrediction and (
-            run.task.decision != "accepted" or (run.kind is StartAnswer and run.link is None)
+            run.task.decision != OwnerDecision.ACCEPTED
+            or (run.kind is StartAnswer and run.link is None)
         )
         actions = self._submit(run, ResumeRun("interrupted" if is_abandoned else "ok"), now)
         has_advanced = stage != progress.stage or int(20 * fraction) != int(20 * progress.fraction)

@@ -16,6 +16,7 @@ from ...consent.vertical_disclosures import WARNING, derive_vertical_record
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause, choose_wait
 from ...status.wording import Subject, describe_wait
 from ...text.user_messages import restore_message
+from ..tasks.owner_decision import OwnerDecision
 from .stored_state import VerticalTask
 
 REUSE_WARNING: Final = "If identifiers are reused, anyone who has the results of both tasks can compute the rows in which they differ."
@@ -69,9 +70,9 @@ def _reveals_values(task: VerticalTask) -> bool:
 
 
 def _find_wait(task: VerticalTask, names: Sequence[str], states: Mapping[int, str]) -> Wait | None:
-    if task.decision == "offered":
+    if task.decision == OwnerDecision.OFFERED:
         return Wait(WaitCause.CONSENT, action=Remedy(RemedyKind.ACCEPT))
-    if task.decision != "accepted":
+    if task.decision != OwnerDecision.ACCEPTED:
         return None
     if task.error:
         message, remedy = task.error
@@ -96,7 +97,7 @@ def describe_task(
     card = task.card
     seconds, size = estimate_cost(card)
     advice = describe_wait(explain(_find_wait(task, names, states)), Subject(card.name, task.id))
-    if task.decision != "accepted":
+    if task.decision != OwnerDecision.ACCEPTED:
         state = task.decision
         advice["why"] = None
     elif progress is not None:

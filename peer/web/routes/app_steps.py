@@ -28,6 +28,7 @@ from protocol.custom_models.reply_descriptions import MAX_OPEN_METRICS_BYTES, De
 from protocol.custom_models.task_definition import SharedTensor
 from protocol.wire import WireError
 
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import ControlError, Exit
 from ..requests import RequestModel, parse_body
 from ..responses import TaskNamed
@@ -185,7 +186,7 @@ def _choose_action(protocol: AppProtocol, step: int) -> str:
     or "stop".
     """
     run = protocol.run
-    if run.decision == "left":
+    if run.decision == OwnerDecision.LEFT:
         return "stop"
     if protocol.script == "absent" or run.checkpoint is None:
         return "attach"

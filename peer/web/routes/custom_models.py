@@ -42,6 +42,7 @@ from protocol.wire import WireError
 from ...core.custom_models.training_coordinator import CustomModels
 from ...core.events import AddTask, ExtensionCommand, TaskId
 from ...core.tasks.lifecycle import TaskLifecycle
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import ControlError, Exit
 from ...local_api.script_buffer import ScriptBuffer, create_buffer
 from ..auth import MAX_BODY_BYTES
@@ -542,7 +543,7 @@ def _choose_action(protocol: RoundProtocol, query: TurnQuery) -> str:
     if run.is_unloaded:
         # Attaching loads the weights, which even the instruction to stop carries.
         return "attach" if protocol.script == "absent" else "wait"
-    if run.decision == "left" or run.is_closed:
+    if run.decision == OwnerDecision.LEFT or run.is_closed:
         return "stop"
     if protocol.script == "absent":
         return "attach"

@@ -14,6 +14,7 @@ from starlette.routing import Route
 from protocol.cards.task_definitions import TaskDefinitions
 
 from ...core.events import TaskId
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import ControlError, Exit, check_task_supported
 from ...tabular.encoding.row_display import EMPTY_PREVIEW
 from ..noise_forecast import NoiseForecast, forecast_noise
@@ -317,7 +318,7 @@ def routes(daemon: Daemon) -> list[Route]:
         accepted = {
             TaskId(bytes.fromhex(task["id"])): task["name"]
             for task in daemon.tasks()
-            if task["decision"] == "accepted"
+            if task["decision"] == OwnerDecision.ACCEPTED
         }
         await daemon.data_file.delete_copy(accepted)
         return await get_profile(request)

@@ -22,6 +22,7 @@ from ...core.events import Approve, DeleteSnapshots, ExtensionCommand, Seconds, 
 from ...core.release_rule.blocking_reasons import LedgerReporter
 from ...core.release_rule.scope_state import SETTLE_S
 from ...core.studies.coordinator import Studies
+from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import ControlError, Exit, match_tasks
 from ..auth import NotFound
 from ..requests import RequestModel
@@ -287,7 +288,7 @@ def _find_subject(daemon: Daemon, scope: bytes) -> ShortForm | None:
 
         return StudyReporter(studies, scope, Seconds(daemon.clock.now())).form
     for task in daemon.tasks():
-        if task["id"] == scope.hex() and task["decision"] == "accepted":
+        if task["id"] == scope.hex() and task["decision"] == OwnerDecision.ACCEPTED:
             return msgspec.convert(task["form"], ShortForm)
     return None
 

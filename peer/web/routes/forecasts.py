@@ -12,6 +12,7 @@ from starlette.routing import Route
 from protocol.cards.forecasts import ReadingKind
 
 from ...core.events import RowsChanged
+from ...core.tasks.owner_decision import OwnerDecision
 from ...home.config import load_config
 from ...learning.forecasting.report import ForecastReport, SeriesKind
 from ...local_api.api_client import ControlError, Exit
@@ -111,7 +112,7 @@ def _resolve_forecast_task(daemon: Daemon, request: Request) -> tuple[TaskId, Ma
             "chinwag task new NAME --forecast COLUMN",
             Exit.USAGE,
         )
-    if card["decision"] != "accepted":
+    if card["decision"] != OwnerDecision.ACCEPTED:
         raise RequestRefused(
             409,
             f"This device does not take part in {card['name']}.",

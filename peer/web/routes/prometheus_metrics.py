@@ -15,6 +15,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...core.tasks.owner_decision import OwnerDecision
 from ...learning.forecasting.report import SeriesSummary
 from ..responses.device_status import FeedStatus, Status
 from ..responses.task_status import Coverage, TaskStatus
@@ -188,7 +189,8 @@ def _render_request_metrics(tasks: Sequence[Task], guests: int, approvals: int) 
     offered = [
         task
         for task in tasks
-        if task.decision == "offered" and not (task.obstacle or task.declined or task.is_closed)
+        if task.decision == OwnerDecision.OFFERED
+        and not (task.obstacle or task.declined or task.is_closed)
     ]
     waiting = [
         ({"of": "task"}, len(offered)),

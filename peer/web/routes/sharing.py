@@ -14,6 +14,7 @@ from msgspec import Meta
 from starlette.requests import Request
 from starlette.routing import Route
 
+from ...core.tasks.owner_decision import OwnerDecision
 from ...home.daily_audit_totals import DEFAULT_REPORT_DAYS, DailyAuditTotals, format_daily_totals
 from ...home.database import StoreError
 from ...local_api.api_client import ControlError, Exit, match_tasks
@@ -130,7 +131,7 @@ async def announce_declined(daemon: Daemon) -> None:
     waiting for this device.
     """
     for task in daemon.tasks():
-        if task["decision"] == "offered" and (task["expected"] or task["former_ids"]):
+        if task["decision"] == OwnerDecision.OFFERED and (task["expected"] or task["former_ids"]):
             await send_notice(
                 daemon, "excuse", bytes.fromhex(task["id"]), is_excused=bool(task["declined"])
             )
@@ -148,8 +149,8 @@ class SharingEndpoints:
         """Decline a task for now, or decline all current and future tasks from its author."""
         _, task = resolve_task(self._daemon, request)
         name, author = task["name"], task["author"]
-        if task["decision"] != "offered":
-            has_left = task["decision"] == "left"
+        if task["decision"] != OwnerDecision.OFFERED:
+            has_left = task["decision"] == OwnerDecision.LEFT
             if has_left:
                 message = f"This device has left {name} already."
             else:
@@ -185,7 +186,7 @@ class SharingEndpoints:
                 at=declined.tasks[task["original_id"]],
             )
             for task in self._daemon.tasks()
-            if task["original_id"] in declined.tasks and task["decision"] == "offered"
+            if task["original_id"] in declined.tasks and task["decision"] == OwnerDecision.OFFERED
         ]
         devices = [
             Refused(id=peer, name=names.get(peer) or about["name"], at=about["at"])

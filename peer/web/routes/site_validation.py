@@ -23,6 +23,7 @@ from ...analytics.validation_report import (
     list_footnotes,
     read_report,
 )
+from ...core.tasks.owner_decision import OwnerDecision
 from ...daemon.data_sources import has_chosen_split
 from ...home.config import TaskTable
 from ...local_api.api_client import check_task_supported
@@ -96,7 +97,7 @@ def describe_validation(daemon: Daemon, request: Request) -> ValidationStatus:
     if report is not None:
         footnotes = list_footnotes(report)
         for site in report.sites:
-            if site.name == device.name and summary.decision == "accepted":
+            if site.name == device.name and summary.decision == OwnerDecision.ACCEPTED:
                 table = daemon.tables.resolve(task_id, task.name)
                 footnotes += _describe_own_rows(task, table, progress, site.rows)
         return msgspec.structs.replace(
@@ -106,7 +107,7 @@ def describe_validation(daemon: Daemon, request: Request) -> ValidationStatus:
         return msgspec.structs.replace(
             status, why=f"{task.name} was closed before its validation finished."
         )
-    if summary.decision != "accepted":
+    if summary.decision != OwnerDecision.ACCEPTED:
         why = f"This device has not accepted {task.name} with its validation."
         return msgspec.structs.replace(
             status, why=why, next=shlex.join(["chinwag", "task", "accept", task.name])

@@ -20,6 +20,7 @@ from ...consent.standing_consent import (
     list_local_columns,
 )
 from ...consent.standing_form import build_standing_form
+from ...core.tasks.owner_decision import OwnerDecision
 from ...home.config import load_config
 from ...home.datasets import Dataset
 from ...home.standing_grants import StandingGrant, Statement
@@ -396,7 +397,7 @@ class StandingGrantApi:
         for request in self._acceptor.list_requests():
             is_waiting = (
                 state == "active"
-                and request.decision == "offered"
+                and request.decision == OwnerDecision.OFFERED
                 and request.author == statement.terms.device
             )
             if is_waiting and request.id in self._acceptor.reasons:

@@ -25,6 +25,7 @@ from protocol.wire import WireError
 from ...core.events import AddTask, ExtensionCommand, TaskId
 from ...core.tasks.contributor_wait import changes_only_description
 from ...core.tasks.lifecycle import TaskLifecycle
+from ...core.tasks.owner_decision import OwnerDecision
 from ...core.tasks.participation import Participation
 from ...core.tasks.status_fields import TaskStatus
 from ...core.tasks.summary import check_size, describe
@@ -139,7 +140,7 @@ def reject_revised(request: Request, task: Mapping[str, Any]) -> None:
     is_current = any(
         id.startswith(reference.lower()) for id in chain[: chain.index(task["original_id"]) + 1]
     )
-    if not is_current and reference != task["name"] and task["decision"] != "accepted":
+    if not is_current and reference != task["name"] and task["decision"] != OwnerDecision.ACCEPTED:
         raise ControlError(
             f"Its author has revised {task['name']}.",
             f"chinwag task accept {task['id'][:8]}",
@@ -297,7 +298,7 @@ class LifecycleEndpoints:
             raise ControlError(
                 f"{task.name} cannot be revised: {error}.", "chinwag task revise --help", Exit.USAGE
             ) from None
-        if summary["decision"] == "accepted":
+        if summary["decision"] == OwnerDecision.ACCEPTED:
             enforce_tree_limits(self._daemon, revised)
         revision = TaskId(card_id(card))
         if not params.is_preview:

@@ -25,6 +25,7 @@ from protocol.vertical import MAX_PARTIES, VERTICAL, JoinRule, TableOffer
 from protocol.wire import WireError
 
 from ...core.events import ExtensionCommand
+from ...core.tasks.owner_decision import OwnerDecision
 from ...core.vertical.coordinator import VerticalCoordinator
 from ...core.vertical.jobs import CheckTable, InspectTable, WritePredictions
 from ...core.vertical.stored_state import TableSettings, VerticalTask, VerticalTerms
@@ -289,7 +290,7 @@ class VerticalApi:
         namesakes = [
             task
             for task in self._coordinator.tasks.values()
-            if task.card.name == body.name and task.decision != "left"
+            if task.card.name == body.name and task.decision != OwnerDecision.LEFT
         ]
         if any(
             task.report.get("batches") or not task.is_lead for task in namesakes
@@ -370,7 +371,7 @@ class VerticalApi:
         """
         body = self._resolve_dataset(body)
         task = self._resolve(request, as_lead=True)
-        if task.decision != "accepted":
+        if task.decision != OwnerDecision.ACCEPTED:
             raise ControlError(
                 "This device has left the task.",
                 f"chinwag task accept {quote(task.card.name)}",
