@@ -219,10 +219,6 @@ class CustomHandler(TaskHandler):
         from .tasks.custom_models import accept_custom
 
         self._check_acceptable()
-        if chosen.terms.to_body():
-            raise click.UsageError(
-                "Set a custom model's terms with chinwag grant, before you start its script."
-            )
         accept_custom(self._out, self._control, self._card, chosen)
 
     def _confirm_waiver(self, is_sure: bool) -> None:

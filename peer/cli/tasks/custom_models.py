@@ -97,7 +97,10 @@ def accept_custom(out: CommandOutput, control: Control, card: Task, chosen: Acce
     else:
         out.print_info(*format_custom_card(out, card), "")
     require_consent(out, chosen.is_sure, "Take part in this task?")
-    answer = routes.ACCEPT_TASK.call(control, card.id, body={"cluster": chosen.cluster})
+    body: dict[str, object] = {"cluster": chosen.cluster}
+    if terms := chosen.terms.to_body():
+        body["terms"] = terms
+    answer = routes.ACCEPT_TASK.call(control, card.id, body=body)
     out.print_result(
         unwrap_response(answer),
         f"This device takes part in {out.strong(card.name)} while your training script runs.",

@@ -25,6 +25,7 @@ from .owner_decision import OwnerDecision
 ActivityKind = Literal["task", "custom", "vertical", "study"]
 
 Decision = Literal["offered", "accepted", "left"]
+"""The values of `OwnerDecision`, as the REST API declares them."""
 
 RequestKind = Literal["consent", "approval", "question", "scores"]
 """The kinds of request: to take part, to allow an aggregate, to answer a study's question, or to
@@ -111,7 +112,7 @@ class Activity(Protocol):
         """The name of the device that created the activity."""
 
     @property
-    def decision(self) -> Decision:
+    def decision(self) -> OwnerDecision:
         """The owner's answer to the request to contribute local data."""
 
     @property
@@ -175,7 +176,7 @@ def describe_activity(activity: Activity) -> dict[str, Any]:
         "name": activity.name,
         "reference": format_reference(activity.name, activity.id),
         "author": activity.author,
-        "decision": activity.decision,
+        "decision": activity.decision.value,
         "is_closed": activity.is_closed,
         "state": activity.state,
         "path": activity.path,

@@ -14,7 +14,7 @@ from typing import Any, ClassVar, Final
 from protocol.light_dataclasses import dataclass
 
 from ...status.references import SHORT_ID_DIGITS, format_reference
-from .activity import PAUSE, Activity, ActivityKind, Blocker, Decision, OpenRequest, is_paused
+from .activity import PAUSE, Activity, ActivityKind, Blocker, OpenRequest, is_paused
 from .owner_decision import OwnerDecision
 
 Json = Mapping[str, Any]
@@ -22,8 +22,8 @@ Json = Mapping[str, Any]
 STALLED_STATES: Final = ("blocked", "failed", "listening", "paused", "waiting")
 """The states of tasks in which this device does not contribute, although its owner has accepted."""
 
-DECISIONS: Final[Mapping[str, Decision]] = {"offered": "offered", "left": "left"}
-"""The states and decisions that do not mean "accepted"."""
+DECISIONS: Final[Mapping[str, OwnerDecision]] = {each.value: each for each in OwnerDecision}
+"""Every other state or decision, such as "optional" in a study, means that the owner accepted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,8 +69,8 @@ class TaskActivity(_Described):
         return str(self.description["author_name"] or self.description["author"][:SHORT_ID_DIGITS])
 
     @property
-    def decision(self) -> Decision:
-        return DECISIONS.get(self.description["decision"], "accepted")
+    def decision(self) -> OwnerDecision:
+        return DECISIONS.get(self.description["decision"], OwnerDecision.ACCEPTED)
 
     @property
     def is_closed(self) -> bool:
@@ -78,7 +78,7 @@ class TaskActivity(_Described):
 
     @property
     def state(self) -> str:
-        return str(self.status.get("state", self.decision))
+        return str(self.status.get("state", self.decision.value))
 
     @property
     def path(self) -> str:
@@ -135,8 +135,8 @@ class VerticalActivity(_Described):
         return str(self.description["parties"][0]["name"])
 
     @property
-    def decision(self) -> Decision:
-        return DECISIONS.get(self.state, "accepted")
+    def decision(self) -> OwnerDecision:
+        return DECISIONS.get(self.state, OwnerDecision.ACCEPTED)
 
     @property
     def is_closed(self) -> bool:
@@ -187,8 +187,8 @@ class StudyActivity(_Described):
         return str(self.description["analyst"])
 
     @property
-    def decision(self) -> Decision:
-        return DECISIONS.get(self.description["decision"], "accepted")
+    def decision(self) -> OwnerDecision:
+        return DECISIONS.get(self.description["decision"], OwnerDecision.ACCEPTED)
 
     @property
     def is_closed(self) -> bool:

@@ -337,6 +337,11 @@ class DateEncoder:
         """The name of the order in which the dates are read, or "" if they show none."""
         return self._form.order_name if self._form else ""
 
+    @property
+    def has_doubtful_values(self) -> bool:
+        """True if a cell was no date, a placeholder, or far from the training rows' dates."""
+        return bool(self._invalid.count or self._describe_distant_dates(None))
+
     def encode(self, cells: Sequence[str]) -> Floats:
         if self._overrides:
             cells = [self._overrides.get(cell, cell) for cell in cells]

@@ -29,7 +29,7 @@ from ..mapping.unit_conversion import guess_unit_from_range
 from ..profiling.number_format_inference import CellExamples
 from ..refused_rows import RefusedRows
 from .clipping import clip_to_range, count_beyond_range, describe_beyond_range
-from .encoders import HOURS, CategoryEncoder, build_encoders, collect_conventions
+from .encoders import HOURS, CategoryEncoder, DateEncoder, build_encoders, collect_conventions
 from .incomplete_rows import suggest_allowing_blanks
 
 _CATEGORY: Final = Text(MAX_CATEGORY_BYTES)
@@ -139,15 +139,19 @@ class FeatureBuilder:
         )
 
     def has_doubtful_values(self) -> bool:
-        """Return True if a value so far was invalid, beyond its range or an unknown category. Notes
-        on the file's formats do not count.
+        """Return True if a value so far was invalid, beyond its range, an unknown category or a
+        distant date. Notes on the file's formats do not count.
         """
         is_beyond_range = any(counts.total() for counts in self._beyond_range)
         is_unknown = any(
             isinstance(encoder, CategoryEncoder) and encoder.unlisted
             for _, encoder in self._encoders
         )
-        return bool(self._invalid) or is_beyond_range or is_unknown
+        has_odd_date = any(
+            isinstance(encoder, DateEncoder) and encoder.has_doubtful_values
+            for _, encoder in self._encoders
+        )
+        return bool(self._invalid) or is_beyond_range or is_unknown or has_odd_date
 
     def notes(self) -> list[str]:
         """Return notes for the user on invalid, clipped and unknown values."""

@@ -93,7 +93,7 @@ def create_custom_task(sites):
 
 def test_custom_model_is_accepted_on_terms(sites):
     create_custom_task(sites)
-    sites.owner.control.post("/tasks/own/accept", {"terms": {"every_s": 60}})
+    sites.owner.type("task", "accept", "own", "--every", "60s", "--yes")
     assert get_grant(sites)["every_s"] == 60
 
 

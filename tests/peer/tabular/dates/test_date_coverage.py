@@ -11,7 +11,7 @@ from peer.learning.errors import DataError
 from peer.tabular.dates.date_columns import parse_dates
 from peer.tabular.dates.date_coverage import DateRange, DayCounts, format_day, parse_day
 from peer.tabular.encoding.encoders import add_conventions
-from peer.tabular.loader import read_rows, read_to_predict
+from peer.tabular.loader import PredictionInput, open_to_predict, read_rows, read_to_predict
 from peer.tabular.profiling.column_types import make_date_columns
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
 
@@ -177,6 +177,17 @@ def test_prediction_warns_of_dates_far_from_the_training_rows(make_task, make_fi
         )
         == is_far
     )
+
+
+@pytest.mark.parametrize(("day", "is_doubtful"), [("2026-03-20", False), ("2026-08-14", True)])
+def test_row_with_a_distant_date_is_doubtful(make_task, make_file, day, is_doubtful):
+    task = make_task(columns=make_date_columns("time", ["season"], (), is_gappy=False))
+    train = read_rows(task, make_file(format_table(list_dates("2026-03-01", 14))), {})
+    mapping = add_conventions({}, train.conventions)
+    table = open_to_predict(task, make_file(format_table([day])), mapping)
+    reader = PredictionInput(task, table, mapping)
+    [(row, _)] = reader.encode_blocks()
+    assert reader.is_doubtful(row) == is_doubtful
 
 
 @pytest.mark.parametrize(
