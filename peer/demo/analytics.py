@@ -20,7 +20,6 @@ from ..cli.studies.display import format_terms, print_answer
 from ..cli.system.open_web_page import has_display, open_browser
 from ..client import routes
 from ..client.responses import view_response
-from ..core.tasks.owner_decision import OwnerDecision
 from ..local_api.api_client import Control, ControlError, Exit
 from ..terminal.output import CommandOutput
 from .peer_processes import NAMES, READY_TIMEOUT_S, DemoNetwork
@@ -109,7 +108,7 @@ def start_study(
     _wait_until(
         lambda: (
             sum(
-                device.decision == OwnerDecision.ACCEPTED
+                device.decision == "accepted"
                 for device in routes.STUDY.call(client.control, client.reference).devices
             )
             == len(controls)

@@ -29,7 +29,6 @@ from ..core.forwarding.missing_links import LinkDiagnosis
 from ..core.studies.analyst import Wait as QuestionWait
 from ..core.studies.coordinator import Studies
 from ..core.studies.question_revisions import get_revision
-from ..core.tasks.owner_decision import OwnerDecision
 from ..expressions.local_table import OTHER
 from ..expressions.query_text import format_query
 from ..home.config import UpdatePolicy
@@ -355,9 +354,7 @@ class StudyReporter:
                 name=view.name(PeerId(peer)),
                 decision=msgspec.convert(decision, Decision),
                 is_online=self._is_online(PeerId(peer)),
-                is_in_cohort=decision == OwnerDecision.ACCEPTED
-                if log.card.epsilon
-                else peer in log.cohort,
+                is_in_cohort=decision == "accepted" if log.card.epsilon else peer in log.cohort,
             )
             for peer, decision in decisions.items()
         ]
@@ -380,7 +377,7 @@ class StudyReporter:
         to use the study.
         """
         record = self.log.record
-        if record.is_closed or (self.analyst is None and record.decision == OwnerDecision.LEFT):
+        if record.is_closed or (self.analyst is None and record.decision == "left"):
             return self._describe_wait(None)
         wait = self._find_study_wait()
         advice = self._describe_wait(wait)

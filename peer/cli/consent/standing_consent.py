@@ -23,7 +23,6 @@ from ...client.standing_grants import (
     post_grant,
     revoke_grants,
 )
-from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control, ControlError
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...terminal.short_form import format_request
@@ -294,10 +293,7 @@ def _is_first_request(control: Control, terms: StandingTerms) -> bool:
         return False
     activities = routes.ACTIVITIES.call(control).activities
     return (
-        sum(
-            each.author == terms.device_name and each.decision != OwnerDecision.OFFERED
-            for each in activities
-        )
+        sum(each.author == terms.device_name and each.decision != "offered" for each in activities)
         <= 1
     )
 

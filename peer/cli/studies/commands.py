@@ -13,7 +13,6 @@ import click
 
 from ...client import routes
 from ...client.responses import has_field, unwrap_response, view_response
-from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, align_columns, format_time, get_output
 from ...terminal.short_form import format_request
@@ -311,7 +310,7 @@ def accept(
         out.note(line)
     is_frozen = (
         offer.state == "running"
-        and offer.decision == OwnerDecision.ACCEPTED
+        and offer.decision == "accepted"
         and offer.updates == "batched"
         and not offer.epsilon
     )
@@ -362,7 +361,7 @@ def start(name: str | None, partial: bool, timeout_s: float | None, is_sure: boo
     undecided = [
         device.name
         for device in summary.devices
-        if device.decision == OwnerDecision.OFFERED and device.name != summary.analyst
+        if device.decision == "offered" and device.name != summary.analyst
     ]
     if undecided and (summary.updates or "batched") != "batched":
         out.note(

@@ -33,7 +33,6 @@ from ..overlay.connection_table import Link
 from ..persisted_records import Saved, StoreValue
 from ..protocol_extension import Extension, NodeContext
 from ..release_rule.coordinator import LedgerCoordinator
-from ..tasks.owner_decision import OwnerDecision
 from .analyst import Analyst
 from .circuit_router import Channel, Circuit, CircuitRouter
 from .commands import COMMANDS, CommandRefused, replan_outdated
@@ -166,7 +165,7 @@ class Studies(Extension):
         return self._receive(circuit, message, now)
 
     def _note_informed(self, log: StudyLog, peer: PeerId, report: StudyReport) -> list[Action]:
-        if report.decision != OwnerDecision.LEFT or peer not in log.record.uninformed:
+        if report.decision != "left" or peer not in log.record.uninformed:
             return []
         log.record.uninformed.remove(peer)
         return log.persist()

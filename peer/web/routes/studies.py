@@ -43,7 +43,6 @@ from ...core.studies.jobs import (
     UnitsUnknown,
 )
 from ...core.studies.stored_state import Enrolment
-from ...core.tasks.owner_decision import OwnerDecision
 from ...daemon.dataset_catalog import list_study_columns
 from ...expressions.errors import StudyError, require_per_site
 from ...home.config import UpdatePolicy, load_config
@@ -598,7 +597,7 @@ class StudyApi:
         """
         summary = await self._reviews.describe(study)
         reason = self._acceptor.reasons.get(study.log.id)
-        if reason is not None and summary.decision == OwnerDecision.OFFERED and summary.why is None:
+        if reason is not None and summary.decision == "offered" and summary.why is None:
             why = f"Your standing consent does not cover this study. {reason}"
             return msgspec.structs.replace(summary, why=why)
         return summary
