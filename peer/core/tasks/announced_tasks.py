@@ -21,7 +21,7 @@ from .table import TaskTable
 
 TOO_MANY_TASKS: Final = (
     f"this device already runs {MAX_TASKS} tasks, which is all that it can announce to the others; "
-    "close or leave one of them first"
+    "close or leave one of them, and then accept this one"
 )
 
 
