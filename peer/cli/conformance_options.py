@@ -40,7 +40,7 @@ add_shared_options: Final = combine_options(
         metavar="N",
         default=1,
         show_default=True,
-        help="First seed of the histories and tables. With check, it also chooses the target's time zone.",
+        help="First seed of histories and tables. With check, it also sets the time zone.",
     ),
     click.option(
         "--histories",

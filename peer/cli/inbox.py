@@ -98,9 +98,7 @@ def list_waiting(
     """Return the items of the inbox, given the responses to `GET /status` and `GET /studies`. Those
     that hold up others come first.
     """
-    # Describing hundreds of finished tasks is slow, and only an offered one asks for consent.
-    has_offer = any(task.state == "offered" for task in status.tasks)
-    tasks = routes.TASKS.call_if_served(control) if has_offer else None
+    tasks = routes.TASKS.call_if_served(control)
     activities = decode_activities(status, tasks.tasks if tasks else [], studies)
     items: list[InboxItem] = []
     pending = routes.PENDING_PEERS.call_if_served(control)
@@ -108,7 +106,7 @@ def list_waiting(
         items += map(_describe_device, pending.pending)
     if status.membership:
         items += map(_describe_revocation, status.membership.pending_revocations or ())
-    names = [each.name for each in decode_activities(status, status.tasks, studies)]
+    names = [activity.name for activity in activities]
     approvals = routes.APPROVALS.call_if_served(control)
     for approval in approvals.approvals if approvals else ():
         items.append(_describe_approval(approval, is_name_unique=names.count(approval.name) <= 1))

@@ -14,13 +14,15 @@ alike. Code that does so goes through `Activity`, so that it cannot forget a kin
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, Literal, Protocol
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 
 from protocol.light_dataclasses import dataclass
 
 from ...status.references import format_reference
-from ...status.status_fields import BlockFields
 from .owner_decision import OwnerDecision
+
+if TYPE_CHECKING:
+    from ...status.status_fields import BlockFields
 
 ActivityKind = Literal["task", "custom", "vertical", "study"]
 
