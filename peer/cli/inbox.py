@@ -98,7 +98,9 @@ def list_waiting(
     """Return the items of the inbox, given the responses to `GET /status` and `GET /studies`. Those
     that hold up others come first.
     """
-    tasks = routes.TASKS.call_if_served(control)
+    # Describing hundreds of finished tasks is slow, and only an offered one asks for consent.
+    are_answered = status.tasks and all(task.state != "offered" for task in status.tasks)
+    tasks = None if are_answered else routes.TASKS.call_if_served(control)
     activities = decode_activities(status, tasks.tasks if tasks else [], studies)
     items: list[InboxItem] = []
     pending = routes.PENDING_PEERS.call_if_served(control)
@@ -107,6 +109,8 @@ def list_waiting(
     if status.membership:
         items += map(_describe_revocation, status.membership.pending_revocations or ())
     names = [activity.name for activity in activities]
+    if are_answered:
+        names += [task.name for task in status.tasks]
     approvals = routes.APPROVALS.call_if_served(control)
     for approval in approvals.approvals if approvals else ():
         items.append(_describe_approval(approval, is_name_unique=names.count(approval.name) <= 1))

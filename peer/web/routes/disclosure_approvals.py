@@ -226,11 +226,10 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[OpenAp
     ledger = daemon.node.ledger
     reporter = LedgerReporter(ledger.state)
     approvals = []
-    # A revision has its own request, which includes the rows that waited in its predecessors.
-    replaced = {former for task in daemon.tasks() for former in task.get("former_ids", ())}
     revisions = filter(ledger.open_revisions.find_approval, daemon.node.built_in_tasks)
     for scope in (*ledger.state.pending, *revisions):
-        if scope.hex() in replaced:
+        # A revision has its own request, which includes the rows that waited in its predecessors.
+        if daemon.node.lineage.is_superseded(TaskId(scope)):
             continue
         report = reporter.describe(scope, daemon.clock.now())
         approval = report["approval"]
