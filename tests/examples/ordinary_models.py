@@ -35,7 +35,6 @@ class TorchSubject:
     rate: float | None = None
     local: tuple = ()
     normalizes_inputs: bool = False
-    predicts_in_training_mode: bool = False
 
     def build(self, data):
         torch.manual_seed(0)
@@ -63,7 +62,7 @@ class TorchSubject:
 
     @torch.no_grad()
     def predict(self, model, x):
-        outputs = model.train(self.predicts_in_training_mode)(torch.tensor(x, dtype=torch.float32))
+        outputs = model.eval()(torch.tensor(x, dtype=torch.float32))
         return outputs.argmax(1) if self.has_labels else outputs
 
     def get_state(self, model):

@@ -35,18 +35,20 @@ WARNED_OF = {
 DIVERGING = {("input-batch-norm", "raw-targets")}
 """The cases in which local training itself ends in NaN, so that the update is refused."""
 
-KNOWN_LOSS = ("cnn-instance-norm", "raw-inputs", 30, "masked")
-"""The error of this case is 0.58, against 0.39 under FedAvg. The layer normalizes each row while it
-trains, and uses running statistics afterwards, which on raw columns is another function. Progress
-therefore harms its predictions, under FedAvg too: 0.45 after 100 rounds. Only the function that was
-trained is compared.
-"""
-
-KNOWN_OSCILLATION = ("keras-batch-norm", 30, "masked")
-"""The error of these cases is 0.12 by default, against 0.07 under FedAvg. Adam keeps its momentum
-across rounds of only five steps, and oscillates together with the outer momentum. They run with the
-remedy that the reference names, optimizer="fedavg".
-"""
+INSTANCE_NORM = (
+    "The error is 0.58, against 0.39 under FedAvg. The layer normalizes each row while it trains, "
+    "and uses running statistics afterwards, which on raw columns is another function."
+)
+OSCILLATION = (
+    "The error is 0.12, against 0.07 under FedAvg. Adam keeps its momentum across rounds of five "
+    "steps, and oscillates together with the outer momentum."
+)
+OPEN_FAULTS = {
+    ("cnn-instance-norm", "raw-inputs", 30, "masked"): INSTANCE_NORM,
+    ("keras-batch-norm", "scaled", 30, "masked"): OSCILLATION,
+    ("keras-batch-norm", "raw-inputs", 30, "masked"): OSCILLATION,
+}
+"""The cases in which the defaults lose. They are reported as expected failures until mended."""
 
 
 @pytest.fixture(scope="module")
@@ -56,13 +58,15 @@ def networks():
 
 
 @pytest.mark.parametrize(("name", "units", "n_rounds", "protocol"), list_cases(SUBJECTS))
-def test_model_is_no_worse_than_under_fedavg(networks, capsys, name, units, n_rounds, protocol):
+def test_model_is_no_worse_than_under_fedavg(
+    request, networks, capsys, name, units, n_rounds, protocol
+):
     subject = SUBJECTS[name]
     data = Data(units, subject.has_labels)
-    if (name, units, n_rounds, protocol) == KNOWN_LOSS:
-        subject = replace(subject, predicts_in_training_mode=True)
-    if (name, n_rounds, protocol) == KNOWN_OSCILLATION:
-        subject = replace(subject, outer_optimizer="fedavg")
+    if fault := OPEN_FAULTS.get((name, units, n_rounds, protocol)):
+        request.applymarker(
+            pytest.mark.xfail(reason=fault, raises=pytest.fail.Exception, strict=True)
+        )
     refusal = REFUSED.get(name)
     if (name, units) in DIVERGING:
         assert np.isnan(data.measure_error(subject, average_plainly(subject, data, 2, 1)))
@@ -77,6 +81,12 @@ def test_model_is_no_worse_than_under_fedavg(networks, capsys, name, units, n_ro
         assert any(WARNED_OF[name] in warning for warning in warnings)
     else:
         assert warnings == []
+
+
+@pytest.mark.full_run
+def test_plain_outer_optimizer_ends_the_oscillation(networks):
+    subject = replace(SUBJECTS["keras-batch-norm"], outer_optimizer="fedavg")
+    check_against_fedavg(networks, subject, "scaled", 30, "masked")
 
 
 @pytest.mark.parametrize("n_rounds", [4, 6, 10])

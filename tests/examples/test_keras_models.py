@@ -2,10 +2,12 @@
 
 import subprocess
 import sys
+from functools import partial
 
 import numpy as np
 import pytest
 import safetensors.numpy
+import torch
 
 import chinwag
 from peer.client import subprocesses
@@ -50,7 +52,8 @@ def draft_released(monkeypatch):
 
     def draft_as_module(model, local=()):
         with monkeypatch.context() as patch:
-            patch.setattr("peer.client.model_adapters.select_framework", TorchModule)
+            as_released = partial(TorchModule, freezes_state=True)
+            patch.setattr("peer.client.model_adapters.select_framework", as_released)
             return draft(ModelAdapter(model, local))
 
     return draft_as_module
@@ -175,6 +178,31 @@ def test_released_card_still_compares_the_normalization(draft_released):
         ModelAdapter(build(adapt(2.0))).check_against(task)
 
 
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda mean: torch.nn.Sequential(build(adapt(mean))),
+        lambda mean: build(adapt(mean), layers.TorchModuleWrapper(torch.nn.Linear(3, 3))),
+    ],
+    ids=["inside a module", "beside a module"],
+)
+def test_normalization_in_a_mixed_model_enters_only_a_released_card(draft_released, make):
+    def make_first(mean):
+        keras.backend.clear_session()
+        return make(mean)
+
+    adapter = ModelAdapter(make_first(1.0))
+    task = draft(adapter)
+    assert task == draft(ModelAdapter(make_first(2.0)))
+    assert ["mean= and variance=" in each for each in adapter.warnings] == [True]
+    ModelAdapter(make_first(2.0)).check_against(task)
+
+    released = draft_released(make_first(1.0))
+    ModelAdapter(make_first(1.0)).check_against(released)
+    with pytest.raises(chinwag.ModelError, match="frozen parameters differ"):
+        ModelAdapter(make_first(2.0)).check_against(released)
+
+
 def test_local_layers_of_the_last_release_are_restored():
     model = build()
     stored = {
@@ -212,7 +240,7 @@ for name in ("released", "positional"):
 
 
 @pytest.mark.full_run
-@pytest.mark.parametrize("backend", ["jax", "tensorflow"])
+@pytest.mark.parametrize("backend", ["jax", pytest.param("tensorflow", marks=pytest.mark.full_run)])
 def test_other_backend_matches_both_kinds_of_card(draft_released, tmp_path, backend):
     sequence = [layers.Reshape((3, 1)), layers.GRU(2), layers.BatchNormalization()]
     for name, model, make_card in (

@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Final, Literal
 from numpy.typing import NDArray
 
 from ...local_api.api_client import ControlError, Exit
+from ...text.formatting import format_list
 
 Array = NDArray[Any]
 
@@ -153,6 +154,18 @@ def select_averaged(tensors: Mapping[str, ModelTensor]) -> dict[str, ModelTensor
         for name, tensor in tensors.items()
         if tensor.treatment in ("parameter", "buffer", "variance") and not tensor.is_integer
     }
+
+
+def warn_of_normalization(layers: Collection[Any]) -> list[str]:
+    """Return a warning about Keras `Normalization` layers, unless all of them are frozen."""
+    names = sorted({layer.name for layer in layers if layer.trainable})
+    if not names:
+        return []
+    return [
+        f"the means and variances of the Normalization layer {format_list(names)} stay on this "
+        "device, so the devices scale their inputs differently; instead of adapt(), pass the "
+        "same mean= and variance= on every device"
+    ]
 
 
 def matches_pattern(name: str, pattern: str, separator: str = ".") -> bool:

@@ -18,7 +18,6 @@ from typing import Any, Final
 
 import numpy as np
 
-from ...text.formatting import format_list
 from .interface import (
     Array,
     Framework,
@@ -29,6 +28,7 @@ from .interface import (
     classify_by_name,
     matches_pattern,
     select_averaged,
+    warn_of_normalization,
 )
 
 RELEASED_MARK: Final = "_torch_params."
@@ -143,14 +143,7 @@ class KerasModel(Framework):
         layers = [
             owners[id(each.handle)] for each in tensors.values() if each.treatment == "private"
         ]
-        names = sorted({layer.name for layer in layers if layer.trainable})
-        if not names:
-            return []
-        return [
-            f"the means and variances of the Normalization layer {format_list(names)} stay on this "
-            "device, so the devices scale their inputs differently; instead of adapt(), pass the "
-            "same mean= and variance= on every device"
-        ]
+        return warn_of_normalization(layers)
 
     # Released names
 

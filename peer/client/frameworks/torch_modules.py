@@ -3,22 +3,40 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 import numpy as np
 
-from .interface import Array, Framework, ModelError, ModelTensor, Treatment, classify_by_name
+from .interface import (
+    Array,
+    Framework,
+    Identities,
+    ModelError,
+    ModelTensor,
+    Treatment,
+    classify_by_name,
+    warn_of_normalization,
+)
 
 
 class TorchModule(Framework):
-    """The entries of a module's `state_dict`."""
+    """The entries of a module's `state_dict`.
+
+    A module may hold Keras layers. The variables of a `Normalization` layer describe private
+    columns, and stay on the device. With `freezes_state`, they count as frozen, as in release 0.14.
+    """
 
     is_network = True
     seed_function = "torch.manual_seed"
     trainable_setting = "`requires_grad`"
 
+    def __init__(self, model: Any, *, freezes_state: bool = False) -> None:
+        super().__init__(model)
+        self._normalizations = [] if freezes_state else _list_normalizations(model)
+
     def list_tensors(self) -> dict[str, ModelTensor]:
+        private = {id(each) for layer in self._normalizations for each in layer.parameters()}
         # Wrappers such as activation checkpointing rename the entries, so identities are compared.
         parameters = {id(parameter): parameter for parameter in self.model.parameters()}
         unlisted = parameters.copy()
@@ -26,7 +44,7 @@ class TorchModule(Framework):
         for name, value in self.model.state_dict(keep_vars=True).items():
             if hasattr(value, "detach"):
                 treatment = _classify(name, value, is_parameter=id(value) in parameters)
-                tensors[name] = ModelTensor(value, treatment)
+                tensors[name] = ModelTensor(value, "private" if id(value) in private else treatment)
                 unlisted.pop(id(value), None)
         if any(parameter.requires_grad for parameter in unlisted.values()):
             raise ModelError(
@@ -48,6 +66,29 @@ class TorchModule(Framework):
     def write(self, tensors: Mapping[str, ModelTensor], arrays: Mapping[str, Array]) -> None:
         for name, array in arrays.items():
             write_tensor(tensors[name].handle, array)
+        for layer in self._normalizations:
+            layer.finalize_state()  # It computes with copies of its variables.
+
+    def list_warnings(self, tensors: Mapping[str, ModelTensor]) -> list[str]:
+        has_unlisted = any(tensor.treatment == "private" for tensor in tensors.values())
+        return warn_of_normalization(self._normalizations if has_unlisted else [])
+
+    def list_variants(self, names: Collection[str], local: Identities) -> list[Framework]:
+        current = TorchModule(self.model)
+        if not current._normalizations:
+            return [self]
+        return [current, TorchModule(self.model, freezes_state=True)]
+
+
+def _list_normalizations(model: Any) -> list[Any]:
+    """Return the built `Normalization` layers of Keras 3 that a module holds."""
+    keras: Any = sys.modules.get("keras")
+    if not hasattr(keras, "ops"):
+        return []
+    # Keras registers only the variables of its inner layers with PyTorch, and not the layers.
+    outer = [module for module in model.modules() if isinstance(module, keras.layers.Layer)]
+    layers = [layer for module in outer for layer in module._flatten_layers()]
+    return [each for each in layers if isinstance(each, keras.layers.Normalization) and each.built]
 
 
 def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
