@@ -135,8 +135,9 @@ def test_kmeans_converges_despite_faults(name: str) -> None:
 
 
 @pytest.mark.slow
-def test_rejoining_peer_does_not_reset_iterations() -> None:
-    simulation = Simulation(world(Fault(120.0, "leave", (2,), 150.0)), 2)
+@pytest.mark.parametrize(("absence", "starts_afresh"), [("leave", True), ("restart", False)])
+def test_only_a_peer_that_the_model_lacks_resets_iterations(absence, starts_afresh) -> None:
+    simulation = Simulation(world(Fault(120.0, absence, (2,), 150.0)), 2)
     steps: list[float] = []
     for host in simulation.hosts:
         commit = host.disk.commit
@@ -155,7 +156,7 @@ def test_rejoining_peer_does_not_reset_iterations() -> None:
         host.disk.commit = record  # type: ignore[method-assign]
     outcome = simulation.run()
     assert set(outcome.verdicts.values()) == {"holds"}, outcome.verdicts
-    assert min(steps) >= 1.0
+    assert (0.0 in steps) == starts_afresh
     assert models(simulation)[2].about["is_at_rest"]
     assert models(simulation)[2].about["peers"] == pytest.approx(5.0)
 

@@ -105,12 +105,11 @@ def gossip_without_partner(min_peers):
 
 
 @produces(WaitCause.MANY_TASKS, then=WaitCause.ALONE)
-def accept_many_tasks_during_a_pause():
+def displace_a_task_by_a_custom_model():
     lab = Laboratory(1)
     [device] = lab.devices
-    device.feed(ev.PauseSharing())
-    lowest, *_, highest = sorted(lab.create("averaged", [device]) for _ in range(33))
-    device.feed(ev.ResumeSharing())
+    lowest, *_, highest = sorted(lab.create("averaged", [device]) for _ in range(32))
+    assert lab.create("gossip", [device]) < highest
     lab.run()
     return watch_task(lab, highest, device, lambda wait: lab.finish(lowest, [device]))
 
