@@ -75,7 +75,7 @@ class OwnerCommands:
                 ]
             # A proposal arrived while the rows were checked.
             return self.accept(newest.task_id, now, at_once=at_once, grant=grant)
-        if not has_room(self._table, participation, now):
+        if not has_room(self._table, self._view, participation, now):
             return [CommandRejected(TOO_MANY_TASKS)]
         record: tuple[StoredRecord, ...] = (
             KeepTask(task, participation.card, OwnerDecision.ACCEPTED),

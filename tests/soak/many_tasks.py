@@ -44,6 +44,8 @@ PAUSE_S = 20.0
 class Laboratory(Consortium):
     """Devices with linear rows, whose scripts train each custom model at once."""
 
+    min_peers = 1
+
     def draw_rows(self, count):
         X = self._generator.random((count, 2))
         return Rows(X, X @ SLOPES)
@@ -74,7 +76,7 @@ class Laboratory(Consortium):
         name = f"{kind}-{len(self.tasks)}"
         if kind in BUILT_IN:
             target = Target("y", ())
-            options = {"thresholds": Thresholds(5, 1), **BUILT_IN[kind], **header}
+            options = {"thresholds": Thresholds(5, self.min_peers), **BUILT_IN[kind], **header}
             task = draft_task(COLUMNS, target, name=name, **options)
         else:
             settings = {"protocol": kind, "rounds": N_ROUNDS, "min_devices": max(len(members), 2)}

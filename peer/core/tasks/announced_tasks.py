@@ -16,6 +16,7 @@ from typing import Final
 from protocol.membership.peer_records import MAX_TASKS
 
 from ..events import TaskId
+from ..overlay.partial_view import View
 from .participation import Participation
 from .table import TaskTable
 
@@ -35,8 +36,8 @@ def list_announced(table: TaskTable, now: float) -> list[TaskId]:
     return sorted([*listed, *(run.task_id for run in finished[:room])])
 
 
-def has_room(table: TaskTable, new: Participation, now: float) -> bool:
-    """Return False if accepting an open task would leave it, or another one, unannounced.
+def has_room(table: TaskTable, view: View, new: Participation, now: float) -> bool:
+    """Return False if accepting an open task would leave it, or another one, unable to train.
 
     Secure tasks and custom models train without the record. A revision replaces its predecessor.
     """
@@ -47,8 +48,18 @@ def has_room(table: TaskTable, new: Participation, now: float) -> bool:
     before = _choose_running(table, running, now)
     after = _choose_running(table, running | {new.task_id}, now)
     displaced = {new.task_id, *before}.difference(after).intersection(table.supported)
-    is_harmless = all(table.supported[each].task.has_private_sums for each in displaced)
+    is_harmless = all(_can_train_unannounced(table.supported[each], view) for each in displaced)
     return is_harmless or new.task_id in running
+
+
+def _can_train_unannounced(participation: Participation, view: View) -> bool:
+    """Return True if a task can start without counting this device, which then proposes its own
+    exchanges.
+    """
+    task = participation.task
+    records = [each.record for each in view.neighbours.values() if each.record]
+    n_others = sum(not record.is_too_full_for(participation.task_id) for record in records)
+    return task.has_private_sums or task.thresholds.min_peers <= max(n_others, 1)
 
 
 def _list_running(table: TaskTable, now: float) -> set[TaskId]:

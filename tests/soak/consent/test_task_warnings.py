@@ -27,9 +27,10 @@ def test_only_a_new_description_warns_of_changing_rows(author, change, is_warned
 
 
 def test_refused_task_can_be_accepted_after_another_is_closed(author):
+    options = (*OPEN_TASK, "--min-peers", len(NAMES))
     for number in range(MAX_TASKS):
-        author.type("task", "new", f"risk-{number}", *OPEN_TASK)
-    output = author.type("task", "new", "last", *OPEN_TASK, code=Exit.REFUSED)
+        author.type("task", "new", f"risk-{number}", *options)
+    output = author.type("task", "new", "last", *options, code=Exit.REFUSED)
     assert "and then accept this one" in " ".join(output.split())
     author.type("task", "close", "risk-0", "--yes")
     author.type("task", "accept", "last", "--yes")

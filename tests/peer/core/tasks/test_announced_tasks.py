@@ -51,8 +51,9 @@ def test_newest_finished_tasks_fill_the_record_and_late_devices_get_older_models
 
 
 def test_new_task_is_refused_rather_than_displacing_a_running_one():
-    lab = Laboratory(1)
-    [device] = lab.devices
+    lab = Laboratory(2)
+    lab.min_peers = 2
+    device = lab.devices[0]
     ids = [lab.create("averaged", [device]) for _ in range(MAX_TASKS)]
     assert not list_refusals(lab)
     extra = [lab.create("averaged", [device]) for _ in range(4)]
@@ -63,6 +64,21 @@ def test_new_task_is_refused_rather_than_displacing_a_running_one():
     lab.accept(device, extra[0])
     lab.run()
     assert set(list_announced(device)) == {*ids[1:], extra[0]}
+
+
+@pytest.mark.parametrize("min_peers", [1, 2])
+def test_open_task_trains_unannounced_if_the_others_can_start_it(min_peers):
+    lab = Laboratory(min_peers + 1)
+    lab.min_peers = min_peers
+    first = lab.devices[0]
+    for _ in range(3 * MAX_TASKS):
+        lab.create("gossip", [first])
+    lab.run()
+    task_id = lab.create("averaged", lab.devices)
+    lab.run(60.0)
+    assert not list_refusals(lab)
+    assert task_id not in list_announced(first)
+    assert {lab.count_devices(device, task_id) for device in lab.devices} == {len(lab.devices)}
 
 
 @pytest.mark.parametrize("kind", ["secure", "synchronous"])
