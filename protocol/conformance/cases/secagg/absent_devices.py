@@ -36,6 +36,7 @@ from protocol.secagg.attendance import (
 from protocol.secagg.cohort import Cohort
 from protocol.secagg.masking import FixedPointVector
 
+from ....release_rule.plans import OFFLINE_GRACE_S
 from ...case import case
 from ...fixtures import ROWS
 from ...peer_test_harness import Trial
@@ -193,8 +194,9 @@ class ScriptedFleet:
         def is_wanted(message: Any) -> bool:
             return isinstance(message, Entry) and message.permit == permit
 
+        # A target that has restarted first waits for a member that has not connected again.
         entry: Entry = self.members[0].wire.expect_matching(
-            is_wanted, "ENTRY with the permit", READY_S
+            is_wanted, "ENTRY with the permit", READY_S + OFFLINE_GRACE_S
         )
         return entry
 
