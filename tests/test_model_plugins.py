@@ -4,6 +4,7 @@ import subprocess
 import sys
 from dataclasses import replace
 
+import msgspec
 import numpy as np
 import pytest
 
@@ -20,6 +21,7 @@ from peer.learning.export.formats import load, serialize_model
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit, kind_of
 from peer.local_api.api_client import ControlError, check_task_supported
+from peer.status.task_records import Served
 from protocol.backward_compat import LATER_CARDS, is_legacy_compatible, is_offence
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Task, Thresholds, UnsupportedTask, open_task
@@ -220,8 +222,8 @@ def test_family_without_class_counts_does_not_break_the_status(site, extra_targe
     network = Network(make_kind(MODEL, "sums", updates="immediate", extra_targets=extra_targets), 0)
     network.run()
     device = network.devices[0]
-    served = device.get_status(network.id)["served"]
-    assert served["origin"] == "joint"
+    served = msgspec.convert(device.get_status(network.id)["served"], Served)
+    assert served.origin == "joint"
     assert describe_classes(device.node.ledger.context.table, network.id, served, None) is None
 
 

@@ -30,8 +30,8 @@ from .root_command import Command
 from .tasks.resolve import decode_activities, fetch_studies
 
 if TYPE_CHECKING:
+    from ..status.membership_records import PendingRevocation
     from ..web.responses import Status
-    from ..web.responses.device_status import PendingRevocation
     from ..web.routes.devices import Guest
     from ..web.routes.disclosure_approvals import OpenApproval
     from ..web.routes.study_schemas import StudySummary

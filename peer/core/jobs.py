@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 import msgspec
 from msgspec import Struct
 
-from ..learning.score_fields import Assessment, ErrorMetrics, SubmodelReport
+from ..learning.score_fields import Assessment, Detail, Submodels
 from ..learning.suspect_cells import SuspectCell
 from ..learning.unknown_labels import UnknownLabel
 from ..text.user_messages import UserMessage
@@ -72,7 +72,7 @@ class RowsOpened(JobResult, frozen=True, kw_only=True):
     metric: str | None = None
     alone: float | None = None
     """The score of the local baseline, to which `detail` belongs too."""
-    detail: ErrorMetrics | None = None
+    detail: Detail | None = None
     notes: Sequence[str] = ()
     origin: str | None = None
     """The id of the privacy budget, which is equal for tasks that use the same table."""
@@ -131,10 +131,10 @@ class ModelScored(JobResult, frozen=True):
     """A model's scores on this device's test rows. `now` is None if they have no labels."""
 
     now: float | None
-    detail: ErrorMetrics | None = None
+    detail: Detail | None = None
     importance: Mapping[str, float] | None = None
     assessment: Assessment | None = None
-    submodels: SubmodelReport | None = None
+    submodels: Submodels | None = None
 
 
 class ScoreModel(Job[ModelScored], frozen=True):

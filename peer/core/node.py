@@ -19,6 +19,8 @@ from protocol.tensors import Arrays
 
 from ..consent.grants import Grant
 from ..learning.variants.unsent_statistics import Total
+from ..local_api.response_model import expand_records
+from ..status.task_records import ClassCoverage, Served
 from . import events as ev
 from .connections import MAX_ANSWERED, MAX_LINKS, TARGET_LINKS
 from .events import (
@@ -38,12 +40,11 @@ from .node_parts import create_context, create_parts
 from .overlay.member_fields import NeighbourFields
 from .persisted_records import KeepGuest, Saved, StoredRecord
 from .signed_document_sync import MAX_TASKS
-from .tasks.class_coverage import ClassCoverage, ClassSummary, describe_classes, list_classes
+from .tasks.class_coverage import ClassSummary, describe_classes, list_classes
 from .tasks.latest_total import find_latest_total
 from .tasks.lifecycle import TaskLifecycle
 from .tasks.participation import Participation
 from .tasks.serving_revision import RevisionState, find_serving_revision, list_live_revisions
-from .tasks.status_fields import ServedFields
 from .tasks.task_visits import TaskVisits
 
 __all__ = [
@@ -307,6 +308,11 @@ class Node:
 
     def status(self, now: Seconds) -> dict[str, Any]:
         """Return the peer and task status shown by `chinwag status`, as JSON values."""
+        status: dict[str, Any] = expand_records(self.describe_status(now))
+        return status
+
+    def describe_status(self, now: Seconds) -> dict[str, Any]:
+        """Return the same status with typed records in the place of its nested dictionaries."""
         return self._parts.status.describe_node(now)
 
     def peers(self, now: Seconds) -> list[NeighbourFields]:
@@ -347,12 +353,12 @@ class Node:
         return find_latest_total(self._table, task)
 
     def list_classes(
-        self, task: TaskId, served: ServedFields | None, *, has_partners: bool
+        self, task: TaskId, served: Served | None, *, has_partners: bool
     ) -> list[ClassSummary]:
         """Return the classes that this device's rows or the `served` model hold."""
         return list_classes(self._table, task, served, has_partners=has_partners)
 
-    def describe_classes(self, task: TaskId, served: ServedFields | None) -> ClassCoverage | None:
+    def describe_classes(self, task: TaskId, served: Served | None) -> ClassCoverage | None:
         """Return the entry `classes` of a task's status, or None without a joint classifier."""
         return describe_classes(self._table, task, served, self.ledger.find_approval(task))
 

@@ -194,8 +194,8 @@ class CardSync:
             self._membership.restored_at = now
             return [*actions, IdentityRestored()]
         actions += self._connections.announce_record(now)
-        addresses = " ".join(clone["addresses"])
-        actions.append(IdentityCopied(clone["name"], addresses, clone["is_silent"], clone["at"]))
+        addresses = " ".join(clone.addresses)
+        actions.append(IdentityCopied(clone.name, addresses, clone.is_silent, clone.at))
         if not self._membership.is_silent(now):
             return actions
         return actions + self._connections.close_all(self._links, CloseCode.NORMAL, now)

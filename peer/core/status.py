@@ -7,6 +7,8 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import Any
 
+from msgspec.structs import replace
+
 from protocol.cards.task_drafts import replace_task
 from protocol.cards.task_revisions import list_categories
 from protocol.cards.tasks import Task
@@ -17,10 +19,17 @@ from protocol.wire import WireError
 from ..consent.short_forms import describe_participants
 from ..learning.local_statistics import uses_stored_statistics
 from ..learning.stats.unit_mismatch import describe_distant_devices, describe_unit_mismatch
-from ..status.status_fields import WaitExplanation
-from ..status.task_messages import MessageFields, add_messages, make_doubt, make_message
+from ..status.status_fields import OtherWait
+from ..status.task_messages import TaskMessage, add_messages, make_doubt, make_message
+from ..status.task_records import Contributor, Coverage, Served
 from ..status.waits import BLOCKED_CAUSES, ROUTINE_CAUSES, RemedyKind, Wait, WaitCause, choose_wait
-from ..status.wording import Subject, describe_block, describe_task_wait, describe_wait
+from ..status.wording import (
+    Subject,
+    describe_block,
+    describe_task_wait,
+    describe_wait,
+    explain_wait,
+)
 from ..text.formatting import format_duration, join_names
 from ..text.user_messages import UserMessage, add_hint
 from .connections import ConnectionManager
@@ -56,10 +65,10 @@ from .tasks.participation_status import (
     find_state,
     list_refit_waits,
 )
-from .tasks.served_record import Origin, ServedRecord
+from .tasks.served_record import Origin
 from .tasks.served_recorder import ServedRecorder
 from .tasks.shortage_advice import ShortageAdvisor
-from .tasks.status_fields import CoveredDevice, TaskStatus
+from .tasks.status_fields import TaskStatus
 from .tasks.withdrawal import WithdrawalReporter, WithdrawalState
 
 
@@ -87,7 +96,7 @@ class StatusReporter:
         self._me = context.me
 
     def describe_node(self, now: Seconds) -> dict[str, Any]:
-        """Return the peer and task status shown by `chinwag status`, as JSON values."""
+        """Return the peer and task status shown by `chinwag status`, as a dictionary of records."""
         diagnosis = LinkDiagnosis(
             self._me, self._view, self._links, is_forwarding=self._forwarding.state == "on"
         )
@@ -206,7 +215,7 @@ class StatusReporter:
             "blocked": blocked,
         }
         if other_waits:
-            status["other_waits"] = [describe_wait(each, subject, now) for each in other_waits]
+            status["other_waits"] = [explain_wait(each, subject, now) for each in other_waits]
         return status
 
     def _describe_withdrawal(
@@ -222,12 +231,12 @@ class StatusReporter:
         changes: TaskStatus = {"withdrawal": withdrawal}
         if participation.decision != OwnerDecision.LEFT:
             return changes
-        if withdrawal["state"] == WithdrawalState.REMOVED:
+        if withdrawal.state == WithdrawalState.REMOVED.value:
             subject = Subject(participation.task.name, participation.task_id)
             explanation = describe_wait(Wait(WaitCause.FORGOTTEN), subject)
             return {**changes, **explanation, "is_forgotten": True}
         if status["is_forgotten"]:
-            changes["is_forgotten"] = withdrawal["state"] == WithdrawalState.NEVER_SENT
+            changes["is_forgotten"] = withdrawal.state == WithdrawalState.NEVER_SENT.value
         return changes
 
     def _list_capabilities(self) -> list[Collection[str]]:
@@ -264,10 +273,10 @@ class StatusReporter:
             participation.task_id
         )
 
-    def _describe_lost_forwarders(self, diagnosis: LinkDiagnosis) -> list[WaitExplanation]:
+    def _describe_lost_forwarders(self, diagnosis: LinkDiagnosis) -> list[OtherWait]:
         subject = Subject("", b"", self._name)
         waits = map(diagnosis.make_forwarder_wait, diagnosis.list_lost_forwarders())
-        return [describe_wait(wait, subject) for wait in waits]
+        return [explain_wait(wait, subject) for wait in waits]
 
     def describe_peers(self) -> list[NeighbourFields]:
         """Return the neighbour list shown by `chinwag peers`, as JSON values."""
@@ -306,22 +315,21 @@ class StatusReporter:
         return descriptions
 
 
-def describe_record(participation: Participation, record: ServedRecord) -> TaskStatus:
+def describe_record(participation: Participation, record: Served) -> TaskStatus:
     """Return the status field `served`, and the older fields that follow from it."""
-    status: TaskStatus = {"served": record.to_fields()}
+    status: TaskStatus = {"served": record}
     is_changing = record.progress is not None or participation.refit.is_pending
-    is_carried = (
-        record.origin is Origin.EARLIER_REVISION and record.revision == participation.task_id
-    )
+    is_newest = record.revision == participation.task_id.hex()
+    is_carried = is_newest and record.origin == Origin.EARLIER_REVISION.value
     is_finished = participation.task.has_private_sums or participation.statistics.is_finished
     has_result = participation.statistics.result is not None
     status["is_settled"] = has_result and is_finished and not (is_changing or is_carried)
-    if record.origin is Origin.LOCAL:
+    if record.origin == Origin.LOCAL.value:
         status["evaluation"] = None  # The last joint score is that of a model that is gone.
     if record.progress is not None:
         status["training_progress"] = record.progress
-    if record.revision != participation.task_id:
-        status["served_id"] = record.revision.hex()
+    if not is_newest:
+        status["served_id"] = record.revision
     return status
 
 
@@ -340,7 +348,7 @@ def _is_displaced(wait: Wait | None, other: Wait) -> bool:
     return other.cause == WaitCause.REPLACED and (asks_approval or wait.cause in BLOCKED_CAUSES)
 
 
-def list_scale_messages(participation: Participation, view: View) -> list[MessageFields]:
+def list_scale_messages(participation: Participation, view: View) -> list[TaskMessage]:
     """Return the doubt about the devices' units, if there is one."""
     part = participation.statistics
     # The device with the wrong cell names it. The others would only send their owners searching.
@@ -384,11 +392,11 @@ def describe_stored_coverage(
     contributors = _list_contributors(participation, me)
     if not contributors:
         return {}
-    devices: list[CoveredDevice] = []
+    devices: list[Contributor] = []
     for peer, signed in contributors.items():
         is_online = peer == me or view.is_linked(peer)
-        devices.append({"name": view.name(peer), "as_of": signed, "is_online": is_online})
-    devices.sort(key=lambda device: device["name"])
+        devices.append(Contributor(name=view.name(peer), as_of=signed, is_online=is_online))
+    devices.sort(key=lambda device: device.name)
     # A device that sleeps through a revision still announces a `former` one.
     revisions = (participation.task_id, *former)
     partners = {peer for task in revisions for peer in view.list_participants(task)}
@@ -397,11 +405,11 @@ def describe_stored_coverage(
     missing = view.list_names(peer for peer in partners if peer not in contributors)
 
     clauses = []
-    offline = [device for device in devices if not device["is_online"]]
+    offline = [device for device in devices if not device.is_online]
     if offline:
-        names = join_names([device["name"] for device in offline])
+        names = join_names([device.name for device in offline])
         clause = f"the model holds the rows of {names} (not connected)"
-        times = [device["as_of"] for device in offline if device["as_of"] is not None]
+        times = [device.as_of for device in offline if device.as_of is not None]
         if len(times) == len(offline):
             clause += f" as of up to {format_duration(now - min(times))} ago"
         clauses.append(clause)
@@ -414,12 +422,12 @@ def describe_stored_coverage(
         limit = "" if participation.sharing.has_ended(now) else " until it has been trained afresh"
         clauses = [f"the model may hold deleted or withdrawn rows{limit}"]
     status: TaskStatus = {
-        "coverage": {
-            "devices": devices,
-            "missing": missing,
-            "is_unfinished": False,
-            "summary": "; ".join(clauses) or None,
-        }
+        "coverage": Coverage(
+            devices=devices,
+            missing=missing,
+            is_unfinished=False,
+            summary="; ".join(clauses) or None,
+        )
     }
     if sleepers := _list_sleepers(participation, view, now):
         status["withdrawal_warning"] = (
@@ -472,7 +480,7 @@ def _list_contributors(participation: Participation, me: PeerId) -> dict[PeerId,
     return {peer: stored.get(peer) for peer in (me, *contributors)}
 
 
-def list_storage_messages(task: Task) -> list[MessageFields]:
+def list_storage_messages(task: Task) -> list[TaskMessage]:
     """Return a warning if a task's categories keep it from storing statistics, as its card asks."""
     categories = list_categories(task)
     if not categories or not task.stores_statistics or uses_stored_statistics(task):
@@ -508,6 +516,7 @@ def describe_unreadable_files(
         changes |= add_messages(status, [make_message("warning", sentence)])
     coverage = status["coverage"]
     if coverage is not None:
-        held = {device["name"] for device in coverage["devices"]}
-        changes["coverage"] = {**coverage, "missing": sorted({*coverage["missing"], *names} - held)}
+        held = {device.name for device in coverage.devices}
+        missing = sorted({*coverage.missing, *names} - held)
+        changes["coverage"] = replace(coverage, missing=missing)
     return changes

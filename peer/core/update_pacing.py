@@ -22,11 +22,11 @@ from protocol.release_rule.plans import ACTIVE, Cause
 from protocol.release_rule.statements import Status, get_owner
 
 from ..learning.stats.sufficient_statistics import pooled_rows
+from ..status.task_records import UnreadRows
 from .events import Action, RowsAppended, Seconds, TaskId
 from .release_rule.coordinator import LedgerCoordinator
 from .release_rule.scope_state import ScopeState
 from .tasks.participation import Participation
-from .tasks.status_fields import UnreadRows
 
 GROWTH_FRACTION: Final = 0.01
 """The growth that is worth an update. It bounds the cost of a new row at that of reading about a
@@ -106,13 +106,11 @@ class UpdatePacer:
         return actions
 
     def describe(self, task: TaskId, now: Seconds) -> UnreadRows | None:
-        """Return how many of a task's rows are unread and when they are due, as JSON values, or
-        None if none are.
-        """
+        """Return a task's unread rows and when they are due, or None if it has none."""
         unread = self._unread.get(task)
         if unread is None or not self._is_learning(task, now):
             return None
-        return {"rows": unread.n_rows, "due_rows": unread.n_due, "due_at": unread.due_at}
+        return UnreadRows(rows=unread.n_rows, due_rows=unread.n_due, due_at=unread.due_at)
 
     def _is_learning(self, task: TaskId, now: Seconds) -> bool:
         participation = self._tasks.get(task)

@@ -10,7 +10,6 @@ from typing import Any, Final, NamedTuple
 
 from protocol.device_counts import DEVICE_COUNTS
 
-from ..core.overlay.member_fields import PendingRevocationFields
 from ..text.formatting import format_list
 
 DAY_S: Final = 86_400
@@ -103,17 +102,6 @@ def warn_of_withheld(names: Sequence[str], *, has_older: bool = True) -> Members
     if has_older:
         hint += "; if that runs Chinwag 0.6 or older and keeps a device, also run chinwag revoke DEVICE --dismiss here"
     return MembershipWarning("revocation-withheld", message, "chinwag inbox", hint)
-
-
-def explain_pending_revocation(entry: PendingRevocationFields) -> str:
-    """Tell the founder's owner who revoked a device, and why that is not in force."""
-    signer = entry["signer"] or "A former founder"
-    fact = f"{signer} revoked {entry['name']}"
-    if entry["revoked_inviter"] is not None:
-        fact = f"{signer} revoked {entry['revoked_inviter']}, which had invited {entry['name']}"
-    if entry["reporter"] is not None:
-        return f"{fact}, as {entry['reporter']} reported after the recovery. Whoever holds a lost device could have done that."
-    return f"{fact}, but that does not cover the last certificate of {entry['name']} that this device saw."
 
 
 def warn_of_expiry(until: float, now: float) -> MembershipWarning | None:

@@ -47,6 +47,7 @@ from ..home.mqtt_settings import load_brokers
 from ..home.static_addresses import save_static_addresses
 from ..links.join_client import join, parse_inviter_addresses, parse_link, rejoin
 from ..local_api.api_client import ControlError, Exit
+from ..local_api.response_model import expand_records
 from ..relay.inviter_connection import connect_to_inviter
 from ..status.task_messages import hide_doubts
 from ..status.waits import Wait, WaitCause
@@ -61,7 +62,7 @@ from .device_warnings import UPGRADED, DeviceWarning, was_upgraded
 from .event_stream import EventRing
 from .forecast_cache import ForecastCache
 from .logs import log_event
-from .membership_warnings import explain_pending_revocation, find_membership_warnings
+from .membership_warnings import find_membership_warnings
 from .network_advice import advise_network
 from .runtime import PeerRuntime
 from .sd_notify import SystemdNotifier
@@ -243,7 +244,7 @@ class Daemon:
         }
         if self._feeds is not None:
             own["feeds"] = self._feeds.describe()
-        result = self._active_runtime.node.status(self.clock.now())
+        result = self._active_runtime.node.describe_status(self.clock.now())
         declined = (
             {task["id"] for task in self.tasks() if task["declined"]} if self.declined else set()
         )
@@ -263,12 +264,12 @@ class Daemon:
             for task in tasks:
                 original = originals.get(task["id"], "")
                 task.update(hide_doubts(task, partial(self.dismissed.includes, original)))
-        status = {**result, "tasks": tasks, **own}
-        status["membership"] = self.node.extensions.get(MembershipCommands).describe(
-            status["members"], self.clock.now()
+        membership = self.node.extensions.get(MembershipCommands).describe(
+            own["members"], self.clock.now()
         )
-        for entry in status["membership"]["pending_revocations"]:
-            entry["message"] = explain_pending_revocation(entry)
+        status: dict[str, Any] = expand_records(
+            {**result, "tasks": tasks, **own, "membership": membership}
+        )
         status["membership"]["warnings"] = [
             warning._asdict() for warning in find_membership_warnings(status, self.clock.now())
         ]

@@ -6,9 +6,12 @@ import shlex
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from ..core.events import TaskId
-from ..learning.score_fields import MIN_SCORE_GAP, compare_scores
+from ..learning.score_fields import MIN_SCORE_GAP, Assessment, compare_scores
 from ..status.task_messages import MessageField, add_messages, make_message
+from ..status.task_records import ClassCoverage, Served
 from ..text.user_messages import add_hint
 from .served_models import ServedModels
 
@@ -23,19 +26,20 @@ def add_serving_warning(status: dict[str, Any]) -> dict[str, Any]:
 
     If another variant has replaced a cluster's model, `serving` names that one instead.
     """
-    assessment = status.get("assessment")
-    if assessment and assessment["default"] != "shared" and status["serving"]["use"] == "shared":
+    assessment: Assessment | None = status.get("assessment")
+    if assessment and assessment.default != "shared" and status["serving"]["use"] == "shared":
         status = _add_message(status, "notice", REPLACED_NOTICE)
-        return status | {"serving": status["serving"] | {"use": assessment["default"]}}
+        return status | {"serving": status["serving"] | {"use": assessment.default}}
     if assessment and _is_training(status):
-        return status | {"assessment": assessment | {"better": None}}  # The model is not final.
-    if not assessment or assessment["versus_local"] != "worse":
+        return status | {"assessment": replace(assessment, better=None)}  # The model is not final.
+    if not assessment or assessment.versus_local != "worse":
         return status
     # A device that lacks classes has an easier task alone, and no test rows to show its gain.
-    has_gained_classes = bool(status.get("classes", {}).get("learned_from_others"))
-    metric = assessment["metric"]
-    shared = assessment["scores"]["shared"][metric]["value"]
-    local = assessment["scores"]["local"][metric]["value"]
+    classes: ClassCoverage | None = status.get("classes")
+    has_gained_classes = classes is not None and bool(classes.learned_from_others)
+    metric = assessment.metric
+    shared = assessment.scores["shared"][metric].value
+    local = assessment.scores["local"][metric].value
     if status["serving"]["use"] != "shared" or has_gained_classes:
         return status
     if shared is None or local is None or local - shared < MIN_SCORE_GAP:
@@ -78,9 +82,10 @@ def add_stored_model_notices(
     If local trees help, or the model cannot separate a class, `advise_network` gives the
     `network_advice` for the task's id.
     """
-    hidden = (status.get("assessment") or {}).get("hidden_class")
-    if hidden and hidden["model"] and (advice := advise_network(status["id"])):
-        text = f"A shared neural network may learn to find {hidden['name']}."
+    assessment: Assessment | None = status.get("assessment")
+    hidden = None if assessment is None else assessment.hidden_class
+    if hidden and hidden.model and (advice := advise_network(status["id"])):
+        text = f"A shared neural network may learn to find {hidden.name}."
         status = status | {"network_advice": advice | {"text": text}}
     index = models.get_file(TaskId(bytes.fromhex(status["id"]))).read_index()
     if index is None or index.basis.serving.use != status["serving"]["use"]:
@@ -106,8 +111,8 @@ def add_stored_model_notices(
 
 def _is_training(status: dict[str, Any]) -> bool:
     """Return True while gossip changes the model. Advice does not wait for a stalled training."""
-    served = status.get("served")
-    return served is not None and served["progress"] is not None and served["phase"] == "working"
+    served: Served | None = status.get("served")
+    return served is not None and served.progress is not None and served.phase == "working"
 
 
 def _add_message(status: dict[str, Any], field: MessageField, text: str) -> dict[str, Any]:

@@ -86,7 +86,7 @@ class UpdateAgent:
         """
         status = self._describe_state()
         if status["next"] is not None:
-            status["action"] = describe_step(status["next"])
+            status["action"] = describe_step(status["next"]).to_dict()
         return status
 
     def _describe_state(self) -> dict[str, Any]:

@@ -43,9 +43,9 @@ from ..learning.embeddings import find_embedding
 from ..learning.score_fields import choose_positive_class
 from ..learning.variants.unsent_statistics import only_adds_classes
 from ..local_api.api_client import ControlError
-from ..status.status_fields import WaitExplanation
+from ..status.status_fields import OtherWait
 from ..status.waits import Wait, WaitCause
-from ..status.wording import Subject, describe_wait
+from ..status.wording import Subject, explain_wait
 from ..worker.requests import ComputeForecast, OpenRows, ReadSettings, ReviewModel
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources, build_open_settings
@@ -63,7 +63,7 @@ NO_TASK: Final = TaskId(b"")
 
 READ_POLL_S: Final = 0.1
 
-FILE_CHANGED: Final = describe_wait(Wait(WaitCause.FILE_CHANGED), Subject("", b""))
+FILE_CHANGED: Final = explain_wait(Wait(WaitCause.FILE_CHANGED), Subject("", b""))
 
 Publish = Callable[[str, Mapping[str, Any]], None]
 
@@ -215,7 +215,7 @@ class TrainerJobs:
             )
         return completed
 
-    def _describe_kept_rows(self, task: TaskId, now: float) -> list[WaitExplanation]:
+    def _describe_kept_rows(self, task: TaskId, now: float) -> list[OtherWait]:
         participation = self._node.participations.get(task)
         if participation is None:
             return []
@@ -224,7 +224,7 @@ class TrainerJobs:
         has_stored_model = any(self.served.get_file(each).path.exists() for each in revisions)
         source = self._sources.table(task, name).source
         wait = find_kept_rows(participation, source, now, has_stored_model=has_stored_model)
-        return [] if wait is None else [describe_wait(wait, Subject(name, task))]
+        return [] if wait is None else [explain_wait(wait, Subject(name, task))]
 
     async def try_rows(self, task: TaskId, table: TaskTable) -> RowsOpened | JobFailed:
         """Test-load a task's data in the trainer process and return the job's result, without

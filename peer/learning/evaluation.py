@@ -19,9 +19,10 @@ target has a range, they use shared units, and each squared error is clipped to 
 
 from __future__ import annotations
 
-from typing import Final, TypedDict
+from typing import Final
 
 import numpy as np
+from msgspec.structs import replace
 
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
@@ -29,6 +30,7 @@ from protocol.tensors import Arrays
 from .encoded_dataset import Rows
 from .fitted_models import Classifier, Model
 from .learners.layers import Shapes
+from .score_fields import Calibration, Evaluation, Tenth
 from .stats.sufficient_statistics import Floats, scale_target, target_unit
 
 BINS: Final = 50
@@ -106,27 +108,7 @@ def score_bin(score: float) -> int:
     return int(np.clip(np.floor(score * BINS), 0, BINS - 1)) if np.isfinite(score) else 0
 
 
-class Calibration(TypedDict):
-    """The expected calibration error, and the points of the reliability curve."""
-
-    error: float
-    tenths: list[dict[str, float]]
-
-
-class PooledEvaluation(TypedDict, total=False):
-    """A model's test metrics over all devices, as JSON values. The last three need a classifier."""
-
-    rows: float | None
-    devices: float | None
-    spread: float
-    worst: float | None
-    score: float | None
-    recall: dict[str, float | None]
-    calibration: Calibration
-    confusion: list[list[float]]
-
-
-def summarize_evaluation(task: Task, mean: Arrays) -> PooledEvaluation | None:
+def summarize_evaluation(task: Task, mean: Arrays) -> Evaluation | None:
     """Compute a model's test metrics over all devices from their averaged evaluation statistics.
 
     The result includes the overall `score`, and the standard deviation (`spread`) and minimum
@@ -142,29 +124,33 @@ def summarize_evaluation(task: Task, mean: Arrays) -> PooledEvaluation | None:
     # that has not converged.
     threshold = 0.5 * max(float(mean["starter"]), 0.0) * devices.sum()
     occupied = np.flatnonzero(devices > max(threshold, 1e-9 * devices.sum()))
-    metrics: PooledEvaluation = {
-        "rows": rows / starter if (starter := float(mean["starter"])) > 1e-12 else None,
-        "devices": 1.0 / starter if starter > 1e-12 else None,
-        "spread": float(np.sqrt(max(float(share @ (middle - centre) ** 2), 0.0))),
-        "worst": float(occupied[0]) / BINS if occupied.size else None,
-    }
+    starter = float(mean["starter"])
+    metrics = Evaluation(
+        rows=rows / starter if starter > 1e-12 else None,
+        devices=1.0 / starter if starter > 1e-12 else None,
+        score=None,
+        spread=float(np.sqrt(max(float(share @ (middle - centre) ** 2), 0.0))),
+        worst=float(occupied[0]) / BINS if occupied.size else None,
+    )
     if not task.is_classification:
         total_squares = float(mean["squares"]) - float(mean["values"]) ** 2 / rows
-        metrics["score"] = (
-            1.0 - float(mean["left"]) / total_squares if total_squares > 0.0 else None
-        )
-        return metrics
+        score = 1.0 - float(mean["left"]) / total_squares if total_squares > 0.0 else None
+        return replace(metrics, score=score)
     counts, right = mean["counts"], mean["right"]
     accuracy = float(right.sum()) / rows
-    metrics["score"] = accuracy
     if accuracy > 1.0 - 1e-9:
-        metrics["worst"] = 1.0  # With no errors overall, every device has a perfect score.
-    recall = [float(r / n) if n > 1e-9 * rows else None for r, n in zip(right, counts, strict=True)]
-    metrics["recall"] = dict(zip(task.target.classes, recall, strict=True))
-    metrics["calibration"] = _calibration(mean["sure"], rows)
+        # With no errors overall, every device has a perfect score.
+        metrics = replace(metrics, worst=1.0)
     if "confusion" in mean:
-        metrics["confusion"] = (mean["confusion"] / max(float(counts.sum()), 1e-300)).tolist()
-    return metrics
+        confusion = mean["confusion"] / max(float(counts.sum()), 1e-300)
+        metrics = replace(metrics, confusion=confusion.tolist())
+    recall = [float(r / n) if n > 1e-9 * rows else None for r, n in zip(right, counts, strict=True)]
+    return replace(
+        metrics,
+        score=accuracy,
+        recall=dict(zip(task.target.classes, recall, strict=True)),
+        calibration=_calibration(mean["sure"], rows),
+    )
 
 
 def _calibration(bins: Floats, rows: float) -> Calibration:
@@ -177,7 +163,7 @@ def _calibration(bins: Floats, rows: float) -> Calibration:
     accuracy = np.divide(bins[:, 2], n, out=np.zeros(CALIBRATION_BINS), where=is_used)
     error = float(np.where(is_used, n * np.abs(confidence - accuracy), 0.0).sum() / rows)
     tenths = [
-        {"share": float(n[t] / rows), "said": float(confidence[t]), "true": float(accuracy[t])}
+        Tenth(share=float(n[t] / rows), said=float(confidence[t]), true=float(accuracy[t]))
         for t in np.flatnonzero(is_used)
     ]
-    return {"error": error, "tenths": tenths}
+    return Calibration(error=error, tenths=tenths)

@@ -6,7 +6,7 @@ They are computed on the local held-out rows and never leave the device.
 from __future__ import annotations
 
 import time
-from typing import Any, Final, TypedDict
+from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -15,7 +15,7 @@ from .encoded_dataset import Rows
 from .fitted_models import Classifier, Linear, Model, Regression
 from .metrics import get_positive_class, predict_in_blocks
 from .models.linear import LogLinear
-from .score_fields import ErrorMetrics
+from .score_fields import Coefficient, Detail
 from .stats.sufficient_statistics import Floats
 from .variants.adapted_models import AdaptedModel
 
@@ -37,30 +37,21 @@ LIMIT_S: Final = 1.0
 
 def compute_error_metrics(
     model: Model, rows: Rows, predicted: NDArray[Any] | None = None
-) -> ErrorMetrics:
+) -> Detail:
     """Return the median absolute `error` of a regressor or the per-class `recall` of a classifier.
 
     A metric that does not apply is None, as is the recall of a class without rows.
     `predicted` holds the model's predictions, if they are already made.
     """
     if not model.task.has_target or not len(rows):
-        return {"error": None, "recall": None}
+        return Detail(error=None, recall=None)
     if predicted is None:
         predicted = predict_in_blocks(model, rows.X)
     if not model.task.is_classification:
-        return {"error": float(np.median(np.abs(rows.y - predicted))), "recall": None}
+        return Detail(error=float(np.median(np.abs(rows.y - predicted))), recall=None)
     hits_by_class = [predicted[rows.y == k] == k for k in range(len(model.task.target.classes))]
     recall = [float(hits.mean()) if len(hits) else None for hits in hits_by_class]
-    return {"error": None, "recall": dict(zip(model.task.target.classes, recall, strict=True))}
-
-
-class Coefficient(TypedDict):
-    """The effect of a feature on an output, per unit and per local standard deviation."""
-
-    feature: str
-    output: str
-    value: float
-    standardized: float
+    return Detail(error=None, recall=dict(zip(model.task.target.classes, recall, strict=True)))
 
 
 def list_coefficients(model: Model, train: Rows) -> list[Coefficient]:
@@ -87,12 +78,12 @@ def list_coefficients(model: Model, train: Rows) -> list[Coefficient]:
     largest = np.argsort(-np.abs(effects), axis=None, kind="stable")[:MAX_COEFFICIENTS]
     order = zip(*np.unravel_index(largest, coef.shape), strict=True)
     return [
-        {
-            "feature": model.task.columns[j].name,
-            "output": outputs[k],
-            "value": float(coef[k, j]),
-            "standardized": float(effects[k, j]),
-        }
+        Coefficient(
+            feature=model.task.columns[j].name,
+            output=outputs[k],
+            value=float(coef[k, j]),
+            standardized=float(effects[k, j]),
+        )
         for k, j in order
         if coef[k, j]
     ]

@@ -1,13 +1,16 @@
-"""The JSON values that describe a model's scores on this device.
+"""The records that describe a model's scores on this device.
 
 The core holds them for a task's status, so this module imports none of the code that computes them.
 """
 
 from __future__ import annotations
 
-from typing import Final, TypedDict
+from typing import Final
 
 import msgspec
+from msgspec import UNSET, UnsetType
+
+from ..local_api.response_model import Number, ResponseModel
 
 MIN_SCORE_GAP: Final = 0.02
 """The smallest loss of R², AUC or accuracy that is worth telling an owner. Many test rows make
@@ -46,24 +49,81 @@ class TreeGain(msgspec.Struct, frozen=True):
         return compare_scores(self.metric, self.auto, self.present)
 
 
-class ErrorMetrics(TypedDict):
-    """The median absolute error of a regressor, or the recall of each class of a classifier."""
+class Detail(ResponseModel, frozen=True):
+    """A model's typical error (regression) or per-class recall (classification)."""
 
-    error: float | None
-    recall: dict[str, float | None] | None
+    error: Number
+    recall: dict[str, Number] | None
 
 
-class RareClass(TypedDict):
-    """The rarest class, and its fraction of the rows."""
+class Tenth(ResponseModel, frozen=True):
+    """One calibration bin: its fraction of all predictions (`share`), mean confidence (`said`) and
+    accuracy (`true`).
+    """
+
+    share: float
+    said: float
+    true: float
+
+
+class Calibration(ResponseModel, frozen=True):
+    """A model's calibration in confidence bins. `error` is the mean difference between confidence
+    and accuracy.
+    """
+
+    error: float
+    tenths: list[Tenth]
+
+
+class Evaluation(ResponseModel, frozen=True):
+    """Federated evaluation results, aggregated over the devices that score the model.
+
+    `spread` and `worst` describe the per-device scores. `recall`, `calibration` and `confusion` are
+    present only for classifiers.
+    """
+
+    rows: Number
+    devices: Number
+    score: Number
+    spread: Number
+    worst: Number
+    recall: dict[str, Number] | UnsetType = UNSET
+    calibration: Calibration | UnsetType = UNSET
+    confusion: list[list[float]] | UnsetType = UNSET
+
+    key_order = "rows devices spread worst score"
+
+
+class TypicalError(ResponseModel, frozen=True):
+    """Typical prediction error of the local baseline (`alone`) and the federated model (`now`), in
+    the target's unit if known.
+    """
+
+    alone: Number
+    now: Number
+    unit: str | None
+
+
+class Estimate(ResponseModel, frozen=True):
+    """A test metric with its 95 % confidence interval. A value that cannot be computed is null."""
+
+    value: Number
+    low: Number
+    high: Number
+
+
+class RareClass(ResponseModel, frozen=True):
+    """An underrepresented class and the fraction of rows that belong to it."""
 
     name: str
     share: float
 
 
-class HiddenClass(TypedDict):
-    """A class of which the pooled total suggests a `recall` near 0.
+class HiddenClass(ResponseModel, frozen=True):
+    """A class without test rows that the shared model hardly ever predicts.
 
-    `model` names a model that may separate it, or is None if balanced class weights are the remedy.
+    `recall` is estimated from the pooled total. `model` names a model that may separate the class,
+    or is null if balanced class weights are the remedy.
     """
 
     name: str
@@ -71,29 +131,17 @@ class HiddenClass(TypedDict):
     model: str | None
 
 
-class ThresholdOutcome(TypedDict):
-    """The numbers of rows that a decision threshold flags rightly and wrongly."""
+class Assessment(ResponseModel, frozen=True):
+    """The scores of a task's models on this device's test rows, by model variant and metric.
+    `metric` names the main metric.
 
-    threshold: float
-    found: int
-    false_alarms: int
-
-
-class ThresholdTable(TypedDict):
-    """The outcomes of several thresholds on the probability of the class `positive`."""
-
-    positive: str
-    positive_rows: int
-    other_rows: int
-    outcomes: list[ThresholdOutcome]
-
-
-class Assessment(TypedDict):
-    """A model's test scores beside those of its baselines, as JSON values.
-
-    `better` names a variant that is significantly better, if there is one. `default` names the one
-    that is served unless the owner chooses, which is "shared" except in a task with clusters.
-    The scores say nothing about the `untested_classes`, which have no test rows.
+    `versus_baseline` and `versus_local` rate the assessed model as "better", "worse" or "unclear"
+    against a constant predictor and a locally trained model. `better` names a variant that clearly
+    beats it, and `baseline_error` is the median absolute error of always predicting the mean.
+    `default` names the variant that is served unless the owner chooses. It is "shared", except on
+    a device that none of a task's clusters fits. The model knows the `untested_classes`, but the
+    scores say nothing about them, because they have no test rows. If the device `lacks_test_rows`,
+    no paired test is made, and every rating is "unclear".
     """
 
     test_rows: int
@@ -103,28 +151,60 @@ class Assessment(TypedDict):
     rare_class: RareClass | None
     untested_classes: list[str]
     hidden_class: HiddenClass | None
-    scores: dict[str, dict[str, dict[str, float | None]]]
-    versus_baseline: str | None
-    versus_local: str | None
-    baseline_error: float | None
+    scores: dict[str, dict[str, Estimate]]
+    versus_baseline: str
+    versus_local: str
+    baseline_error: Number
     better: str | None
     default: str
 
 
-class TargetScore(TypedDict):
-    """The status of the model for one of a task's targets."""
+class TargetScore(ResponseModel, frozen=True):
+    """A target's score on this device's test rows, and the number of devices that have labels for
+    it. A model that is not `is_shared` was fitted on this device's rows alone.
+    """
 
     name: str
-    metric: str | None
-    score: float | None
+    metric: str
+    score: Number
     devices: int
     has_model: bool
     is_shared: bool
 
 
-class SubmodelReport(TypedDict):
-    """This device's cluster and its scores per target, with sentences that explain them."""
+class Submodels(ResponseModel, frozen=True):
+    """The status of a clustered or multi-target task: the cluster that this device belongs to, and
+    its test score for each target.
+    """
 
     cluster: str | None
     targets: list[TargetScore]
     summary: list[str]
+
+
+class Coefficient(ResponseModel, frozen=True):
+    """A linear model's coefficient for one feature and output, per unit (`value`) and per local
+    standard deviation (`standardized`).
+    """
+
+    feature: str
+    output: str
+    value: Number
+    standardized: Number
+
+
+class ThresholdOutcome(ResponseModel, frozen=True):
+    """The numbers of test rows that a decision threshold flags rightly and wrongly."""
+
+    threshold: float
+    found: int
+    false_alarms: int
+
+
+class ThresholdTable(ResponseModel, frozen=True):
+    """The outcomes of several thresholds on the probability of the class `positive`."""
+
+    positive: str
+    positive_rows: int
+    other_rows: int
+    outcomes: list[ThresholdOutcome]

@@ -29,10 +29,12 @@ def tabulate_thresholds(model: Model, predictions: Predictions) -> ThresholdTabl
         is_flagged = predictions.probabilities[:, positive] > threshold
         found = int(is_flagged[is_positive].sum())
         false_alarms = int(is_flagged[~is_positive].sum())
-        outcomes.append({"threshold": threshold, "found": found, "false_alarms": false_alarms})
-    return {
-        "positive": classes[positive],
-        "positive_rows": int(is_positive.sum()),
-        "other_rows": int((~is_positive).sum()),
-        "outcomes": outcomes,
-    }
+        outcomes.append(
+            ThresholdOutcome(threshold=threshold, found=found, false_alarms=false_alarms)
+        )
+    return ThresholdTable(
+        positive=classes[positive],
+        positive_rows=int(is_positive.sum()),
+        other_rows=int((~is_positive).sum()),
+        outcomes=outcomes,
+    )

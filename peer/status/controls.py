@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ..text.user_messages import UserMessage
+from .status_fields import WaitAction
 from .waits import RemedyKind
-
-if TYPE_CHECKING:
-    from .status_fields import ActionFields
 
 COMMANDS: Final[Mapping[str, tuple[str, ...]]] = {
     "answer the request under Sharing": ("task accept", "task answer", "task decline", "approve"),
@@ -53,7 +51,7 @@ COMMANDS: Final[Mapping[str, tuple[str, ...]]] = {
 """The instruction for each control, and the commands that do the same."""
 
 
-def describe_step(step: str) -> ActionFields:
+def describe_step(step: str) -> WaitAction:
     """Return the step that an error suggests in the form of a wait's action.
 
     A step is a command line, which is looked up by its subcommand, or a sentence. A sentence that
@@ -70,14 +68,14 @@ def describe_step(step: str) -> ActionFields:
         options = [
             argument.removeprefix("--") for argument in arguments if argument.startswith("--")
         ]
-    return {
-        "kind": RemedyKind.REPAIR.value,
-        "devices": [],
-        "place": None,
-        "command": str(step),
-        "control": control,
-        "options": options,
-    }
+    return WaitAction(
+        kind=RemedyKind.REPAIR.value,
+        devices=[],
+        place=None,
+        command=str(step),
+        control=control,
+        options=options,
+    )
 
 
 def _find_control(arguments: list[str]) -> str | None:

@@ -1,46 +1,72 @@
-"""The JSON values with which a status explains a wait.
-
-They are dictionaries because the core merges them into its statuses. `peer/web/responses/` has
-their OpenAPI schemas, which describe the fields.
-"""
+"""The records with which a status explains why a task or study waits."""
 
 from __future__ import annotations
 
-from typing import NotRequired, TypedDict
+from typing import TypedDict
+
+import msgspec
+
+from ..local_api.response_model import ResponseModel
 
 
-class ActionFields(TypedDict):
-    """The action that ends a wait or repairs an error."""
+class WaitAction(ResponseModel, frozen=True):
+    """The action that ends a wait or repairs an error.
+
+    `place` is null if it is taken on this device, and `control` if the page cannot take it.
+    `options` names the options that a repair sets, and `operands` holds the last arguments of the
+    command, such as the id of a device.
+    """
 
     kind: str
     devices: list[str]
     place: str | None
     command: str
     control: str | None
-    options: NotRequired[list[str]]
-    operands: NotRequired[list[str]]
+    options: list[str] | msgspec.UnsetType = msgspec.UNSET
+    operands: list[str] | msgspec.UnsetType = msgspec.UNSET
 
 
-class ProgressFields(TypedDict):
+class WaitProgress(ResponseModel, frozen=True):
+    """A count of rounds, steps, rows or devices, and the count that ends the wait if that is
+    known.
+    """
+
     done: int
     total: int | None
 
 
-class WaitFields(TypedDict):
-    """The value of `wait` in a status."""
+class WaitStatus(ResponseModel, frozen=True):
+    """The reason why a task or study does not advance. `deadline` is the Unix time at which the
+    wait ends by itself. `precedes_approval` is present if the owner will then be asked to approve
+    deleted or edited rows. `until` names the event that ends the wait, or is null if none can.
+    """
 
     cause: str
     devices: list[str]
     deadline: float | None
-    progress: ProgressFields | None
-    action: ActionFields | None
+    progress: WaitProgress | None
+    action: WaitAction | None
     text: str
-    until: str | None
-    precedes_approval: NotRequired[bool]
+    precedes_approval: bool | msgspec.UnsetType = msgspec.UNSET
+    until: str | msgspec.UnsetType | None = msgspec.UNSET
+
+    key_order = "cause devices deadline progress action text until"
 
 
-class BlockFields(TypedDict):
-    """The value of `blocked` in a status."""
+class OtherWait(ResponseModel, frozen=True):
+    """A further wait of a task, with its cause and its next step in the terminal's wording."""
+
+    wait: WaitStatus
+    why: str
+    next: str | None
+
+
+class BlockedCause(ResponseModel, frozen=True):
+    """The reason why a task's model cannot be updated, such as the risk of a differencing attack.
+
+    `tasks` names the earlier tasks whose aggregates conflict with the update, and `next` suggests a
+    fix.
+    """
 
     cause: str
     devices: list[str]
@@ -50,12 +76,12 @@ class BlockFields(TypedDict):
 
 
 class WaitExplanation(TypedDict):
-    """A wait, its cause as text and the suggested next step. All are None without a wait."""
+    """The fields that a wait adds to a status. All are None without a wait."""
 
-    wait: WaitFields | None
+    wait: WaitStatus | None
     why: str | None
     next: str | None
 
 
 class TaskWaitExplanation(WaitExplanation):
-    blocked: BlockFields | None
+    blocked: BlockedCause | None

@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, Literal, TypedDict
+from typing import Any, Final, Literal
 
+from ..local_api.response_model import ResponseModel
 from ..text.user_messages import join_messages
+from .doubt_kinds import DoubtKind
 
 MessageField = Literal["warning", "notice", "alarm"]
 MESSAGE_FIELDS: Final[tuple[MessageField, ...]] = ("warning", "notice", "alarm")
 
-DoubtKind = Literal["cell", "columns", "lines", "rows", "score", "unit"]
 
+class Doubt(ResponseModel, frozen=True):
+    """The identity of a doubt about data. `POST /tasks/{id}/dismiss` takes its `kind`.
 
-class DoubtFields(TypedDict):
-    """The identity of a doubt. `cause` is a checksum, against which a guessed value can be tested.
-    `row` is the first row that is doubted, if that is only an estimate, and 0 otherwise.
+    `cause` is a checksum, against which a guessed value can be tested. `row` is the first row that
+    is doubted, if that is only an estimate, and 0 otherwise.
     """
 
     kind: DoubtKind
@@ -28,44 +30,46 @@ class DoubtFields(TypedDict):
     row: int
 
 
-class MessageFields(TypedDict):
+class TaskMessage(ResponseModel, frozen=True):
+    """One of the messages that the status field named `field` joins. A doubt may be false, whereas
+    any other warning reports a fault.
+    """
+
     field: MessageField
     text: str
-    doubt: DoubtFields | None
+    doubt: Doubt | None
 
 
-def make_message(field: MessageField, text: str) -> MessageFields:
+def make_message(field: MessageField, text: str) -> TaskMessage:
     """Return a message that cannot be dismissed."""
-    return {"field": field, "text": text, "doubt": None}
+    return TaskMessage(field, text, None)
 
 
 def make_doubt(
     field: MessageField, text: str, kind: DoubtKind, cause: str, row: int = 0
-) -> MessageFields:
+) -> TaskMessage:
     """Return a message that stays dismissed while `cause` is equal and `row` is close."""
-    doubt: DoubtFields = {"kind": kind, "cause": zlib.crc32(cause.encode()), "row": row}
-    return {"field": field, "text": text, "doubt": doubt}
+    doubt = Doubt(kind, zlib.crc32(cause.encode()), row)
+    return TaskMessage(field, text, doubt)
 
 
-def add_messages(status: Mapping[str, Any], messages: Sequence[MessageFields]) -> Any:
+def add_messages(status: Mapping[str, Any], messages: Sequence[TaskMessage]) -> Any:
     """Return the fields of a task's status that change with further messages."""
     joined = [*_list_messages(status), *messages]
     return _join_fields(joined) if joined else {}
 
 
-def hide_doubts(
-    status: Mapping[str, Any], is_dismissed: Callable[[DoubtFields], bool]
-) -> dict[str, Any]:
+def hide_doubts(status: Mapping[str, Any], is_dismissed: Callable[[Doubt], bool]) -> dict[str, Any]:
     """Return the fields of a task's status that change without its dismissed doubts."""
     messages = _list_messages(status)
-    hidden = [each for each in messages if each["doubt"] and is_dismissed(each["doubt"])]
+    hidden = [each for each in messages if each.doubt and is_dismissed(each.doubt)]
     if not hidden:
         return {}
     shown = [each for each in messages if each not in hidden]
     return _join_fields(shown) | {"dismissed": hidden}
 
 
-def _list_messages(status: Mapping[str, Any]) -> list[MessageFields]:
+def _list_messages(status: Mapping[str, Any]) -> list[TaskMessage]:
     if "messages" in status:
         return list(status["messages"])
     fields: tuple[MessageField, ...] = ("warning", "notice")
@@ -75,10 +79,10 @@ def _list_messages(status: Mapping[str, Any]) -> list[MessageFields]:
     return messages
 
 
-def _join_fields(messages: list[MessageFields]) -> dict[str, Any]:
+def _join_fields(messages: list[TaskMessage]) -> dict[str, Any]:
     fields: dict[str, Any] = {"messages": messages}
     for field in MESSAGE_FIELDS:
-        texts = [each["text"] for each in messages if each["field"] == field]
+        texts = [each.text for each in messages if each.field == field]
         separator = "; " if field == "notice" else " "
         fields[field] = join_messages(*texts, separator=separator) if texts else None
     return fields

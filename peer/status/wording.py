@@ -11,24 +11,25 @@ import math
 import re
 import shlex
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+
+from msgspec import UNSET
 
 from ..text.formatting import format_duration, join_names
 from ..text.user_messages import get_plain_text
 from .controls import describe_step
 from .endings import describe_ending
 from .references import format_reference
+from .status_fields import (
+    BlockedCause,
+    OtherWait,
+    TaskWaitExplanation,
+    WaitAction,
+    WaitExplanation,
+    WaitProgress,
+    WaitStatus,
+)
 from .waits import BLOCKED_CAUSES, Remedy, RemedyKind, Wait, WaitCause
-
-if TYPE_CHECKING:
-    from .status_fields import (
-        ActionFields,
-        BlockFields,
-        ProgressFields,
-        TaskWaitExplanation,
-        WaitExplanation,
-        WaitFields,
-    )
 
 NEEDS_UPDATE: Final = "made with a newer Chinwag; update to take part"
 
@@ -409,56 +410,62 @@ class Subject(NamedTuple):
 def describe_wait(
     wait: Wait | None, subject: Subject, now: float | None = None, *, as_sentence: bool = False
 ) -> WaitExplanation:
-    """Return the fields `wait`, `why` and `next` of a status, as JSON values. With `now`, `why`
-    says how long the wait can last.
-    """
+    """Return the fields `wait`, `why` and `next` of a status, as `explain_wait` words them."""
     if wait is None:
         return {"wait": None, "why": None, "next": None}
-    progress: ProgressFields | None = None
+    explained = explain_wait(wait, subject, now, as_sentence=as_sentence)
+    return {"wait": explained.wait, "why": explained.why, "next": explained.next}
+
+
+def explain_wait(
+    wait: Wait, subject: Subject, now: float | None = None, *, as_sentence: bool = False
+) -> OtherWait:
+    """Return a wait with its cause and its next step as text. With `now`, the cause says how long
+    the wait can last.
+    """
+    progress = None
     if wait.progress is not None:
-        progress = {"done": wait.progress.done, "total": wait.progress.total}
+        progress = WaitProgress(wait.progress.done, wait.progress.total)
     action = None
     next_step = None
     if wait.action is not None:
         action = _describe_remedy(wait.action, subject)
-        next_step = action["command"]
-        if action["place"] is not None:
-            next_step = f"{action['place']}: {next_step}"
+        next_step = action.command
+        if action.place is not None:
+            next_step = f"{action.place}: {next_step}"
     why = _format_cause(wait, subject, now)
     if as_sentence:
         why = _complete_sentence(why)
     if wait.detail is not None:
         wait = wait._replace(detail=get_plain_text(wait.detail))
-    fields: WaitFields = {
-        "cause": wait.cause.value,
-        "devices": list(wait.devices),
-        "deadline": wait.deadline,
-        "progress": progress,
-        "action": action,
-        "text": _complete_sentence(_format_cause(wait, subject, now)),
-        "until": describe_ending(wait.cause),
-    }
-    if wait.precedes_approval:
-        fields["precedes_approval"] = True
+    status = WaitStatus(
+        cause=wait.cause.value,
+        devices=list(wait.devices),
+        deadline=wait.deadline,
+        progress=progress,
+        action=action,
+        text=_complete_sentence(_format_cause(wait, subject, now)),
+        until=describe_ending(wait.cause),
+        precedes_approval=wait.precedes_approval or UNSET,
+    )
     if wait.can_skip is not None:
         why += _PARTIAL_ADVICE[wait.can_skip]
-    return {"wait": fields, "why": why, "next": next_step}
+    return OtherWait(status, why, next_step)
 
 
-def describe_block(wait: Wait | None, subject: Subject, now: float) -> BlockFields | None:
+def describe_block(wait: Wait | None, subject: Subject, now: float) -> BlockedCause | None:
     """Return the field `blocked` of a status, which is None unless the wait holds up an
     aggregate.
     """
     if wait is None or wait.cause not in BLOCKED_CAUSES:
         return None
-    described = describe_wait(wait, subject, now)
-    return {
-        "cause": BLOCKED_CAUSES[wait.cause],
-        "devices": list(wait.devices),
-        "tasks": list(wait.tasks),
-        "why": _format_cause(wait, subject, now),
-        "next": described["next"],
-    }
+    return BlockedCause(
+        cause=BLOCKED_CAUSES[wait.cause],
+        devices=list(wait.devices),
+        tasks=list(wait.tasks),
+        why=_format_cause(wait, subject, now),
+        next=explain_wait(wait, subject, now).next,
+    )
 
 
 def describe_task_wait(
@@ -479,7 +486,7 @@ def _complete_sentence(text: str) -> str:
     return f"{text[:1].upper()}{text[1:]}."
 
 
-def _describe_remedy(remedy: Remedy, subject: Subject) -> ActionFields:
+def _describe_remedy(remedy: Remedy, subject: Subject) -> WaitAction:
     if remedy.kind is RemedyKind.REPAIR:
         assert remedy.argument is not None
         return describe_step(remedy.argument)
@@ -497,16 +504,14 @@ def _describe_remedy(remedy: Remedy, subject: Subject) -> ActionFields:
     elif remedy.devices:
         place = f"on {_name_devices(remedy.devices, subject)}"
     devices = list(remedy.devices or ())
-    fields: ActionFields = {
-        "kind": remedy.kind.value,
-        "devices": devices,
-        "place": place,
-        "command": command,
-        "control": instruction.control,
-    }
-    if remedy.values:
-        fields["operands"] = list(remedy.values)
-    return fields
+    return WaitAction(
+        kind=remedy.kind.value,
+        devices=devices,
+        place=place,
+        command=command,
+        control=instruction.control,
+        operands=list(remedy.values) or UNSET,
+    )
 
 
 def _format_cause(wait: Wait, subject: Subject, now: float | None) -> str:

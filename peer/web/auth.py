@@ -19,11 +19,13 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ..local_api.api_client import API, ControlError, Exit
+from ..local_api.response_model import order_keys
 from ..status.controls import describe_step
+from ..status.status_fields import WaitAction
 from ..text.shell_quoting import adapt_message_fields
 from ..text.user_messages import UserMessage, describe_message, get_plain_text
 from .browser_sessions import CSRF_HEADER, KEY_PARAMETER, Sessions, is_same_origin
-from .responses.base import Fault, MessageDetails, WaitAction, order_keys
+from .responses.base import Fault, MessageDetails
 
 MAX_BODY_BYTES = 256 * 1024
 """Request body size limit. The largest valid body is a task with 1,024 columns, about 100 KiB of
@@ -114,7 +116,7 @@ def build_error_response(error: ControlError) -> Response:
     status = error.status if isinstance(error, RequestRefused) else STATUS.get(error.exit, 500)
     action: WaitAction | msgspec.UnsetType = msgspec.UNSET
     if error.next:
-        action = WaitAction(**describe_step(error.next))
+        action = describe_step(error.next)
     details: MessageDetails | msgspec.UnsetType = msgspec.UNSET
     if (message := describe_message(error.sentence)) is not None:
         details = MessageDetails(**message)

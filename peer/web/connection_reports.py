@@ -8,7 +8,7 @@ from protocol.membership.identity import PeerId
 
 from ..core.forwarding.missing_links import LinkDiagnosis, LostForwarder
 from ..status.waits import Wait
-from ..status.wording import Subject, describe_wait
+from ..status.wording import Subject, explain_wait
 from .responses import ResponseModel
 
 if TYPE_CHECKING:
@@ -80,11 +80,10 @@ class ConnectionReporter:
         self, wait: Wait, ends: tuple[PeerId, PeerId], forwarder: str | None = None
     ) -> MissingLinkReport:
         subject = Subject("", b"", self._context.view.name(self._context.me))
-        described = describe_wait(wait, subject, as_sentence=True)
-        assert described["why"] is not None
-        assert described["next"] is not None  # Every missing link has a remedy.
+        described = explain_wait(wait, subject, as_sentence=True)
+        assert described.next is not None  # Every missing link has a remedy.
         devices = [end.hex() for end in ends]
-        return MissingLinkReport(devices, described["why"], described["next"], forwarder)
+        return MissingLinkReport(devices, described.why, described.next, forwarder)
 
     def _get_kind(self, peer: PeerId) -> Literal["direct", "broker", "forwarded"] | None:
         links = self._context.links.get_established(peer)

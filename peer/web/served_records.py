@@ -9,7 +9,8 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
 if TYPE_CHECKING:
-    from .responses.task_status import Served, TaskStatus
+    from ..status.task_records import Served
+    from .responses.task_status import TaskStatus
 
 
 def read_served(task: TaskStatus) -> Served:

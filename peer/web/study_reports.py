@@ -33,10 +33,10 @@ from ..expressions.local_table import OTHER
 from ..expressions.query_text import format_query
 from ..home.config import UpdatePolicy
 from ..privacy.accounting import epsilon_to_rho, rho_to_epsilon
+from ..status.status_fields import WaitStatus
 from ..status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause, choose_wait
 from ..status.wording import Subject, describe_wait
 from ..text.user_messages import add_hint
-from .responses.waits import WaitStatus
 from .routes.study_schemas import (
     AnswerDisplay,
     Decision,
@@ -332,7 +332,7 @@ class StudyReporter:
             return None
         report = self.member.ledger.describe(self.log.id, self._now)
         approval = report["approval"]
-        return None if approval is None else dict(approval)
+        return None if approval is None else approval.to_dict()
 
     def _list_unreadable(self) -> list[str]:
         """Return the names of the devices for whose data file a start or refresh waits."""
@@ -397,8 +397,7 @@ class StudyReporter:
         wait = LinkDiagnosis(context.me, context.view, context.links).explain(wait)
         as_sentence = wait is not None and wait.cause != WaitCause.ERROR
         fields = describe_wait(wait, subject, self._now, as_sentence=as_sentence)
-        status = msgspec.convert(fields["wait"], WaitStatus | None)
-        return _Advice(status, fields["why"], fields["next"])
+        return _Advice(fields["wait"], fields["why"], fields["next"])
 
     def _find_study_wait(self) -> Wait | None:
         log = self.log

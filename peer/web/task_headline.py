@@ -17,8 +17,9 @@ from ..text.formatting import format_list, format_score, plural
 from .served_records import read_served
 
 if TYPE_CHECKING:
+    from ..learning.score_fields import Assessment
     from .responses.model_report import ModelReport
-    from .responses.task_status import Assessment, TaskStatus
+    from .responses.task_status import TaskStatus
 
 DOUBTFUL_CAUSES: Final = ("error", "replaced", "stalled", "unknown-labels")
 """The causes for which the model of a running task may not match the files."""

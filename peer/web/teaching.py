@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
 from msgspec import UNSET, UnsetType
 from starlette.requests import Request
 
@@ -25,6 +26,7 @@ from ..feeds.storage import Feed, MediaSettings, find_feed, list_feeds
 from ..feeds.taught_examples import TaughtExamples, find_taught_examples
 from ..learning.embeddings import NOUNS
 from ..local_api.api_client import ControlError, Exit
+from ..status.task_records import Served
 from ..tabular.io.label_text import find_spelling, fold_separators
 from ..text.formatting import format_list
 from .example_uploads import discard_upload, list_readers, parse_label, report_data_errors
@@ -113,7 +115,8 @@ class Teacher:
     def list_classes(self, dataset: TaughtDataset) -> list[ClassSummary]:
         """Return the classes that this device's examples or the shared model hold."""
         has_partners = any(dataset.task["name"] in peer["tasks"] for peer in self.daemon.peers())
-        served = find_task_status(self.daemon, dataset.task_id).get("served")
+        status = find_task_status(self.daemon, dataset.task_id)
+        served = msgspec.convert(status.get("served"), Served | None)
         return self.daemon.node.list_classes(dataset.task_id, served, has_partners=has_partners)
 
     async def settle_label(self, request: Request, dataset: TaughtDataset, choice: Label) -> Taught:
@@ -172,7 +175,7 @@ class Teacher:
                     examples.delete(path)
             await self._erase_vectors(examples)
         snapshot = self.daemon.node.ledger.describe(dataset.task_id, self.daemon.clock.now())
-        if snapshot["snapshot"] is not None and snapshot["snapshot"]["has_copy"]:
+        if snapshot["snapshot"] is not None and snapshot["snapshot"].has_copy:
             notes.append(
                 "If an example was here at the last shared update, its vector stays in the shared "
                 "model, and in this device's copy of that update, until a later one."

@@ -53,7 +53,7 @@ from ..learning.multi_model_tasks.multi_target import (
     select_target,
 )
 from ..learning.multi_model_tasks.submodel_selection import compute_mean_score, select_models
-from ..learning.score_fields import ErrorMetrics
+from ..learning.score_fields import Detail
 from ..learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from ..learning.secagg.row_fingerprints import (
     TRAINING_ROWS,
@@ -256,7 +256,7 @@ def _score_rows(
     test: Rows,
     scored: NDArray[np.intp] | slice = slice(None),
     known: Predictions | None = None,
-) -> tuple[float | None, ErrorMetrics]:
+) -> tuple[float | None, Detail]:
     """Return a model's score on the rows `scored`, if there are any, and its errors on all rows."""
     truth = test.y[scored]
     if not len(truth) or type(model).score is not Model.score:

@@ -29,7 +29,7 @@ from ..learning.multi_model_tasks.submodel_selection import (
     score_targets,
     select_models,
 )
-from ..learning.score_fields import SubmodelReport, TargetScore
+from ..learning.score_fields import Submodels, TargetScore
 
 
 def score_submodels(
@@ -42,17 +42,18 @@ def score_submodels(
     models = select_models(task, statistics, train)
     (overall, *clusters) = group_submodels(task, statistics)
     scores = score_targets(task, models, test)
-    targets: list[TargetScore] = [
-        {
-            "name": each.target.name,
-            "metric": each.metric,
-            "score": scores.get(k),
-            "devices": overall[k].devices,
-            "has_model": k in models,
-            "is_shared": overall[k].parts is not None,
-        }
-        for k, each in enumerate(list_target_tasks(task))
-    ]
+    targets = []
+    for k, each in enumerate(list_target_tasks(task)):
+        assert each.metric is not None, "only classifiers and regressors have submodels"
+        target = TargetScore(
+            name=each.target.name,
+            metric=each.metric,
+            score=scores.get(k),
+            devices=overall[k].devices,
+            has_model=k in models,
+            is_shared=overall[k].parts is not None,
+        )
+        targets.append(target)
     cluster = next(
         (model.about["cluster"] for model in models.values() if "cluster" in model.about), None
     )
@@ -69,9 +70,9 @@ def score_submodels(
         )
     if task.optional_columns:
         summary += _describe_columns(task, next(iter(models.values())), statistics, train)
-    report: SubmodelReport | None = None
+    report: Submodels | None = None
     if statistics["starter"] < 1.0:
-        report = {"cluster": cluster, "targets": targets, "summary": summary}
+        report = Submodels(cluster=cluster, targets=targets, summary=summary)
     if 0 not in scores:
         return ModelScored(now=None, submodels=report)
     labelled = select_target(task, test)
@@ -121,20 +122,17 @@ def _describe_cluster(
 
 
 def _describe_target(task: Task, target: TargetScore, submodel: Submodel) -> str:
-    metric = "R²" if target["metric"] == "r2" else target["metric"]
-    if target["score"] is None:
-        score = "no labelled test rows here"
-    else:
-        score = f"{metric} {target['score']:.3f}"
+    metric = "R²" if target.metric == "r2" else target.metric
+    score = "no labelled test rows here" if target.score is None else f"{metric} {target.score:.3f}"
     if submodel.parts is not None:
-        return f"{target['name']}: {score}; trained by {submodel.devices} device{'' if submodel.devices == 1 else 's'}."
+        return f"{target.name}: {score}; trained by {submodel.devices} device{'' if submodel.devices == 1 else 's'}."
     if not task.has_private_sums:
         reason = "no device contributes labels for it"
     elif submodel.devices < task.quorum:
         reason = f"it needs labels on {task.quorum} devices and has them on {submodel.devices}"
     else:
         reason = f"its total, compared with the others, would single out fewer than {task.quorum} devices"
-    return f"{target['name']}: {f'{score}; stays local' if target['has_model'] else 'no model'}, because {reason}."
+    return f"{target.name}: {f'{score}; stays local' if target.has_model else 'no model'}, because {reason}."
 
 
 def _describe_withheld(

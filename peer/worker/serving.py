@@ -26,7 +26,7 @@ from ..learning.model_comparison import Comparison
 from ..learning.model_diagnostics import list_coefficients
 from ..learning.models import fit
 from ..learning.pooled_classes import PooledClasses
-from ..learning.score_fields import Assessment, HiddenClass, RareClass, TreeGain
+from ..learning.score_fields import Assessment, Estimate, HiddenClass, RareClass, TreeGain
 from ..learning.stats.sufficient_statistics import has_several_peers
 from ..learning.threshold_table import tabulate_thresholds
 from ..learning.variants.adapted_models import AdaptedModel
@@ -36,6 +36,7 @@ from ..learning.variants.own_classes import learn_own_classes
 from ..learning.variants.personalization import has_all_classes
 from ..learning.variants.tree_gain import is_gain_current, measure_tree_gain
 from ..learning.variants.unsent_statistics import Total
+from ..local_api.response_model import expand_records
 from .dataset_split import DatasetSplit
 
 VARIANTS: Final = ("local", "shared", "personalized")
@@ -201,15 +202,17 @@ class ModelServer:
         comparison = Comparison(models, self.split.train, self.split.test, self.split.test_groups)
         rivals = VARIANTS[::-1] if has_all_classes(shared, self.split.train) else VARIANTS[:0:-1]
         better = next((name for name in rivals if comparison.judge(name, served) == "better"), None)
+        assessment = self._summarize(comparison, shared, served, ("baseline", *names), better)
+        thresholds = tabulate_thresholds(models[served], comparison.predictions[served])
         return {
-            **self._summarize(comparison, shared, served, ("baseline", *names), better),
+            **expand_records(assessment),
             "served": served,
             "versus_alone": comparison.judge(served, alone),
-            "thresholds": tabulate_thresholds(models[served], comparison.predictions[served]),
+            "thresholds": expand_records(thresholds),
             "default": self._choose_variant(shared, "shared"),
             "suggested_split": self.split.suggested,
             "classes": list(comparison.classes),
-            "coefficients": list_coefficients(models[served], self.split.train),
+            "coefficients": expand_records(list_coefficients(models[served], self.split.train)),
             **compute_diagnostics(comparison.predictions[served], comparison.positive),
         }
 
@@ -251,21 +254,22 @@ class ModelServer:
         baseline_error = None
         if not classes:
             baseline_error = float(np.median(np.abs(baseline.truth - baseline.predicted)))
-        return {
-            "test_rows": len(baseline.truth),
-            "lacks_test_rows": not comparison.allows_verdict(),
-            "metric": comparison.metric,
-            "positive": classes[comparison.positive] if len(classes) == 2 else None,
-            "rare_class": find_rare_class(classes, self.split.train, shared.pooled_classes),
-            "untested_classes": untested,
-            "hidden_class": find_hidden_class(shared, untested),
-            "scores": {name: comparison.describe(name) for name in names},
-            "versus_baseline": comparison.judge(subject, "baseline"),
-            "versus_local": comparison.judge(subject, "local"),
-            "baseline_error": baseline_error,
-            "better": better,
-            "default": self._default,
-        }
+        scores = {name: comparison.describe(name) for name in names}
+        return Assessment(
+            test_rows=len(baseline.truth),
+            lacks_test_rows=not comparison.allows_verdict(),
+            metric=comparison.metric,
+            positive=classes[comparison.positive] if len(classes) == 2 else None,
+            rare_class=find_rare_class(classes, self.split.train, shared.pooled_classes),
+            untested_classes=untested,
+            hidden_class=find_hidden_class(shared, untested),
+            scores=msgspec.convert(scores, dict[str, dict[str, Estimate]]),
+            versus_baseline=comparison.judge(subject, "baseline"),
+            versus_local=comparison.judge(subject, "local"),
+            baseline_error=baseline_error,
+            better=better,
+            default=self._default,
+        )
 
 
 def select_scored_rows(shared: Model, test: Rows) -> NDArray[np.intp] | slice:
@@ -320,7 +324,7 @@ def find_hidden_class(shared: Model, untested: list[str]) -> HiddenClass | None:
         return None
     is_separable = pooled.balanced_recall[k] >= USEFUL_RECALL
     model = None if is_separable else find_neural_network(shared.task)
-    return {"name": classes[k], "recall": pooled.recall[k], "model": model}
+    return HiddenClass(name=classes[k], recall=pooled.recall[k], model=model)
 
 
 def find_rare_class(
@@ -336,10 +340,10 @@ def find_rare_class(
     present, counts = np.unique(rows.y, return_counts=True)
     share = float(counts.min() / len(rows))
     if share < RARE_SHARE / len(present):
-        return {"name": classes[present[counts.argmin()]], "share": share}
+        return RareClass(name=classes[present[counts.argmin()]], share=share)
     shares = np.array(pooled.shares if pooled else ())
     absent = np.setdiff1d(np.flatnonzero(shares), present)
     if len(absent) and shares[absent].min() < RARE_SHARE / np.count_nonzero(shares):
         rarest = absent[shares[absent].argmin()]
-        return {"name": classes[rarest], "share": float(shares[rarest])}
+        return RareClass(name=classes[rarest], share=float(shares[rarest]))
     return None

@@ -140,7 +140,9 @@ def test_advice_names_controls_instead_of_commands(window: MonitoredWindow) -> N
         "chinwag doctor": "Next step, in a terminal:chinwag doctorCopy",
     }
     render = "async action => (await import('/js/waits.js')).renderAction(action).textContent"
-    assert {step: window.page.evaluate(render, describe_step(step)) for step in steps} == steps
+    assert {
+        step: window.page.evaluate(render, describe_step(step).to_dict()) for step in steps
+    } == steps
 
 
 def test_owner_gives_and_revokes_standing_consent(window: MonitoredWindow) -> None:

@@ -32,6 +32,7 @@ from peer.drafting.network_view import Member, NetworkView
 from peer.drafting.options import TaskOptions
 from peer.drafting.task_request import NewColumn, NewTarget, NewTask
 from peer.learning.encoded_dataset import Rows
+from peer.status.task_records import Served
 from peer.worker.dataset_split import DatasetSplit
 from peer.worker.jobs import fit_local_model, fit_shared_models
 from peer.worker.prediction import RowPredictor
@@ -331,9 +332,9 @@ class History(Consortium):
 
     def check_classes(self, site, model, coverage):
         table = site.device.node.ledger.context.table
-        served = site.device.get_status(self.neural)["served"]
+        served = msgspec.convert(site.device.get_status(self.neural)["served"], Served)
         classes = describe_classes(table, site.device.resolve(self.neural), served, None)
-        claimed = classes["learned_from_others"] if classes else []
+        claimed = classes.learned_from_others if classes else []
         # A device cannot train afresh while its partners sleep, and says so.
         is_waiting = len(self.awake) == 1 and "withdrawn rows" in (coverage["summary"] or "")
         for owner in self.sites:

@@ -273,6 +273,7 @@ def evaluate(
         restore_input_header,
     )
     from ...learning.threshold_table import tabulate_thresholds
+    from ...local_api.response_model import expand_records
     from ...tabular.loader import read_rows
     from .input_source import open_source, show_progress
     from .threshold_display import format_thresholds
@@ -338,10 +339,11 @@ def evaluate(
         fields, details = _evaluate_predictions(loaded.model, rows, predictions)
         result = result | fields | {"variant": loaded.model.about.get("variant", "shared")}
         lines = lines + details
-        result["thresholds"] = tabulate_thresholds(loaded.model, predictions)
-        if result["thresholds"] is not None:
+        thresholds = tabulate_thresholds(loaded.model, predictions)
+        result["thresholds"] = expand_records(thresholds)
+        if thresholds is not None:
             command = ["chinwag", "model", "use", loaded.task.name, *filter(None, [variant])]
-            lines += format_thresholds(result["thresholds"], command if can_choose else [])
+            lines += format_thresholds(thresholds, command if can_choose else [])
     out.print_result(result, *lines)
     _note_model(out, loaded)
 

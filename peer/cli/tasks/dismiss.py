@@ -10,7 +10,7 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response
 from ...local_api.api_client import Control
-from ...status.task_messages import DoubtKind
+from ...status.doubt_kinds import DoubtKind
 from ...terminal.output import get_output
 from ...text.formatting import plural
 from ..root_command import Command

@@ -18,15 +18,11 @@ from .served_scores import describe_certainty, describe_served_model
 
 if TYPE_CHECKING:
     from ...learning.forecasting.report import ForecastSummary
+    from ...learning.score_fields import Evaluation
+    from ...status.task_messages import TaskMessage
+    from ...status.task_records import ClassCoverage, UnreadRows
     from ...web.responses.model_report import ModelReport
-    from ...web.responses.task_status import (
-        ClassCoverage,
-        Evaluation,
-        SourceSize,
-        TaskMessage,
-        TaskStatus,
-        UnreadRows,
-    )
+    from ...web.responses.task_status import SourceSize, TaskStatus
 
 JOINT_R2_REMARK: Final = ". This R² describes the shared model. It credits the differences between devices, so it can exceed that of every device."
 

@@ -27,6 +27,7 @@ from protocol.membership.identity import PeerId
 from protocol.messages import Message
 
 from ...learning.custom_models.weight_updates import Update, Weights
+from ...status.task_records import DeviceShare, DeviceState
 from ...status.waits import Wait, WaitCause
 from ..events import Action, Persist, Seconds
 from ..overlay.connection_table import Link
@@ -38,7 +39,7 @@ from .gossip_checkpoints import GossipCheckpoints, Training
 from .gossip_replica import STALE_ROUNDS, Replica
 from .metric_averages import merge_metrics, summarize
 from .peer_messaging import Channel
-from .training_run import CustomRun, DeviceShare
+from .training_run import CustomRun
 from .weight_anchor import WeightAnchor
 
 MAX_LAG: Final = 2
@@ -144,7 +145,7 @@ class AsynchronousGossip(RoundProtocol):
         silent = omitted - self._seen_training
         return silent if len(silent) == len(participants) - n_averaged else omitted & {self.me}
 
-    def _describe_contributor(self, contributor: GossipContributor) -> str:
+    def _describe_contributor(self, contributor: GossipContributor) -> DeviceState:
         status = self.channel.peers.get(PeerId(contributor.peer))
         if contributor.peer == self.me:
             status = self._build_status()

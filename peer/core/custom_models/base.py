@@ -38,6 +38,7 @@ from protocol.messages import Message
 
 from ...consent.grants import Grant
 from ...learning.custom_models.weight_updates import Layout, Update, Weights
+from ...status.task_records import DeviceShare, DeviceState
 from ...status.waits import Progress as WaitProgress
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ..events import Action, Persist, Seconds, Train
@@ -49,7 +50,7 @@ from ..tasks.owner_decision import OwnerDecision
 from .checkpoints import Checkpoint, SaveSchedule, StoreCheckpoint, is_best_of, make_best_checkpoint
 from .model_transfers import Transfers
 from .peer_messaging import Channel
-from .training_run import CustomRun, DeviceShare
+from .training_run import CustomRun
 from .weight_anchor import WeightAnchor
 
 MIN_TURN_S: Final = 0.03
@@ -257,22 +258,27 @@ class RoundProtocol(ABC):
         """Describe this device and the connected participants. Only its own share is known."""
         name = self.channel.context.view.name
         history = self.run.checkpoint.progress.history if self.run.checkpoint else ()
-        own = DeviceShare(name(self.me), self._describe_phase(self._build_status()))
-        own.seconds_per_round = self._took_ms / 1000 or None
+        examples = None
+        share = None
         if history and self._counted_examples:
-            own.examples = self._counted_examples
-            own.share = 1 / history[-1].devices
+            examples = self._counted_examples
+            share = 1 / history[-1].devices
             if self.settings.weighting == "examples":
-                own.share = min(self._counted_examples / history[-1].examples, 1.0)
-        devices = [own]
+                share = min(self._counted_examples / history[-1].examples, 1.0)
+        state = self._describe_phase(self._build_status())
+        seconds = self._took_ms / 1000 or None
+        devices = [DeviceShare(name(self.me), state, seconds, None, examples, share)]
         for peer, status in self.channel.peers.items():
             state = "late" if peer in self._missed else self._describe_phase(status)
-            devices.append(DeviceShare(name(peer), state, status.took_ms / 1000 or None))
+            seconds = status.took_ms / 1000 or None
+            devices.append(DeviceShare(name(peer), state, seconds, None, None, None))
         return devices
 
     @staticmethod
-    def _describe_phase(status: RunStatus) -> str:
-        return status.phase if status.phase in ("idle", "finished") else "training"
+    def _describe_phase(status: RunStatus) -> DeviceState:
+        if status.phase == "idle":
+            return "idle"
+        return "finished" if status.phase == "finished" else "training"
 
     @property
     def may_seed(self) -> bool:

@@ -16,13 +16,14 @@ from protocol.membership.identity import PeerId
 
 from ...learning.custom_models.optimizers import apply_outer_step, apply_precise_step
 from ...learning.custom_models.weight_updates import Weights
+from ...status.task_records import DeviceShare, DeviceState
 from ..events import Action, Seconds
 from .aggregation import Aggregation
 from .checkpoints import Checkpoint
 from .peer_messaging import Channel
 from .roster_protocol import RosterProtocol
 from .stand_in import StandIn
-from .training_run import CustomRun, DeviceShare
+from .training_run import CustomRun
 from .weight_anchor import WeightAnchor
 
 SHORT_TURN_S: Final = 0.1
@@ -69,8 +70,9 @@ class SynchronousProtocol(RosterProtocol):
         devices = super().list_devices()
         for peer in self._list_contributors():
             if peer != self.me and peer not in self.channel.peers:
-                state = "left" if self.channel.has_left(peer) else "absent"
-                devices.append(DeviceShare(self.channel.context.view.name(peer), state))
+                state: DeviceState = "left" if self.channel.has_left(peer) else "absent"
+                name = self.channel.context.view.name(peer)
+                devices.append(DeviceShare(name, state, None, None, None, None))
         return devices
 
     def _list_contributors(self) -> list[PeerId]:

@@ -5,8 +5,8 @@ device's owner.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import asdict, dataclass, field
-from typing import Any, Final, Protocol
+from dataclasses import dataclass, field
+from typing import Any, Final, Protocol, cast
 
 from protocol.cards.tasks import UnsupportedTask
 from protocol.custom_models.messages import Progress
@@ -23,13 +23,14 @@ from ...consent.grants import DenialReason
 from ...consent.short_forms import build_custom_form
 from ...privacy.device_level import compute_epsilon, compute_rho
 from ...status.references import SHORT_ID_DIGITS
+from ...status.task_records import CustomProgress, DeviceShare, RoundSummary, StopReason
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ...status.wording import Subject, describe_wait
 from ...text.formatting import format_bytes, join_names
 from ..events import TaskId
 from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation_status import TaskState, explain_denial
-from ..tasks.status_fields import TaskStatus, TrainingFields
+from ..tasks.status_fields import TaskStatus
 from ..tasks.summary import build_empty_status, describe_common_fields
 from .checkpoints import Checkpoint
 
@@ -54,21 +55,6 @@ the transfer windows.
 """
 
 REMOVAL: Final = "What the others' model has already learned from this device stays in it."
-
-
-@dataclass(slots=True)
-class DeviceShare:
-    """A device's pace and its share of a custom model. Facts that are not disclosed are None.
-
-    `state` is "training", "late", "idle", "absent", "left" or "finished".
-    """
-
-    name: str
-    state: str
-    seconds_per_round: float | None = None
-    rounds: int | None = None
-    examples: int | None = None
-    share: float | None = None
 
 
 class RoundProgress(Protocol):
@@ -255,24 +241,24 @@ class CustomRun:
         devices = []
         if self.protocol is not None and self.decision == OwnerDecision.ACCEPTED:
             devices = sorted(self.protocol.list_devices(), key=lambda device: device.name)
-        training: TrainingFields = {
-            "round": earlier + completed,
-            "rounds": earlier + max(settings.rounds, completed),
-            "is_endless": settings.is_endless,
-            "epsilon": epsilon,
-            "devices": [asdict(device) for device in devices],
-            "cluster": self.cluster or None,
-            "stopped": progress.stopped if progress else None,
-            "history": [
-                {
-                    "round": earlier + s.round,
-                    "devices": s.devices,
-                    "examples": s.examples,
-                    "metrics": s.metrics,
-                }
+        training = CustomProgress(
+            round=earlier + completed,
+            rounds=earlier + max(settings.rounds, completed),
+            is_endless=settings.is_endless,
+            epsilon=epsilon,
+            devices=devices,
+            cluster=self.cluster or None,
+            stopped=cast("StopReason | None", progress.stopped) if progress else None,
+            history=[
+                RoundSummary(
+                    round=earlier + s.round,
+                    devices=s.devices,
+                    examples=s.examples,
+                    metrics=s.metrics,
+                )
                 for s in history
             ],
-        }
+        )
         status = build_empty_status(self.task_id, self.task, state, explain(wait), self._reference)
         return {
             **status,
@@ -280,10 +266,10 @@ class CustomRun:
             "warning": self.warning,
             "peers": history[-1].devices if history else None,
             "rows_total": history[-1].examples if history else None,
-            "exchanges": training["round"],
+            "exchanges": training.round,
             "bytes_sent": self.bytes_sent,
             "bytes_received": self.bytes_received,
-            "is_settled": training["stopped"] is not None,
+            "is_settled": training.stopped is not None,
             "custom": training,
         }
 

@@ -19,8 +19,8 @@ from protocol.light_dataclasses import dataclass
 from protocol.membership.identity import PeerId
 from protocol.tensors import Arrays, Manifest
 
-from ...learning.evaluation import PooledEvaluation
 from ...learning.local_statistics import layout
+from ...learning.score_fields import Evaluation
 from ...learning.stats.sufficient_statistics import has_several_peers
 from ..events import TaskId, Train
 from ..gossip.rounds import USUAL_PERIOD_S, Rounds, create_rounds
@@ -303,7 +303,7 @@ class Part(ABC):
         model = self.get_current_model()
         return model.arrays if model is not None else None
 
-    def summary(self) -> PooledEvaluation | None:
+    def summary(self) -> Evaluation | None:
         """Summarize this component of task state as JSON values for status output, or return None
         if it has nothing to report.
         """

@@ -17,9 +17,11 @@ from __future__ import annotations
 
 from collections import deque
 from enum import Enum, auto
-from typing import Final, TypedDict
+from typing import Final
 
 from protocol.membership.peer_records import PeerRecord
+
+from ...status.membership_records import Copy
 
 SILENT_S: Final = 3600.0
 """Seconds before a silenced clone tries again, since the other device may be gone or have a new
@@ -59,15 +61,6 @@ class CloneVerdict(Enum):
     """The record is a new one signed by a clone."""
     KNOWN = auto()
     """The record is from a clone but is not new, so the clone may be gone."""
-
-
-class CloneStatus(TypedDict):
-    """Another device that uses this peer's key, as the status reports it."""
-
-    name: str
-    addresses: list[str]
-    is_silent: bool
-    at: float
 
 
 class CloneDetector:
@@ -132,15 +125,15 @@ class CloneDetector:
         """
         return now < self._silent_until
 
-    def status(self, now: float) -> CloneStatus | None:
+    def status(self, now: float) -> Copy | None:
         """Return the name and addresses of another device recently seen using this peer's key, or
         None if there is none.
         """
         if self._other is None or now - self._noticed >= REPORT_CLONE_S:
             return None
-        return {
-            "name": self._other.name,
-            "addresses": list(self._other.addresses),
-            "is_silent": self.is_silent(now),
-            "at": self._noticed,
-        }
+        return Copy(
+            name=self._other.name,
+            addresses=list(self._other.addresses),
+            is_silent=self.is_silent(now),
+            at=self._noticed,
+        )

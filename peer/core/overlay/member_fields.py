@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
-from .clone_detection import CloneStatus
+from ...status.membership_records import Copy
 
 
 class SoftwareFields(TypedDict):
@@ -50,29 +50,4 @@ class IdentityFields(TypedDict):
 
     may_invite: bool
     certificate_until: float
-    copy: CloneStatus | None
-
-
-class PendingRevocationFields(TypedDict):
-    """A revocation that waits for the owner's decision."""
-
-    id: str
-    short: str
-    name: str
-    signer: str | None
-    reporter: str | None
-    revoked_inviter: str | None
-
-
-class MembershipFields(TypedDict):
-    """The network's inviters, the progress of a recovery and the pending revocations."""
-
-    is_founder: bool
-    founder: str | None
-    former_founders: list[str]
-    inviters: list[str]
-    awaiting_recovery: list[str]
-    pending_revocations: list[PendingRevocationFields]
-    withheld: list[str]
-    invites_closed_at: float | None
-    restored_at: float | None
+    copy: Copy | None

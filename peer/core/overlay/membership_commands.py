@@ -34,13 +34,14 @@ from protocol.membership.membership_rules import Claim
 from protocol.messages import Message
 from protocol.signed_envelopes import card_id
 
+from ...status.membership_records import MembershipStatus, PendingRevocation
 from ..events import Action, ExtensionCommand, LinkId, Seconds
 from ..notifications import CommandRejected, RevocationDismissed, RevocationPending
 from ..owner_commands import OwnerCommands
 from ..persisted_records import Saved
 from ..protocol_extension import Extension, NodeContext
 from .connection_table import Link
-from .member_fields import MemberFields, MembershipFields, PendingRevocationFields
+from .member_fields import MemberFields
 from .membership import INVITER
 
 MAX_REPORTS_PER_LINK: Final = 256
@@ -250,9 +251,9 @@ class MembershipCommands(Extension):
 
     # Status
 
-    def describe(self, members: Sequence[MemberFields], now: Seconds) -> MembershipFields:
+    def describe(self, members: Sequence[MemberFields], now: Seconds) -> MembershipStatus:
         """Return the network's inviters, the progress of a recovery and the revocations that wait
-        for the owner, as JSON values.
+        for the owner. The daemon adds the `warnings`.
 
         `members` holds the other members with the capabilities that they last advertised.
         """
@@ -278,19 +279,20 @@ class MembershipCommands(Extension):
             inviters.append(issuer)
         names = self.context.view.list_names(inviters)
         founder = self._find_founder()
-        return {
-            "is_founder": identity.may_make_inviters,
-            "founder": founder.hex() if founder else None,
-            "former_founders": sorted(peer.hex() for peer in self._find_former_founders()),
-            "inviters": names,
-            "awaiting_recovery": awaiting_recovery,
-            "pending_revocations": [
+        return MembershipStatus(
+            is_founder=identity.may_make_inviters,
+            founder=founder.hex() if founder else None,
+            former_founders=sorted(peer.hex() for peer in self._find_former_founders()),
+            inviters=names,
+            awaiting_recovery=awaiting_recovery,
+            pending_revocations=[
                 self._describe_pending(peer, claims[0]) for peer, claims in self._pending.items()
             ],
-            "withheld": [self.context.view.name(peer) for peer in self._membership.list_withheld()],
-            "invites_closed_at": self._membership.invites_closed_at,
-            "restored_at": self._membership.restored_at,
-        }
+            withheld=[self.context.view.name(peer) for peer in self._membership.list_withheld()],
+            invites_closed_at=self._membership.invites_closed_at,
+            restored_at=self._membership.restored_at,
+            warnings=[],
+        )
 
     def _find_former_founders(self) -> set[PeerId]:
         """Return the founders of the former networks. Where this device's certificate came from
@@ -306,16 +308,34 @@ class MembershipCommands(Extension):
                     founders.add(MemberCertificate.from_der(leaf).invited_by)
         return founders
 
-    def _describe_pending(self, peer: PeerId, claim: Claim) -> PendingRevocationFields:
+    def _describe_pending(self, peer: PeerId, claim: Claim) -> PendingRevocation:
         get_name = self.context.view.name
-        return {
-            "id": peer.hex(),
-            "short": format_short_id(peer),
-            "name": get_name(peer),
-            "signer": get_name(claim.inviter) if claim.inviter else None,
-            "reporter": get_name(claim.reporter) if claim.reporter else None,
-            "revoked_inviter": None if claim.subject == peer else get_name(claim.subject),
-        }
+        name = get_name(peer)
+        signer = get_name(claim.inviter) if claim.inviter else None
+        reporter = get_name(claim.reporter) if claim.reporter else None
+        inviter = None if claim.subject == peer else get_name(claim.subject)
+        return PendingRevocation(
+            id=peer.hex(),
+            short=format_short_id(peer),
+            name=name,
+            signer=signer,
+            reporter=reporter,
+            revoked_inviter=inviter,
+            message=_explain_pending(name, signer, reporter, inviter),
+        )
+
+
+def _explain_pending(
+    name: str, signer: str | None, reporter: str | None, revoked_inviter: str | None
+) -> str:
+    """Tell the founder's owner who revoked a device, and why that is not in force."""
+    signer = signer or "A former founder"
+    fact = f"{signer} revoked {name}"
+    if revoked_inviter is not None:
+        fact = f"{signer} revoked {revoked_inviter}, which had invited {name}"
+    if reporter is not None:
+        return f"{fact}, as {reporter} reported after the recovery. Whoever holds a lost device could have done that."
+    return f"{fact}, but that does not cover the last certificate of {name} that this device saw."
 
 
 def _refuse(reason: str) -> list[Action]:

@@ -6,12 +6,13 @@ from __future__ import annotations
 
 from protocol.release_rule.statements import Stage, Status, get_owner
 
+from ...status import task_records
 from ...status.references import format_reference
 from ...status.waits import Remedy, RemedyKind, Wait
 from ...status.wording import Subject, describe_block
 from ...text.formatting import join_names
 from ..events import TaskId
-from ..tasks.status_fields import ApprovalFields, LedgerStatus, SnapshotFields
+from ..tasks.status_fields import LedgerStatus
 from .exposure_text import (
     PER_SITE_EXPOSURE,
     WAIVER_EXPOSURE,
@@ -69,18 +70,18 @@ class LedgerReporter:
 
     def _describe_snapshot(
         self, dataset: DatasetLedger, state: ScopeState | None
-    ) -> SnapshotFields:
+    ) -> task_records.SnapshotStatus:
         has_copy = dataset.record.has_copy or (state is not None and state.has_current_copy)
         waiting_rows = 0
         if state is not None and state.status != Status.LEFT:
             waiting_rows = state.choice.waiting_rows
         is_waived = dataset.record.stage == Stage.WAIVED and dataset.policy.reveals_edits
-        return {
-            "has_copy": has_copy,
-            "is_waived": is_waived,
-            "policy": dataset.policy.name,
-            "waiting_rows": waiting_rows,
-        }
+        return task_records.SnapshotStatus(
+            has_copy=has_copy,
+            is_waived=is_waived,
+            policy=dataset.policy.name,
+            waiting_rows=waiting_rows,
+        )
 
     def describe_exposure(self, pending: PendingApproval) -> str:
         """Return the warning that tells the owner what other members could work out after an
@@ -100,13 +101,15 @@ class LedgerReporter:
             )
         return " ".join(sentences)
 
-    def _describe_approval(self, scope: bytes) -> ApprovalFields | None:
+    def _describe_approval(self, scope: bytes) -> task_records.PendingApproval | None:
         pending = self._ledger.pending.get(self._ledger.find_requester(scope))
         if pending is None or pending.kind is None:
             return None
         return self.describe_request(scope, pending)
 
-    def describe_request(self, scope: bytes, pending: PendingApproval) -> ApprovalFields:
+    def describe_request(
+        self, scope: bytes, pending: PendingApproval
+    ) -> task_records.PendingApproval:
         """Describe an approval that the owner can give. `per_site` says what a waiver would expose
         in its milder form.
         """
@@ -119,15 +122,15 @@ class LedgerReporter:
         if pending.kind == ApprovalKind.CORRECTION and pending.change is not None:
             rows = count_exposed_rows(pending.change)
             smallest_group = count_smallest_group(pending.change)
-        return {
-            "kind": pending.kind.value,
-            "exposes": self.describe_exposure(pending),
-            "rows": rows,
-            "smallest_group": smallest_group,
-            "per_site": PER_SITE_EXPOSURE if pending.waivers else None,
-            "devices": self._context.view.list_names(devices),
-            "next": f"chinwag approve {format_reference(self.get_name(scope), scope)}",
-        }
+        return task_records.PendingApproval(
+            kind=pending.kind.value,
+            exposes=self.describe_exposure(pending),
+            rows=rows,
+            smallest_group=smallest_group,
+            per_site=PER_SITE_EXPOSURE if pending.waivers else None,
+            devices=self._context.view.list_names(devices),
+            next=f"chinwag approve {format_reference(self.get_name(scope), scope)}",
+        )
 
     def find_wait(self, scope: bytes, now: float) -> Wait | None:
         """Return why a scope's next aggregate cannot run, or None if it can or does not concern

@@ -25,8 +25,8 @@ from protocol.secagg.masking import FixedPointVector
 from protocol.tensors import Arrays
 
 from ...learning import evaluation
-from ...learning.evaluation import PooledEvaluation
 from ...learning.local_statistics import StateRefused, secagg_layout, validate
+from ...learning.score_fields import Evaluation
 from ...learning.secagg.total_checks import check_total
 from ...learning.secagg.wide_range_sums import decode_wide, encode_wide
 from ...learning.stats.sufficient_statistics import MOMENTS, uses_moments
@@ -411,7 +411,7 @@ class SecureEvaluation(EvaluationPart):
         self._epoch, self.mixed = Epoch(cohort.number, cohort.starter), dict(mean)
         return [self._make_state_record()]
 
-    def summary(self) -> PooledEvaluation | None:
+    def summary(self) -> Evaluation | None:
         """Return the joint score, or None unless it is that of the model in use. A device that has
         slept through an update fetches only the model.
         """

@@ -14,15 +14,12 @@ alike. Code that does so goes through `Activity`, so that it cannot forget a kin
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
+from typing import Any, Final, Literal, Protocol
 
 from protocol.light_dataclasses import dataclass
 
 from ...status.references import format_reference
 from .owner_decision import OwnerDecision
-
-if TYPE_CHECKING:
-    from ...status.status_fields import BlockFields
 
 ActivityKind = Literal["task", "custom", "vertical", "study"]
 
@@ -50,8 +47,9 @@ class Blocker:
     devices: Sequence[str] = ()
     tasks: Sequence[str] = ()
 
-    def to_json(self) -> BlockFields:
+    def to_json(self) -> dict[str, Any]:
         """Return the value of `blocked` in a status response."""
+        # Quick commands import this module, and `BlockedCause` would make them load msgspec.
         return {
             "cause": self.cause,
             "devices": list(self.devices),
@@ -61,7 +59,7 @@ class Blocker:
         }
 
     @classmethod
-    def from_json(cls, blocked: BlockFields) -> Blocker:
+    def from_json(cls, blocked: Mapping[str, Any]) -> Blocker:
         """Read the value of `blocked` in a status response."""
         return cls(
             blocked["cause"], blocked["why"], blocked["next"], blocked["devices"], blocked["tasks"]

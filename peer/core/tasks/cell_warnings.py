@@ -11,13 +11,14 @@ from ...learning.suspect_cells import (
     INCOMPLETE_ROWS,
     LEGACY_READING,
 )
-from ...status.task_messages import MessageFields, add_messages, make_doubt, make_message
+from ...status.task_messages import TaskMessage, add_messages, make_doubt, make_message
+from ...status.task_records import SuspectCell
 from ...text.reading_doubt import DOUBTFUL_READING
 from ...text.user_messages import UserMessage, get_cause, join_messages
 from .owner_decision import OwnerDecision
 from .participation import Participation
 from .score_tracker import ALARM_STANDARD_ERRORS, compute_noise_margin
-from .status_fields import SuspectCellFields, TaskStatus
+from .status_fields import TaskStatus
 
 MIN_SCORE_DROP: Final = 0.02
 """The smallest loss of accuracy or R² that counts as much worse."""
@@ -45,7 +46,7 @@ def describe_suspect_cells(
     if not cells:
         return {}
     messages = []
-    fields: list[SuspectCellFields] = []
+    fields: list[SuspectCell] = []
     for cell in cells[:MAX_NAMED_CELLS]:
         text = cell.describe(participation.task.name)
         if is_cause and not cell.n_gross:
@@ -55,15 +56,13 @@ def describe_suspect_cells(
         value = f"{cell.value:.13g}"
         key = f"{cell.column}:{value}"
         messages.append(make_doubt("warning", text, "cell", f"{key}:{cell.n_gross}"))
-        fields.append(
-            {"location": cell.location, "column": cell.column, "key": key, "value": value}
-        )
+        fields.append(SuspectCell(location=cell.location, column=cell.column, key=key, value=value))
     changes: TaskStatus = add_messages(status, messages)
     changes["suspect_cells"] = fields
     return changes
 
 
-def list_file_messages(participation: Participation) -> list[MessageFields]:
+def list_file_messages(participation: Participation) -> list[TaskMessage]:
     """Return the reader's notes on unused lines, contradicting rows and an outdated reading."""
     opened = participation.rows.opened
     if opened is None or participation.decision != OwnerDecision.ACCEPTED:
@@ -82,7 +81,7 @@ def list_file_messages(participation: Participation) -> list[MessageFields]:
     return messages
 
 
-def list_ignored_columns(participation: Participation, grant: Grant | None) -> list[MessageFields]:
+def list_ignored_columns(participation: Participation, grant: Grant | None) -> list[TaskMessage]:
     """Return the note on ignored columns if standing consent has accepted the task. Any other owner
     has read it when accepting.
     """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Literal, TypedDict
+from typing import Literal
 
 import msgspec
 import numpy as np
@@ -13,13 +13,13 @@ from protocol.tensors import Arrays
 
 from ...learning.stats.sufficient_statistics import estimate_peer_count, has_several_peers
 from ...learning.variants.unsent_statistics import COUNT_TOLERANCE, Total, is_summed_classifier
+from ...status.task_records import ClassCoverage, Served
 from ..events import TaskId
 from ..gossip.state.weights import WeightsPart
 from ..release_rule.exposure_text import count_smallest_group
 from ..release_rule.owner_approvals import PendingApproval
 from .latest_total import find_latest_total
 from .participation import Participation
-from .status_fields import ServedFields
 from .table import TaskTable
 
 ClassState = Literal["shared", "waiting", "learned", "withdrawn", "listed"]
@@ -47,19 +47,8 @@ class ClassSummary(msgspec.Struct, frozen=True):
         return self.state != "withdrawn"
 
 
-class ClassCoverage(TypedDict):
-    """The JSON values of the entry `classes` in the status of a task."""
-
-    known: int
-    learned_from_others: list[str]
-    waiting: list[str]
-    can_personalize: bool
-    can_share: bool
-    fewest_waiting: int | None
-
-
 def describe_classes(
-    table: TaskTable, task_id: TaskId, served: ServedFields | None, approval: PendingApproval | None
+    table: TaskTable, task_id: TaskId, served: Served | None, approval: PendingApproval | None
 ) -> ClassCoverage | None:
     """Return the classes that a device has gained and those that wait, or None if it has no joint
     classifier. `approval` is the one with which the owner could release waiting rows, if any.
@@ -72,18 +61,18 @@ def describe_classes(
     if waiting and approval is not None and approval.change is not None:
         # The same approval releases the changes to all other classes.
         fewest = count_smallest_group(approval.change)
-    return {
-        "known": sum(each.state in ("shared", "learned") for each in classes),
-        "learned_from_others": [each.label for each in classes if each.state == "learned"],
-        "waiting": [each.label for each in waiting],
-        "can_personalize": is_summed_classifier(table.supported[task_id].task),
-        "can_share": approval is not None,
-        "fewest_waiting": fewest,
-    }
+    return ClassCoverage(
+        known=sum(each.state in ("shared", "learned") for each in classes),
+        learned_from_others=[each.label for each in classes if each.state == "learned"],
+        waiting=[each.label for each in waiting],
+        can_personalize=is_summed_classifier(table.supported[task_id].task),
+        can_share=approval is not None,
+        fewest_waiting=fewest,
+    )
 
 
 def list_classes(
-    table: TaskTable, task_id: TaskId, served: ServedFields | None, *, has_partners: bool
+    table: TaskTable, task_id: TaskId, served: Served | None, *, has_partners: bool
 ) -> list[ClassSummary]:
     """Return the classes of a task, without those that no example is known to hold.
 
@@ -113,13 +102,13 @@ def list_classes(
     return summaries
 
 
-def _find_uncertain_classes(participation: Participation, served: ServedFields | None) -> set[str]:
+def _find_uncertain_classes(participation: Participation, served: Served | None) -> set[str]:
     """Return the classes that the model may know only from this device's former rows."""
     labels = participation.own_classes.labels
-    if served is None or served["own_rows"] != "current" or served["may_hold_removed_rows"]:
+    if served is None or served.own_rows != "current" or served.may_hold_removed_rows:
         return labels
     result = participation.statistics.result
-    if result is None or served["is_unfinished"]:
+    if result is None or served.is_unfinished:
         return labels
     if participation.gossip_weights is None:
         return set()
@@ -140,9 +129,7 @@ def _find_state(total: Total, index: int, n_examples: int) -> ClassState | None:
     return "withdrawn" if n_own > 0 and n_rows - n_own < 0.5 else "learned"
 
 
-def _find_joint_total(
-    table: TaskTable, task_id: TaskId, served: ServedFields | None
-) -> Total | None:
+def _find_joint_total(table: TaskTable, task_id: TaskId, served: Served | None) -> Total | None:
     """Return the statistics of a classifier over several devices, or None. Noisy counts do not tell
     which classes have rows.
     """
@@ -153,7 +140,7 @@ def _find_joint_total(
     if not task.is_classification or task.epsilon is not None:
         return None
     if served is not None:
-        answering = table.supported[TaskId(bytes.fromhex(served["revision"]))]
+        answering = table.supported[TaskId(bytes.fromhex(served.revision))]
         if answering.task.target.classes == task.target.classes:
             participation = answering
     total = find_latest_total(table, participation.task_id)
@@ -178,7 +165,7 @@ def _find_submodel_total(participation: Participation, statistics: Arrays) -> To
 
     groups = group_submodels(participation.task, statistics)
     report = participation.scoring.describe_metrics(None)["submodels"]
-    submodel = groups[int(report["cluster"] or 0) if report else 0][0]
+    submodel = groups[int(report.cluster or 0) if report else 0][0]
     if submodel.parts is None or not submodel.devices:
         return None
     counts = submodel.parts["statistics"]["counts"]

@@ -18,7 +18,7 @@ from protocol.exchange import Epoch
 from protocol.tensors import Arrays
 
 from ...learning.measurement_units import split_unit_suffix
-from ...learning.score_fields import ErrorMetrics
+from ...learning.score_fields import Detail, TypicalError
 from ..events import Action, Persist, Seconds, TaskId, Trained
 from ..jobs import JobFailed, ModelScored, RowsOpened, ScoreModel
 from ..notifications import ScoreFell, ScoreRecorded, TaskFailed
@@ -68,7 +68,7 @@ MAX_SHOWN: Final = 60
 
 NO_SCORES: Final = ModelScored(now=None)
 
-NO_ERROR_METRICS: Final[ErrorMetrics] = {"error": None, "recall": None}
+NO_ERROR_METRICS: Final = Detail(error=None, recall=None)
 
 
 class ScoreTracker:
@@ -225,15 +225,15 @@ class ScoreTracker:
         if opened is not None and opened.detail is not None:
             alone = opened.detail
         now = self._detail.detail or NO_ERROR_METRICS
-        errors = {
-            "alone": alone["error"],
-            "now": now["error"],
-            "unit": split_unit_suffix(self._task.target.name)[1] or None,
-        }
+        errors = TypicalError(
+            alone=alone.error,
+            now=now.error,
+            unit=split_unit_suffix(self._task.target.name)[1] or None,
+        )
         status: TaskStatus = {
-            "typical_error": errors if errors["now"] is not None else None,
-            "recall_alone": alone["recall"],
-            "recall": now["recall"],
+            "typical_error": errors if errors.now is not None else None,
+            "recall_alone": alone.recall,
+            "recall": now.recall,
             "importance": self._detail.importance,
             "assessment": self._detail.assessment,
         }

@@ -1,19 +1,13 @@
-"""The record of the model that a device serves, from which every statement about it follows.
+"""The terms of the record `Served`, from which every statement about a served model follows.
 
-It says which model answers, whose rows that holds, and what is still to change it. It has only what
-this device knows. In an open task, that excludes another device's deletions and unread rows, and
-the reason for which a run began.
+That record says which model answers, whose rows that holds, and what is still to change it. It has
+only what this device knows. In an open task, that excludes another device's deletions and unread
+rows, and the reason for which a run began.
 """
 
 from __future__ import annotations
 
 from enum import StrEnum
-
-from protocol.light_dataclasses import dataclass
-
-from ...status.waits import WaitCause
-from ..events import TaskId
-from .status_fields import ServedFields
 
 
 class Origin(StrEnum):
@@ -47,49 +41,3 @@ class Phase(StrEnum):
     CONVERGED = "converged"
     ENDED = "ended"
     """The task was closed or has expired, or this device has left it."""
-
-
-@dataclass(frozen=True, slots=True)
-class ServedRecord:
-    """The served model of one task. `peer/web/responses/task_status.py` describes the fields."""
-
-    revision: TaskId
-    run: int | None
-    origin: Origin
-    n_devices: int | None
-    n_rows: int | None
-    is_estimated: bool
-    contributors: list[str] | None
-    own_rows: OwnRows
-    is_source_unusable: bool
-    may_hold_removed_rows: bool
-    is_unfinished: bool
-    phase: Phase
-    progress: float | None
-    wait: WaitCause | None
-
-    @property
-    def is_converged(self) -> bool:
-        """True for a finished joint model that nothing is about to change."""
-        is_at_rest = self.phase not in (Phase.WORKING, Phase.STALLED)
-        return self.origin is Origin.JOINT and is_at_rest and not self.is_unfinished
-
-    def to_fields(self) -> ServedFields:
-        """Return the record as JSON values."""
-        return {
-            "revision": self.revision.hex(),
-            "run": self.run,
-            "origin": self.origin.value,
-            "n_devices": self.n_devices,
-            "n_rows": self.n_rows,
-            "is_estimated": self.is_estimated,
-            "contributors": self.contributors,
-            "own_rows": self.own_rows.value,
-            "is_source_unusable": self.is_source_unusable,
-            "may_hold_removed_rows": self.may_hold_removed_rows,
-            "is_unfinished": self.is_unfinished,
-            "is_converged": self.is_converged,
-            "phase": self.phase.value,
-            "progress": self.progress,
-            "wait": None if self.wait is None else self.wait.value,
-        }

@@ -1,4 +1,4 @@
-"""The derivation of a `ServedRecord` from the parts and the ledger that produce the model."""
+"""The derivation of a `Served` from the parts and the ledger that produce the model."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Final
 
 from protocol.release_rule.statements import Status
 
+from ...status.task_records import Served
 from ...status.waits import BLOCKED_CAUSES, WaitCause
 from ...text.user_messages import get_cause
 from ..gossip.state.served_weights import ServedPhase
@@ -20,7 +21,7 @@ from ..secagg.statistics import SecureStatistics
 from .owner_decision import OwnerDecision
 from .participation import Participation
 from .participation_status import count_served_model, list_away, measure_progress
-from .served_record import Origin, OwnRows, Phase, ServedRecord
+from .served_record import Origin, OwnRows, Phase
 from .serving_revision import find_serving_revision, list_live_revisions
 from .status_fields import TaskStatus
 from .withdrawal import PROMPT_POLICIES
@@ -72,7 +73,7 @@ class ServedRecorder:
         revisions = list_live_revisions(ledger.context, participation.task_id)
         self._served = ledger.context.table.supported[find_serving_revision(revisions).task_id]
 
-    def build(self) -> ServedRecord:
+    def build(self) -> Served:
         served = self._served
         count = count_served_model(served)
         n_devices = None if count is None else count.peers
@@ -90,26 +91,29 @@ class ServedRecorder:
         is_unfinished = not (served.statistics if weights is None else weights.served).is_finished
         causes = self._list_causes()
         is_incomplete = is_unfinished or own_rows is OwnRows.OUTDATED or served.refit.is_pending
-        return ServedRecord(
-            revision=served.task_id,
+        phase = self._find_phase(causes, is_incomplete=is_incomplete)
+        is_at_rest = phase not in (Phase.WORKING, Phase.STALLED)
+        return Served(
+            revision=served.task_id.hex(),
             run=None if weights is None else max(weights.served.run_number, 0),
-            origin=origin,
+            origin=origin.value,
             n_devices=n_devices,
             n_rows=n_rows,
             is_estimated=count is not None and count.is_peers_estimated,
             contributors=self._list_contributors(n_devices),
-            own_rows=own_rows,
+            own_rows=own_rows.value,
             is_source_unusable=is_source_unusable,
             may_hold_removed_rows=self._may_hold_removed_rows(origin),
             is_unfinished=is_unfinished,
-            phase=self._find_phase(causes, is_incomplete=is_incomplete),
+            is_converged=origin is Origin.JOINT and is_at_rest and not is_unfinished,
+            phase=phase.value,
             progress=measure_progress(self._newest),
-            wait=next(iter(causes), None),
+            wait=causes[0].value if causes else None,
         )
 
     def _list_causes(self) -> list[WaitCause]:
-        others = [each["wait"] for each in self._status.get("other_waits", ())]
-        return [WaitCause(wait["cause"]) for wait in (self._status["wait"], *others) if wait]
+        others = [each.wait for each in self._status.get("other_waits", ())]
+        return [WaitCause(wait.cause) for wait in (self._status["wait"], *others) if wait]
 
     # Which model, and whose rows
 
@@ -127,7 +131,7 @@ class ServedRecorder:
         coverage = self._status["coverage"]
         if coverage is None or self._served is not self._newest:
             return None
-        names = [each["name"] for each in coverage["devices"]]
+        names = [each.name for each in coverage.devices]
         # The coverage may describe only this device's group, or a total that is not served yet.
         return names if len(names) == n_devices else None
 

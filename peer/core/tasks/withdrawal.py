@@ -10,12 +10,13 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from ...status.task_records import Withdrawal
 from ..gossip.state.stored_statistics import StoredStatistics
 from ..release_rule.ledger_state import LedgerState
 from ..secagg.statistics import SecureStatistics
 from .owner_decision import OwnerDecision
 from .participation import Participation
-from .status_fields import TaskStatus, WithdrawalFields
+from .status_fields import TaskStatus
 
 PROMPT_POLICIES: Final = ("immediate", "per-site")
 """The update policies under which a removal needs no new rows."""
@@ -82,8 +83,8 @@ class WithdrawalReporter:
         self._has_ended = participation.sharing.has_ended(now)
         self._revisions = ledger.context.table.list_revisions(participation.task_id)
 
-    def describe(self, removal: str, *, is_frozen: bool) -> WithdrawalFields:
-        """Return the report as JSON values.
+    def describe(self, removal: str, *, is_frozen: bool) -> Withdrawal:
+        """Return the report.
 
         `removal` is the task's consent text on leaving. `is_frozen` is True while an open revision
         waits, so that the last secure model stays in use.
@@ -97,15 +98,15 @@ class WithdrawalReporter:
         is_unheard = (
             state == WithdrawalState.UNHEARD and self._participation.decision == OwnerDecision.LEFT
         )
-        return {
-            "state": state.value,
-            "is_removed": False,
-            "is_imminent": is_imminent or is_unheard,
-            "finding": finding,
-            "why": " ".join(reasons),
-        }
+        return Withdrawal(
+            state=state.value,
+            is_removed=False,
+            is_imminent=is_imminent or is_unheard,
+            finding=finding,
+            why=" ".join(reasons),
+        )
 
-    def _describe_absence(self) -> WithdrawalFields:
+    def _describe_absence(self) -> Withdrawal:
         state = WithdrawalState.REMOVED
         is_removed: bool | None = True
         finding = REMOVED
@@ -116,13 +117,13 @@ class WithdrawalReporter:
             caveats = []
             # Only under secure aggregation do the others name the contributors of their model.
             is_removed = self._participation.task.uses_ledger or None
-        return {
-            "state": state.value,
-            "is_removed": is_removed,
-            "is_imminent": False,
-            "finding": finding,
-            "why": " ".join(caveats),
-        }
+        return Withdrawal(
+            state=state.value,
+            is_removed=is_removed,
+            is_imminent=False,
+            finding=finding,
+            why=" ".join(caveats),
+        )
 
     def _find_holder(self) -> Holder | None:
         """Return the newest revision that the others may serve with this device's rows."""
@@ -193,8 +194,8 @@ class WithdrawalReporter:
         blocked = self._status["blocked"]
         # Only batched updates depend on a particular device. The others await one that has just
         # disconnected for a few seconds, or lack the quorum that the consent text names.
-        if blocked and not (blocked["cause"] == "offline" and task.updates in PROMPT_POLICIES):
-            return f"The update is blocked: {blocked['why']}."
+        if blocked and not (blocked.cause == "offline" and task.updates in PROMPT_POLICIES):
+            return f"The update is blocked: {blocked.why}."
         partners = self._context.view.partners(self._participation.task_id, with_lost=True)
         return FEW_DEVICES if len(partners) < task.thresholds.min_peers else None
 

@@ -13,6 +13,7 @@ from protocol.vertical import VerticalCard, count_blocks
 
 from ...consent.short_forms import build_scores_form, build_vertical_form
 from ...consent.vertical_disclosures import WARNING, derive_vertical_record
+from ...local_api.response_model import expand_records
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause, choose_wait
 from ...status.wording import Subject, describe_wait
 from ...text.user_messages import restore_message
@@ -141,6 +142,6 @@ def describe_task(
         "state": state,
         "stage": progress[0] if progress else None,
         "progress": progress[1] if progress else None,
-        **advice,
+        **expand_records(advice),
         "report": task.report,
     }

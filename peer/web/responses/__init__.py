@@ -5,10 +5,25 @@ so every new response field must be declared. Modules in `routes/` declare their
 names are public, as OpenAPI schema names.
 """
 
-from .base import Fault, Number, ResponseModel
+from ...learning.score_fields import (
+    Assessment,
+    Calibration,
+    Detail,
+    Estimate,
+    Evaluation,
+    RareClass,
+    Submodels,
+    TargetScore,
+    Tenth,
+    TypicalError,
+)
+from ...local_api.response_model import Number, ResponseModel
+from ...status.membership_records import Copy
+from ...status.status_fields import BlockedCause
+from ...status.task_records import CustomProgress, PendingApproval, RoundSummary, SnapshotStatus
+from .base import Fault
 from .consent import Allowed, Grants, GrantSigned, GrantTold, Partner, SentLine, SentSum, SentTold
 from .device_status import (
-    Copy,
     Entered,
     Exchange,
     Link,
@@ -22,29 +37,11 @@ from .device_status import (
     Stopping,
     UpdateStatus,
 )
-from .task_status import (
-    Assessment,
-    BlockedCause,
-    Calibration,
-    CustomProgress,
-    Estimate,
-    Evaluation,
-    PendingApproval,
-    RareClass,
-    RoundSummary,
-    Serving,
-    SnapshotStatus,
-    Submodels,
-    TargetScore,
-    TaskStatus,
-    Tenth,
-    TypicalError,
-)
+from .task_status import Serving, TaskStatus
 from .tasks import (
     Accepted,
     Column,
     CustomModel,
-    Detail,
     Leaving,
     PlainGrant,
     RowsReport,

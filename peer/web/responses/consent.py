@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from .base import ResponseModel
+from ...local_api.response_model import ResponseModel
 from .device_status import Outlet
 
 

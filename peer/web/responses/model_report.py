@@ -2,36 +2,7 @@
 
 from __future__ import annotations
 
-from .base import Number, ResponseModel
-from .task_status import Assessment
-
-
-class Coefficient(ResponseModel, frozen=True):
-    """A linear model's coefficient for one feature and output, per unit (`value`) and per local
-    standard deviation (`standardized`).
-    """
-
-    feature: str
-    output: str
-    value: Number
-    standardized: Number
-
-
-class ThresholdOutcome(ResponseModel, frozen=True):
-    """The numbers of test rows that a decision threshold flags rightly and wrongly."""
-
-    threshold: float
-    found: int
-    false_alarms: int
-
-
-class ThresholdTable(ResponseModel, frozen=True):
-    """The outcomes of several thresholds on the probability of the class `positive`."""
-
-    positive: str
-    positive_rows: int
-    other_rows: int
-    outcomes: list[ThresholdOutcome]
+from ...learning.score_fields import Assessment, Coefficient, ThresholdTable
 
 
 class ModelReport(Assessment, frozen=True):

@@ -9,7 +9,7 @@ from msgspec import UNSET, UnsetType
 from ...consent.short_forms import ShortForm
 from ...consent.standing_consent import StandingTerms
 from ...home.standing_grants import AcceptedRequest, GrantState
-from .base import ResponseModel
+from ...local_api.response_model import ResponseModel
 
 
 class UncoveredRequest(ResponseModel, frozen=True):

@@ -10,7 +10,8 @@ from protocol.cards.forecasts import ReadingKind
 from protocol.cards.task_definitions import TaskDefinitions
 
 from ...consent.short_forms import ShortForm
-from .base import Number, ResponseModel
+from ...learning.score_fields import Detail
+from ...local_api.response_model import Number, ResponseModel
 from .device_status import Outlet
 
 
@@ -211,13 +212,6 @@ class TaskNamed(ResponseModel, frozen=True):
     """The full id of the task that the request referred to."""
 
     id: str
-
-
-class Detail(ResponseModel, frozen=True):
-    """A model's typical error (regression) or per-class recall (classification)."""
-
-    error: Number
-    recall: dict[str, Number] | None
 
 
 class RowsReport(ResponseModel, frozen=True):

@@ -7,7 +7,7 @@ from typing import Literal
 import msgspec
 
 from ...analytics.validation_report import ValidationReport
-from .base import ResponseModel
+from ...local_api.response_model import ResponseModel
 
 
 class ValidationStatus(ResponseModel, frozen=True):

@@ -7,8 +7,8 @@ from typing import Literal
 from msgspec import UNSET, UnsetType
 
 from ...consent.short_forms import ShortForm
-from .base import ResponseModel
-from .waits import WaitStatus
+from ...local_api.response_model import ResponseModel
+from ...status.status_fields import WaitStatus
 
 
 class DeviceColumns(ResponseModel, frozen=True):

@@ -235,7 +235,7 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[OpenAp
         approval = report["approval"]
         if not is_requested:
             pending = ledger.find_approval(scope)
-            if approval is not None and approval["kind"] == "waiver":
+            if approval is not None and approval.kind == "waiver":
                 pending = ledger.find_early_release(scope)
                 approval = None
             if approval is None and pending is not None:
@@ -245,9 +245,8 @@ def _list_approvals(daemon: Daemon, *, is_requested: bool = True) -> list[OpenAp
         if approval is not None:
             name = reporter.get_name(scope)
             blocked = report["blocked"]
-            why = None if blocked is None else blocked["why"]
-            request = msgspec.convert(approval, PendingApproval)
-            approvals.append(_describe_approval(daemon, scope, name, request, why))
+            why = None if blocked is None else blocked.why
+            approvals.append(_describe_approval(daemon, scope, name, approval, why))
     return approvals
 
 

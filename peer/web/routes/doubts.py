@@ -8,7 +8,8 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from ...local_api.api_client import ControlError, Exit
-from ...status.task_messages import DoubtKind
+from ...status.doubt_kinds import DoubtKind
+from ...status.task_messages import Doubt
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import json_route, resolve_task
@@ -60,7 +61,8 @@ class DoubtEndpoints:
             if params.undo:
                 self._daemon.dismissed.restore(task["original_id"], params.kind)
             else:
-                self._daemon.dismissed.add(task["original_id"], [each["doubt"] for each in chosen])
+                doubts = [Doubt(**each["doubt"]) for each in chosen]
+                self._daemon.dismissed.add(task["original_id"], doubts)
         except OSError as error:
             sentence = f"The decision cannot be saved: {error.strerror}."
             raise ControlError(sentence, "free some disk space", Exit.FAILED) from None

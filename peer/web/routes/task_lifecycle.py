@@ -7,7 +7,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 from starlette.requests import Request
@@ -27,8 +27,8 @@ from ...core.tasks.contributor_wait import changes_only_description
 from ...core.tasks.lifecycle import TaskLifecycle
 from ...core.tasks.owner_decision import OwnerDecision
 from ...core.tasks.participation import Participation
-from ...core.tasks.status_fields import TaskStatus
 from ...core.tasks.summary import check_size, describe
+from ...daemon.process_lifecycle import Daemon
 from ...drafting.network_view import Member, is_abandoned_by
 from ...drafting.planning import warn_of_fixed_settings
 from ...drafting.revision import Revision, warn_of_older_members
@@ -43,10 +43,6 @@ from ..responses.tasks import ProposedValues
 from ..routing import explain_task_limit, json_route, resolve_task, submit_command
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Preview
-
-if TYPE_CHECKING:
-    from ...core.tasks.status_fields import TaskStatus
-from ...daemon.process_lifecycle import Daemon
 
 DESCRIPTION_WARNING: Final = (
     "The present model stays in use until its devices have accepted, for at most three days. If the rows of a device that has accepted "
@@ -169,11 +165,11 @@ ENDED_BY_START: Final = (
 )
 
 
-def _awaits_absent_devices(status: TaskStatus) -> bool:
+def _awaits_absent_devices(status: Mapping[str, Any]) -> bool:
     """Return True if a task's update, or its fresh fit, waits for devices or for its owner."""
     blocked = status.get("blocked")
     if blocked is not None:
-        return blocked["cause"] == "absent"
+        return bool(blocked["cause"] == "absent")
     waits = [status.get("wait"), *(each["wait"] for each in status.get("other_waits", ()))]
     return any(wait is not None and wait["cause"] in ENDED_BY_START for wait in waits)
 

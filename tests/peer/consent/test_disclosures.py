@@ -217,10 +217,8 @@ def test_epsilon_of_an_extended_custom_model_includes_its_earlier_rounds():
     first = add_custom_run(runs, "sensor", 6, rounds=6)
     add_custom_run(runs, "another", 9, rounds=9)
     second = add_custom_run(runs, "sensor", 1, rounds=2, earlier_rounds=6)
-    assert first.status()["custom"]["epsilon"] == pytest.approx(3.78, abs=0.01)
-    assert second.status()["custom"]["epsilon"] == pytest.approx(
-        compute_epsilon(first.definition, 7)
-    )
+    assert first.status()["custom"].epsilon == pytest.approx(3.78, abs=0.01)
+    assert second.status()["custom"].epsilon == pytest.approx(compute_epsilon(first.definition, 7))
     assert "total privacy loss epsilon 4.45;" in second.describe()["form"]["sends"]
     first.releases = 0  # This device joined only for the extension.
     assert second.describe()["custom"]["total_epsilon"] == 2.07

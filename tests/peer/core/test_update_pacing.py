@@ -20,7 +20,7 @@ def test_rows_wait_for_one_percent_and_then_enter_one_sum(updates):
     n_sums = fleet.count_sums()
     fleet.log(19, interval_s=1.0)
     unread = first.node.pacer.describe(fleet.task, first.now())
-    assert (unread["rows"], unread["due_rows"]) == (19, 20)
+    assert (unread.rows, unread.due_rows) == (19, 20)
     assert fleet.count_reads(first) == 1
 
     fleet.append(first)

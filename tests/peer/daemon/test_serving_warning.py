@@ -1,13 +1,21 @@
 """Tests of the warning about a served model that is worse than the device's own."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from peer.daemon.serving_warning import add_serving_warning, add_threshold_warning
+from peer.learning.score_fields import Estimate
 
 
 def make_status(shared=0.11, verdict="worse", use="shared", **fields):
-    scores = {"shared": {"auc": {"value": shared}}, "local": {"auc": {"value": 0.99}}}
-    assessment = {"metric": "auc", "versus_local": verdict, "scores": scores, "default": "shared"}
+    scores = {
+        "shared": {"auc": Estimate(shared, None, None)},
+        "local": {"auc": Estimate(0.99, None, None)},
+    }
+    assessment = SimpleNamespace(
+        metric="auc", versus_local=verdict, scores=scores, default="shared"
+    )
     status = {"name": "my pumps", "warning": "Earlier.", "serving": {"use": use}}
     return status | {"assessment": assessment} | fields
 
@@ -27,7 +35,7 @@ def test_clearly_worse_shared_model_is_a_warning_with_its_remedy():
         {"verdict": "unclear"},
         {"shared": 0.98},
         {"use": "best"},
-        {"classes": {"learned_from_others": ["wren"]}},
+        {"classes": SimpleNamespace(learned_from_others=["wren"])},
     ],
 )
 def test_other_statuses_get_no_warning(fields):

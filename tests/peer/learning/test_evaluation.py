@@ -62,13 +62,13 @@ def test_federated_metrics_match_pooled_metrics(flowers: Flowers) -> None:
     found = summarize_evaluation(task, average_statistics(task, model, partition_rows(rows, 7)))
     assert found is not None
     predicted = model.predict(rows.X)
-    assert found["score"] == pytest.approx((predicted == rows.y).mean())
-    assert list(found["recall"].values()) == pytest.approx(
+    assert found.score == pytest.approx((predicted == rows.y).mean())
+    assert list(found.recall.values()) == pytest.approx(
         recall_score(rows.y, predicted, average=None)
     )
-    assert np.array(found["confusion"]) == pytest.approx(confusion_matrix(rows.y, predicted) / 150)
-    assert (found["rows"], found["devices"]) == (pytest.approx(150), pytest.approx(7))
-    json.dumps(found)
+    assert np.array(found.confusion) == pytest.approx(confusion_matrix(rows.y, predicted) / 150)
+    assert (found.rows, found.devices) == (pytest.approx(150), pytest.approx(7))
+    json.dumps(found.to_dict())
 
 
 def test_regression_score_is_pooled_r2(make_task: Callable[..., Task]) -> None:
@@ -78,7 +78,7 @@ def test_regression_score_is_pooled_r2(make_task: Callable[..., Task]) -> None:
     model = fit(task, {**compute_statistics(task, rows), "starter": np.array(1.0)})
     found = summarize_evaluation(task, average_statistics(task, model, partition_rows(rows, 5)))
     assert found is not None
-    assert found["score"] == pytest.approx(r2_score(y, model.predict(X)))
+    assert found.score == pytest.approx(r2_score(y, model.predict(X)))
 
 
 def test_worst_score_and_spread_are_accurate_to_one_bin(flowers: Flowers) -> None:
@@ -87,25 +87,25 @@ def test_worst_score_and_spread_are_accurate_to_one_bin(flowers: Flowers) -> Non
     scores = np.array([model.score(held) for held in shares])
     found = summarize_evaluation(task, average_statistics(task, model, shares))
     assert found is not None
-    assert 0.0 <= scores.min() - found["worst"] <= 1.0 / BINS + 1e-9
-    assert found["spread"] == pytest.approx(scores.std(), abs=1.0 / BINS)
+    assert 0.0 <= scores.min() - found.worst <= 1.0 / BINS + 1e-9
+    assert found.spread == pytest.approx(scores.std(), abs=1.0 / BINS)
     is_right = np.flatnonzero(model.predict(rows.X) == rows.y)
     perfect = summarize_evaluation(
         task, average_statistics(task, model, partition_rows(rows.take(is_right), 9))
     )
     assert perfect is not None
-    assert perfect["worst"] == 1.0, "where no row was mistaken, no device did worse than all"
+    assert perfect.worst == 1.0, "where no row was mistaken, no device did worse than all"
 
 
 def test_calibration_compares_confidence_with_accuracy(flowers: Flowers) -> None:
     task, rows, model = flowers
     found = summarize_evaluation(task, average_statistics(task, model, partition_rows(rows, 4)))
     assert found is not None
-    tenths = found["calibration"]["tenths"]
-    assert sum(t["share"] for t in tenths) == pytest.approx(1.0)
-    assert sum(t["share"] * t["true"] for t in tenths) == pytest.approx(found["score"])
-    by_hand = sum(t["share"] * abs(t["said"] - t["true"]) for t in tenths)
-    assert found["calibration"]["error"] == pytest.approx(by_hand)
+    tenths = found.calibration.tenths
+    assert sum(t.share for t in tenths) == pytest.approx(1.0)
+    assert sum(t.share * t.true for t in tenths) == pytest.approx(found.score)
+    by_hand = sum(t.share * abs(t.said - t.true) for t in tenths)
+    assert found.calibration.error == pytest.approx(by_hand)
 
 
 def test_score_respects_sample_weights(flowers: Flowers) -> None:
@@ -118,7 +118,7 @@ def test_score_respects_sample_weights(flowers: Flowers) -> None:
         task, average_statistics(task, model, [Rows(rows.X, rows.y, (), weight)])
     )
     assert found is not None
-    assert found["score"] == pytest.approx((150 - len(wrong)) / 200)
+    assert found.score == pytest.approx((150 - len(wrong)) / 200)
 
 
 def test_confusion_matrix_is_limited_and_score_bins_are_clamped(

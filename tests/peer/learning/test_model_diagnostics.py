@@ -11,6 +11,7 @@ from peer.learning import model_diagnostics
 from peer.learning.encoded_dataset import Rows
 from peer.learning.fitted_models import Linear, Regression
 from peer.learning.model_diagnostics import compute_error_metrics, compute_importance
+from peer.learning.score_fields import Detail
 from protocol.cards.tasks import Column, Task
 
 
@@ -22,7 +23,7 @@ def test_error_is_median_absolute_error(make_task: Callable[..., Task]) -> None:
     model = regression(make_task(("outside",), "gas", model="ridge"), 2.0)
     # The errors are 0.5, 1 and 10.
     rows = Rows(np.array([[1.0], [2.0], [3.0]]), np.array([2.5, 3.0, 16.0]))
-    assert compute_error_metrics(model, rows) == {"error": 1.0, "recall": None}
+    assert compute_error_metrics(model, rows) == Detail(error=1.0, recall=None)
 
 
 def test_recall_is_per_class_and_none_for_absent_class(make_task: Callable[..., Task]) -> None:
@@ -39,10 +40,9 @@ def test_recall_is_per_class_and_none_for_absent_class(make_task: Callable[..., 
     rows = Rows(
         np.array([[-1.0], [-2.0], [-3.0], [4.0], [5.0], [-6.0]]), np.array([0, 0, 0, 0, 1, 1])
     )
-    assert compute_error_metrics(model, rows) == {
-        "error": None,
-        "recall": {"no": 0.75, "yes": 0.5, "maybe": None},
-    }
+    assert compute_error_metrics(model, rows) == Detail(
+        error=None, recall={"no": 0.75, "yes": 0.5, "maybe": None}
+    )
 
 
 def test_batched_importance_equals_that_of_single_columns(
@@ -67,10 +67,9 @@ def test_batched_importance_equals_that_of_single_columns(
 
 def test_too_few_rows_give_no_diagnostics(make_task: Callable[..., Task]) -> None:
     model = regression(make_task(("outside",), "gas", model="ridge"), 2.0)
-    assert compute_error_metrics(model, Rows(np.empty((0, 1)), np.empty(0))) == {
-        "error": None,
-        "recall": None,
-    }
+    assert compute_error_metrics(model, Rows(np.empty((0, 1)), np.empty(0))) == Detail(
+        error=None, recall=None
+    )
     assert compute_importance(model, Rows(np.ones((1, 1)), np.ones(1))) is None
 
 

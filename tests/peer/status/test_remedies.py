@@ -585,10 +585,10 @@ def test_closing_ends_the_wait_for_lost_initial_weights():
     simulation.run()
     author = simulation.hosts[0]
     run = simulation.get_protocol(author).run
-    assert (run.status()["wait"]["cause"], run.status()["wait"]["action"]["kind"]) == (
+    assert (run.status()["wait"].cause, run.status()["wait"].action.kind) == (
         "weights-lost",
         "close",
     )
     author.feed(ev.ExtensionCommand(NOTICES, "close", {"task": simulation.task_id}))
     simulation.queue.run(4.0)
-    assert run.status()["wait"]["cause"] == "closed"
+    assert run.status()["wait"].cause == "closed"

@@ -1,11 +1,9 @@
 """Tests of the ranking and wording of waits."""
 
-import msgspec
 import pytest
 
 from peer.status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause, choose_wait
 from peer.status.wording import Subject, describe_wait
-from peer.web.responses.waits import WaitStatus
 
 SUBJECT = Subject("risk", bytes(32), "ada")
 FIELDS = {
@@ -22,7 +20,7 @@ FIELDS = {
 def test_every_cause_has_a_sentence_without_a_command():
     for cause in WaitCause:
         described = describe_wait(Wait(cause, ["b"], deadline=600.0, **FIELDS), SUBJECT, 0.0)
-        text = msgspec.convert(described["wait"], WaitStatus).text
+        text = described["wait"].text
         assert not any(mark in text for mark in ("{", "[", "chinwag ", " --")), text
 
 
@@ -31,9 +29,7 @@ def test_every_action_names_its_place():
         described = describe_wait(
             Wait(WaitCause.ALONE, action=Remedy(kind, ["ada", "bob"], "x")), SUBJECT
         )
-        assert (
-            described["next"] == "on bob and this device: " + described["wait"]["action"]["command"]
-        )
+        assert described["next"] == "on bob and this device: " + described["wait"].action.command
 
 
 @pytest.mark.parametrize("order", [1, -1])
@@ -53,7 +49,7 @@ def test_every_cause_names_its_ending_unless_it_is_final():
     waits = [
         describe_wait(Wait(cause, deadline=1.0, **FIELDS), SUBJECT, 0.0) for cause in WaitCause
     ]
-    final = {each["wait"]["cause"] for each in waits if not each["wait"]["until"]}
+    final = {each["wait"].cause for each in waits if not each["wait"].until}
     assert final == {
         "left",
         "forgotten",

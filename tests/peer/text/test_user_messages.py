@@ -58,7 +58,7 @@ def test_password_is_removed_from_every_field():
 )
 def test_only_a_command_without_a_control_is_left_to_the_terminal(step, has_control, options):
     action = describe_step(step)
-    assert (action["control"] is not None, action["options"]) == (has_control, options)
+    assert (action.control is not None, action.options) == (has_control, options)
 
 
 @pytest.mark.parametrize("name", ["owner's rating", "x If it is: task new … --kind y"])

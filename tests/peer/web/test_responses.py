@@ -2,9 +2,9 @@
 
 import json
 
+from peer.local_api.response_model import ResponseModel
 from peer.text.user_messages import UserMessage
 from peer.web.auth import JsonResponse
-from peer.web.responses.base import ResponseModel
 from peer.web.responses.device_status import Member
 
 

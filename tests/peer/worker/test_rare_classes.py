@@ -73,9 +73,9 @@ def test_untested_class_is_named_with_what_the_total_shows(make_task, shifts, ad
     others = draw(2000, 0.04, 1, shifts)
     shared, server = join(make_task(), draw(500, 0, 0), others, draw(100, 0, 2))
     assessment = server.assess(shared, is_settled=True)
-    assert assessment["untested_classes"] == ["yes"]
-    assert assessment["rare_class"] == {"name": "yes", "share": pytest.approx(80 / 2500)}
-    [line] = list_advice("pumps", assessment, PLAIN)
+    assert assessment.untested_classes == ["yes"]
+    assert assessment.rare_class.to_dict() == {"name": "yes", "share": pytest.approx(80 / 2500)}
+    [line] = list_advice("pumps", assessment.to_dict(), PLAIN)
     assert advice in line
 
 
@@ -83,7 +83,7 @@ def test_tested_class_is_judged_by_its_test_rows(make_task):
     own, others, test = (draw(500, 0.04, seed, (-4.0, 4.0)) for seed in range(3))
     shared, server = join(make_task(), own, others, test)
     assessment = server.assess(shared, is_settled=True)
-    assert (assessment["untested_classes"], assessment["hidden_class"]) == ([], None)
+    assert (assessment.untested_classes, assessment.hidden_class) == ([], None)
 
 
 def test_estimated_recall_is_near_the_real_one(make_task):
@@ -118,11 +118,11 @@ def test_threshold_table_counts_what_each_threshold_then_does(make_task):
     rows = draw(1000, 0.1, 0)
     shared, server = join(make_task(), rows, rows, rows)
     table = tabulate_thresholds(shared, Predictions.from_model(shared, rows))
-    assert (table["positive"], table["positive_rows"], table["other_rows"]) == ("yes", 100, 900)
-    for outcome in table["outcomes"]:
-        serving = PLAIN | {"threshold": outcome["threshold"], "positive": "yes"}
+    assert (table.positive, table.positive_rows, table.other_rows) == ("yes", 100, 900)
+    for outcome in table.outcomes:
+        serving = PLAIN | {"threshold": outcome.threshold, "positive": "yes"}
         flagged = rows.y[server.select(shared, serving).predict(rows.X) == 1]
-        assert np.bincount(flagged).tolist() == [outcome["false_alarms"], outcome["found"]]
+        assert np.bincount(flagged).tolist() == [outcome.false_alarms, outcome.found]
 
 
 @pytest.mark.parametrize(

@@ -180,7 +180,7 @@ def test_each_shared_model_is_scored_on_its_own_predictions(device):
     for statistics in (arrays, flipped):
         prefixed = {f"statistics/{name}": array for name, array in statistics.items()}
         _, scored = device.runner.run(ScoreModel(), TASK, prefixed)
-        variants = scored.assessment["scores"]
+        variants = scored.assessment.to_dict()["scores"]
         assert variants["shared"]["accuracy"]["value"] == pytest.approx(scored.now)
         assert variants["local"]["accuracy"]["value"] == pytest.approx(opened.alone)
         scores.append(scored.now)

@@ -21,7 +21,7 @@ from protocol.exchange import Epoch
 from protocol.tensors import Arrays
 
 from ....learning import evaluation
-from ....learning.evaluation import PooledEvaluation
+from ....learning.score_fields import Evaluation
 from ....learning.stats.sufficient_statistics import Floats, estimate_peer_count
 from ...model_state.base import TaskContext
 from ...persisted_records import HoldState
@@ -131,7 +131,7 @@ class EvaluationPart(AveragedPart):
         super().withdraw()
         self._ready = None  # Pending scores must not be shared after withdrawal.
 
-    def summary(self) -> PooledEvaluation | None:
+    def summary(self) -> Evaluation | None:
         """Return the federated evaluation metrics, or None until enough devices are included."""
         is_mixed = self.rounds.is_settled or self.exchanges_in_epoch >= ENOUGH_EXCHANGES
         if self.mixed is None or not is_mixed or self._is_outdated:

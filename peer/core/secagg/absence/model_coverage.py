@@ -9,9 +9,10 @@ from protocol.membership.identity import PeerId
 from protocol.release_rule.plans import ACTIVE
 from protocol.secagg.groups import is_in_group
 
+from ....status.task_records import Contributor, Coverage
 from ....text.formatting import format_duration, join_names
 from ...tasks.participation import Participation
-from ...tasks.status_fields import CoverageFields, CoveredDevice, TaskStatus
+from ...tasks.status_fields import TaskStatus
 from ..statistics import SecureStatistics
 
 if TYPE_CHECKING:
@@ -90,20 +91,20 @@ class CoverageReporter:
                 times |= {snapshot.peer: snapshot.at for snapshot in offer.attendance.total}
         return times
 
-    def _describe_coverage(self, times: Mapping[PeerId, int | None]) -> CoverageFields:
+    def _describe_coverage(self, times: Mapping[PeerId, int | None]) -> Coverage:
         view = self._ledger.context.view
         offline = self._select_offline(times)
-        devices: list[CoveredDevice] = [
-            {"name": view.name(peer), "as_of": at, "is_online": peer not in offline}
+        devices = [
+            Contributor(name=view.name(peer), as_of=at, is_online=peer not in offline)
             for peer, at in times.items()
         ]
         missing = self._find_missing(times)
-        return {
-            "devices": sorted(devices, key=lambda device: device["name"]),
-            "missing": self._ledger.context.view.list_names(missing),
-            "is_unfinished": "unfinished_after" in self._facts,
-            "summary": self._summarize({peer: times[peer] for peer in offline}, missing),
-        }
+        return Coverage(
+            devices=sorted(devices, key=lambda device: device.name),
+            missing=self._ledger.context.view.list_names(missing),
+            is_unfinished="unfinished_after" in self._facts,
+            summary=self._summarize({peer: times[peer] for peer in offline}, missing),
+        )
 
     def _select_offline(self, peers: Iterable[PeerId]) -> list[PeerId]:
         present = self._ledger.state.graph.online - self._tracker.find_away_devices()

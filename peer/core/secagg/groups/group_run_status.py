@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 
 from protocol.secagg.group_run_messages import CALLING, FORMING, RUNNING, shorten_id
 
+from ....status.task_records import Contributor, Coverage
 from ....status.waits import Remedy, RemedyKind, Wait, WaitCause
 from ....text.formatting import join_names
-from ...tasks.status_fields import CoveredDevice, TaskStatus
+from ...tasks.status_fields import TaskStatus
 
 if TYPE_CHECKING:
     from ...protocol_extension import NodeContext
@@ -33,23 +34,20 @@ def describe_group_runs(context: NodeContext, schedule: RunSchedule) -> TaskStat
     )
     known = {shorten_id(peer): peer for peer in (context.me, *context.view.neighbours)}
     online = {context.me, *schedule.readiness.list_participants()}
-    devices: list[CoveredDevice] = []
+    devices: list[Contributor] = []
     for short_id in schedule.contributors:
         peer = known.get(short_id)
         name = context.view.name(peer) if peer is not None else short_id.hex()
-        devices.append({"name": name, "as_of": None, "is_online": peer in online})
-    devices.sort(key=lambda device: device["name"])
+        devices.append(Contributor(name=name, as_of=None, is_online=peer in online))
+    devices.sort(key=lambda device: device.name)
     summary = f"the model lacks the rows of {join_names(missing)}" if missing else None
     is_included = shorten_id(context.me) in schedule.contributors
     changes: TaskStatus = {
-        "contributors": [device["name"] for device in devices],
+        "contributors": [device.name for device in devices],
         "is_included": is_included,
-        "coverage": {
-            "devices": devices,
-            "missing": missing,
-            "is_unfinished": False,
-            "summary": summary,
-        },
+        "coverage": Coverage(
+            devices=devices, missing=missing, is_unfinished=False, summary=summary
+        ),
     }
     if not is_included:
         changes["is_current"] = False

@@ -28,7 +28,7 @@ def get_weight(run, host=0, slot="latest"):
 
 
 def list_devices(run, host=0):
-    return run.get_protocol(run.hosts[host]).run.status()["custom"]["devices"]
+    return run.get_protocol(run.hosts[host]).run.status()["custom"].devices
 
 
 @pytest.mark.slow
@@ -38,9 +38,9 @@ def test_slow_device_counts_by_its_examples():
     run = simulate(scripts, protocol="gossip", rounds=240, seconds=33)
     assert get_weight(run) == pytest.approx(5, abs=0.05)
     fast, _, slow = list_devices(run)
-    assert slow["share"] == pytest.approx(0.5, abs=0.05)
-    assert slow["seconds_per_round"] == pytest.approx(0.5, abs=0.01)
-    assert slow["rounds"] < fast["rounds"] / 4
+    assert slow.share == pytest.approx(0.5, abs=0.05)
+    assert slow.seconds_per_round == pytest.approx(0.5, abs=0.01)
+    assert slow.rounds < fast.rounds / 4
 
 
 @pytest.mark.slow
@@ -106,7 +106,7 @@ def test_sleeper_stays_in_the_model_and_a_leaver_does_not(protocol, fault, expec
     run.queue.at(4.49, run.hosts[1].feed, (ev.ExtensionCommand(CUSTOM, "stop", {}),))
     finish(run)
     assert get_weight(run) == pytest.approx(expected, abs=0.5)
-    absent = [device["name"] for device in list_devices(run) if device["state"] == "absent"]
+    absent = [device.name for device in list_devices(run) if device.state == "absent"]
     assert absent == {"stop": ["peer-3"], "leave": []}[fault]
 
 

@@ -34,7 +34,7 @@ def restart_during_aggregation(simulation):
 def check_totals(simulation):
     for host in simulation.hosts:
         run = simulation.get_protocol(host).run
-        assert 0 < run.status()["custom"]["epsilon"] <= run.describe()["custom"]["total_epsilon"]
+        assert 0 < run.status()["custom"].epsilon <= run.describe()["custom"]["total_epsilon"]
 
 
 def get_final_round(simulation):

@@ -3,6 +3,7 @@
 from collections import Counter
 from types import SimpleNamespace
 
+import msgspec
 import numpy as np
 import pytest
 from msgspec.structs import replace
@@ -13,6 +14,8 @@ from peer.core.tasks.participation import Participation
 from peer.learning.encoded_dataset import Rows
 from peer.learning.multi_model_tasks import submodel_selection
 from peer.learning.multi_model_tasks.parameter_packing import Submodel
+from peer.learning.score_fields import Submodels
+from peer.status.task_records import Served
 from protocol.cards.task_drafts import draft_task, replace_task
 from protocol.cards.tasks import Column, Target
 from tests.soak.sleeping_histories import History, name_class
@@ -43,21 +46,23 @@ def describe_submodels(monkeypatch, groups, cluster=None, **fields):
         statistics=SimpleNamespace(
             result=SimpleNamespace(arrays={}), is_shared=True, find_total=lambda: None
         ),
-        scoring=SimpleNamespace(describe_metrics=lambda _: {"submodels": {"cluster": cluster}}),
+        scoring=SimpleNamespace(
+            describe_metrics=lambda _: {"submodels": Submodels(cluster, [], [])}
+        ),
     )
     return describe_classes(SimpleNamespace(supported={b"": participation}), b"", None, None)
 
 
 def list_learned(device, task):
-    served = device.get_status(task)["served"]
+    served = msgspec.convert(device.get_status(task)["served"], Served)
     classes = describe_classes(device.node.ledger.context.table, task, served, None)
-    return set(classes["learned_from_others"] if classes else ())
+    return set(classes.learned_from_others if classes else ())
 
 
 def test_first_of_several_targets_has_learned_classes(monkeypatch):
     targets = (Target("hours", ()),)
     classes = describe_submodels(monkeypatch, [[2.0, 3.0, 0.0]], extra_targets=targets)
-    assert (classes["known"], classes["learned_from_others"]) == (2, ["b"])
+    assert (classes.known, classes.learned_from_others) == (2, ["b"])
     assert describe_submodels(monkeypatch, [None], extra_targets=targets) is None
 
 
@@ -65,7 +70,7 @@ def test_first_of_several_targets_has_learned_classes(monkeypatch):
 def test_only_the_served_cluster_teaches_classes(monkeypatch, cluster, learned):
     groups = [[1.0, 1.0, 1.0], [0.0, 1.0, 0.0], [1.0, 0.0, 1.0]]
     classes = describe_submodels(monkeypatch, groups, cluster, clusters=2)
-    assert classes["learned_from_others"] == learned
+    assert classes.learned_from_others == learned
 
 
 @pytest.mark.slow

@@ -7,6 +7,7 @@ import pytest
 from peer.core.events import TaskId, Trained
 from peer.core.jobs import ModelScored, RowsOpened, ScoreModel
 from peer.core.tasks.score_tracker import ScoreTracker
+from peer.learning.score_fields import Detail, TypicalError
 from peer.learning.suspect_cells import SuspectCell
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target
@@ -33,12 +34,12 @@ def compute_metrics(tracker, scored, own, at=1.0):
 @pytest.mark.parametrize(("target", "unit"), [("heat (kWh)", "kWh"), ("gas", None)])
 def test_regression_reports_typical_error_with_unit(target: str, unit: str | None) -> None:
     own = RowsOpened(
-        rows=9, train_rows=9, test_rows=0, alone=0.7, detail={"error": 1.4, "recall": None}
+        rows=9, train_rows=9, test_rows=0, alone=0.7, detail=Detail(error=1.4, recall=None)
     )
     tracker = make_tracker(target)
     assert tracker.describe_metrics(own)["typical_error"] is None
-    metrics = compute_metrics(tracker, ModelScored(0.9, {"error": 0.6, "recall": None}), own)
-    assert metrics["typical_error"] == {"alone": 1.4, "now": 0.6, "unit": unit}
+    metrics = compute_metrics(tracker, ModelScored(0.9, Detail(error=0.6, recall=None)), own)
+    assert metrics["typical_error"] == TypicalError(alone=1.4, now=0.6, unit=unit)
     assert (metrics["recall"], metrics["recall_alone"]) == (None, None)
 
 
@@ -48,11 +49,11 @@ def test_classification_reports_recall_and_retains_importances() -> None:
         train_rows=9,
         test_rows=0,
         alone=0.8,
-        detail={"error": None, "recall": {"no": 1.0, "yes": 0.5}},
+        detail=Detail(error=None, recall={"no": 1.0, "yes": 0.5}),
     )
     tracker, detail = (
         make_tracker("fault", "no", "yes"),
-        {"error": None, "recall": {"no": 1.0, "yes": 0.75}},
+        Detail(error=None, recall={"no": 1.0, "yes": 0.75}),
     )
     compute_metrics(tracker, ModelScored(0.9, detail, {"outside": 1.0}), own)
     metrics = compute_metrics(tracker, ModelScored(0.8, detail), own, at=2.0)

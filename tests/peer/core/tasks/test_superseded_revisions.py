@@ -2,11 +2,13 @@
 
 from itertools import product
 
+import msgspec
 import pytest
 
 from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.tasks.lifecycle import TaskLifecycle
+from peer.status.task_records import Served
 from tests.soak.statements.network import ADDED_GROUP, DELETED_GROUP
 from tests.soak.statements.setups import command, converge, delete_group, list_known
 
@@ -193,7 +195,8 @@ def test_headline_counts_the_classes_of_the_served_model(kind):
     revision = network.revise(network.devices, about="New")
     other.feed(ev.AcceptTask(revision))
     network.run(10.0)
-    classes = author.node.describe_classes(revision, author.get_status(revision)["served"])
+    served = msgspec.convert(author.get_status(revision)["served"], Served)
+    classes = author.node.describe_classes(revision, served)
     assert list_known(network, author) == ALL_GROUPS
-    assert {"c1", "c2"} <= set(classes["learned_from_others"])
+    assert {"c1", "c2"} <= set(classes.learned_from_others)
     assert not network.read_status(author).coverage.missing

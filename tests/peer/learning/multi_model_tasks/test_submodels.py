@@ -92,7 +92,7 @@ def train_cohort(task, sites, may_sit_out=False):
 
 def summarize(task, statistics, site):
     return " ".join(
-        score_submodels(task, statistics, site, site, is_explained=False).submodels["summary"]
+        score_submodels(task, statistics, site, site, is_explained=False).submodels.summary
     )
 
 

@@ -173,8 +173,8 @@ def test_federated_score_is_unchanged_by_secagg(model: str) -> None:
             task, compute_evaluation(task, found, rows) | {"starter": np.array(1.0)}
         )
         assert metrics is not None
-        scores.append((metrics["score"], metrics["worst"]))
-        assert metrics["score"] == pytest.approx(found.score(rows), abs=1e-9)
+        scores.append((metrics.score, metrics.worst))
+        assert metrics.score == pytest.approx(found.score(rows), abs=1e-9)
     assert scores[0] == pytest.approx(scores[1], abs=1e-9)
 
 

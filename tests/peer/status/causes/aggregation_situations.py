@@ -8,6 +8,7 @@ from peer.core.jobs import TrainSecurely
 from peer.core.release_rule.jobs import CompareRows
 from peer.core.release_rule.ledger_waits import PATIENCE_S
 from peer.core.tasks.participation_status import find_state
+from peer.local_api.response_model import expand_records
 from peer.status.waits import RemedyKind, WaitCause
 from peer.status.wording import Subject, describe_wait
 from protocol.cards.task_drafts import draft_private_task, replace_task
@@ -214,7 +215,7 @@ def pause_member_of_legacy_task():
     def read_status():
         n_partners = a.node.ledger.context.view.count_present(task)
         state = find_state(a.node._tasks[task], n_partners, a.now())
-        return describe_wait(state.wait, Subject(world.tasks[task].name, task))
+        return expand_records(describe_wait(state.wait, Subject(world.tasks[task].name, task)))
 
     return Situation(read_status, world.run, lambda wait: c.feed(ev.ResumeSharing()))
 

@@ -6,8 +6,8 @@ from functools import partial
 
 import msgspec
 
+from peer.status.status_fields import WaitStatus
 from peer.status.waits import RemedyKind, WaitCause
-from peer.web.responses.waits import WaitStatus
 
 POLL_S = 0.5
 """Seconds between two readings of a status."""
