@@ -250,6 +250,11 @@ class DenialReason(Enum):
         return self in _AWAY_REASONS
 
 
+SESSION_REASONS: Final = frozenset({DenialReason.OTHER_PEERS, DenialReason.TOO_SOON})
+"""The reasons that deny a whole task only if it is secure. They stop its sessions, but not the
+publication of its predictions, which has no recipients and counts its own interval.
+"""
+
 _AWAY_REASONS: Final = frozenset(
     {
         DenialReason.OTHER_HOURS,
@@ -257,9 +262,7 @@ _AWAY_REASONS: Final = frozenset(
         DenialReason.POWER_UNKNOWN,
         DenialReason.METERED,
         DenialReason.NETWORK_UNKNOWN,
-        # These two deny a whole task only if it is secure.
-        DenialReason.OTHER_PEERS,
-        DenialReason.TOO_SOON,
+        *SESSION_REASONS,
     }
 )
 

@@ -280,7 +280,7 @@ class _TaskPublisher:
 
     def _is_reading(self) -> bool:
         """Return True while the first prediction for the newest row is on its way."""
-        if self._outlet.is_asked or self.card.forecast is not None or self.card.grant.shut:
+        if self._outlet.is_asked or self.card.forecast is not None or self.card.grant.is_shut:
             return False
         # A task that has just started gets a moment for its first model.
         is_awaited = self._basis is None or time.monotonic() < self._confirm_by
@@ -355,7 +355,7 @@ class _TaskPublisher:
 
     async def _run(self) -> None:
         while True:
-            if self._broker.is_connected and self.card.grant.shut:
+            if self._broker.is_connected and self.card.grant.is_shut:
                 self._mark_offline()
             elif self._broker.is_connected:
                 await self._follow_series()

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import msgspec
 
-from ..consent.grants import PublishTarget
+from ..consent.grants import SESSION_REASONS, DenialReason, PublishTarget
 
 
 class PublishingGrant(msgspec.Struct, frozen=True):
-    """The owner's terms. `shut` is the reason why nothing may leave now, and `record` the id of
-    the signed grant.
+    """The owner's terms. `shut` is the reason why the task may not share now, and `record` the
+    id of the signed grant.
     """
 
     publish: PublishTarget
-    shut: str | None = None
+    shut: DenialReason | None = None
     every_s: float = 0.0
     record: str | None = None
+
+    @property
+    def is_shut(self) -> bool:
+        """True if no prediction may be published now."""
+        return self.shut is not None and self.shut not in SESSION_REASONS
 
 
 class PublishedColumn(msgspec.Struct, frozen=True):

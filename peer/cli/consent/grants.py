@@ -14,6 +14,7 @@ from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.standing_grants import fetch_standing_grants
 from ...client.task_lookup import match_entries
+from ...consent.grants import SESSION_REASONS
 from ...core.tasks.activity import list_sharing
 from ...local_api.api_client import Control, ControlError, Exit
 from ...terminal.output import CommandOutput, format_time, get_output
@@ -123,7 +124,9 @@ def _format_grant(
         fields["terms"] = (
             f"nothing leaves: the stored grant differs from the one you approved; renew it: {command}"
         )
-    if grant.shut:
+    if grant.publish and grant.shut in {reason.value for reason in SESSION_REASONS}:
+        fields["now"] = f"only predictions leave: {grant.shut}"
+    elif grant.shut:
         fields["now"] = f"nothing leaves: {grant.shut}"
     if grant.hours or grant.not_on_battery or grant.not_metered:
         fields["away"] = AWAY_EFFECT

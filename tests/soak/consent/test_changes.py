@@ -4,12 +4,14 @@ import copy
 import re
 import shlex
 
+import msgspec
 import pytest
 
 from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.events import TaskId
 from peer.local_api.api_client import Exit
+from peer.relay.published_tasks import PublishedTask
 from peer.terminal.output import CommandOutput
 
 from .daemons import simulate_daemons
@@ -273,3 +275,22 @@ def test_bins_of_quantiles_are_refused_while_a_participant_is_too_old(sites, mon
     assert "too old" in sites.author.type("ask", "quantiles", "age", "--bins=99", code=Exit.REFUSED)
     report_version("0.15.0")
     assert "50% low" in sites.author.type("ask", "quantiles", "age", "--bins=99")
+
+
+@pytest.mark.parametrize("term", ["--every=1h", "--only=author"])
+def test_publication_goes_on_while_a_term_forbids_secure_sums(sites, term):
+    def is_published():
+        sites.network.run(SETTLE_S)
+        [task] = msgspec.convert(sites.owner.node.tasks(), list[PublishedTask])
+        return not task.grant.is_shut
+
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--yes")
+    outlet = {"broker": "mqtt://127.0.0.1:1883", "topic": "home/risk"}
+    sites.owner.control.post("/tasks/risk/grant", {"publish": outlet})
+    sites.owner.type("grant", "risk", term)
+    assert is_published()
+    assert "only predictions leave" in sites.owner.type("grants")
+    sites.owner.type("pause")
+    assert not is_published()
+    assert "nothing leaves" in sites.owner.type("grants")
