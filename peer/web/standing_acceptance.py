@@ -227,7 +227,7 @@ class StandingAcceptor:
             return "you have left or declined an earlier request of this name or device"
         if any(request.may_revise(other) for other in self.list_requests()):
             # A revision can arrive before the notice that gives it the owner's terms.
-            return "it has the name of a task in which this device takes part"
+            return "it has the name of a task in which this device takes part on its own terms"
         if request.has_expired():
             return "your grant for its earlier revision has expired"
         if self.studies.context.gate.paused_since is not None:

@@ -69,7 +69,9 @@ class OwnerRequest(ABC):
         return self.id, self.original_id, *self.daemon.node.lineage.list_former(TaskId(self.id))
 
     def may_revise(self, other: OwnerRequest) -> bool:
-        """Return True if this request may turn out to be a revision of an accepted task."""
+        """Return True if this request may turn out to be a revision of an accepted task, whose
+        terms or mapping it lacks so far.
+        """
         return False
 
     def has_expired(self) -> bool:
@@ -138,9 +140,15 @@ class TaskRequest(OwnerRequest):
 
     def may_revise(self, other: OwnerRequest) -> bool:
         is_namesake = (other.kind, other.card.name) == (self.kind, self.card.name)
-        return (
-            is_namesake and other.author == self.author and other.decision == OwnerDecision.ACCEPTED
-        )
+        is_accepted = other.decision == OwnerDecision.ACCEPTED
+        if not (is_namesake and is_accepted and other.author == self.author):
+            return False
+        own_terms = replace(other.get_grant() or Grant(), standing="", standing_until=None)
+        if own_terms != Grant() or other.has_expired():
+            return True
+        table = self.daemon.sources.table(TaskId(self.id), self.card.name)
+        other_table = self.daemon.sources.table(TaskId(other.id), self.card.name)
+        return table.map != other_table.map
 
     def get_mapping(self, source: str) -> dict[str, str]:
         return self.daemon.tables.resolve(TaskId(self.id), self.card.name, source).map

@@ -294,3 +294,19 @@ def test_publication_goes_on_while_a_term_forbids_secure_sums(sites, term):
     sites.owner.type("pause")
     assert not is_published()
     assert "nothing leaves" in sites.owner.type("grants")
+
+
+def list_decisions(device):
+    return sorted(task["decision"] for task in device.daemon.tasks())
+
+
+@pytest.mark.parametrize(
+    ("term", "decision"), [("--no-terms", "accepted"), ("--every=1h", "offered")]
+)
+def test_namesake_asks_only_if_it_could_escape_the_owners_terms(sites, term, decision):
+    allow(sites)
+    create(sites, "risk")
+    sites.owner.type("grant", "risk", term)
+    sites.author.type(*REQUESTS["risk"][0].split(), "--drop=lab", "--yes")
+    sites.network.run(SETTLE_S)
+    assert list_decisions(sites.owner) == ["accepted", decision]
