@@ -186,10 +186,16 @@ class StandingGrantApi:
         requests that it covers.
         """
         terms = grant.statement.terms
+        requests = self._acceptor.list_requests()
+        revised = {each.card.name for each in requests if set(each.known_ids) != {each.id}}
         for earlier in grants:
             if earlier.statement.terms.device == terms.device:
-                # A revision of a task that the owner has left must not be accepted anew.
-                grant.refused_names = sorted({*grant.refused_names, *earlier.refused_names})
+                refused = set(earlier.refused_names)
+                if earlier.revoked_at is not None:
+                    # Its refusals end with it, but a task that was left must not rejoin as a
+                    # revision.
+                    refused &= revised
+                grant.refused_names = sorted(refused.union(grant.refused_names))
             if earlier.has_subject_of(terms) and earlier.revoked_at is None:
                 earlier.revoked_at = grant.statement.at
         self._acceptor.save([*grants, grant])

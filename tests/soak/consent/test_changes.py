@@ -310,3 +310,30 @@ def test_namesake_asks_only_if_it_could_escape_the_owners_terms(sites, term, dec
     sites.author.type(*REQUESTS["risk"][0].split(), "--drop=lab", "--yes")
     sites.network.run(SETTLE_S)
     assert list_decisions(sites.owner) == ["accepted", decision]
+
+
+@pytest.mark.parametrize(
+    ("withdrawal", "change", "decision"),
+    [
+        ("disallow author --leave", "close", "accepted"),
+        ("disallow author --leave", "revise", "offered"),
+        ("leave risk --yes", "close", "offered"),
+    ],
+)
+def test_consent_after_a_revocation_covers_a_new_task_of_an_old_name(
+    sites, withdrawal, change, decision
+):
+    allow(sites)
+    create(sites, "risk")
+    sites.owner.type(*withdrawal.split())
+    sites.network.run(SETTLE_S)
+    if change == "close":
+        sites.author.type("task", "close", "risk", "--yes")
+    else:
+        sites.author.type("task", "revise", "risk", "--about=Another purpose", "--yes")
+    sites.network.run(SETTLE_S)
+    allow(sites)
+    if change == "close":
+        create(sites, "risk")
+    [task] = [task for task in sites.owner.daemon.tasks() if not task["is_closed"]]
+    assert task["decision"] == decision
