@@ -58,7 +58,8 @@ class TaskTables:
         if known is not None and (
             known["decision"] != OwnerDecision.OFFERED or known["former_ids"]
         ):
-            columns = [column.name for column in list_task_columns(known)]
+            names = [column.name for column in list_task_columns(known)]
+            columns = self._datasets.registry.list_unmapped(table.source, table.map, names)
             change = ConsentChange(mapping=mapping, columns=columns)
             mapping = change_consent(ConsentRecord(mapping=table.map), change, time.time()).mapping
         table = self._sources.apply_overrides(table, source, mapping, test, holdout)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
@@ -20,6 +20,7 @@ import msgspec
 
 from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
+from ..tabular.mapping.column_names import ABSENT
 from .atomic_files import make_private_file, make_private_folder, write_atomic
 from .dataset_mappings import SavedMapping
 
@@ -119,6 +120,16 @@ class DatasetRegistry:
         None.
         """
         return find_by_source(self.list_current(), source)
+
+    def list_unmapped(
+        self, source: str | None, mapping: Mapping[str, str], names: Iterable[str]
+    ) -> list[str]:
+        """Return those of a card's column `names` that a mapping does not read from another column
+        of `source`. Only the file tells a column named 2024 from a constant.
+        """
+        dataset = self.find(source) if source else None
+        local_names = set(() if dataset is None else dataset.columns) - {ABSENT}
+        return [name for name in names if mapping.get(name) not in local_names]
 
     def resolve(self, reference: str) -> str:
         """Return the source of the dataset with this name or id. Any other text is taken for a

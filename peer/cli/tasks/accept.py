@@ -48,6 +48,7 @@ def accept_built_in(
     with local data.
     """
     from ...home.dataset_mappings import describe_kept_columns
+    from ...home.datasets import DatasetRegistry
     from ...learning.embeddings import parse_embedding
 
     media = None
@@ -82,7 +83,8 @@ def accept_built_in(
     )
     add_local_choices(out, card, fields, chosen)
     if card.decision != OwnerDecision.OFFERED or card.former_ids:
-        columns = [*card.form.targets, *card.form.columns] if card.form else []
+        names = [*card.form.targets, *card.form.columns] if card.form else []
+        columns = DatasetRegistry(out.home).list_unmapped(dataset, own_mapping, names)
         out.print_info(*describe_kept_columns(own_mapping, mapping, columns))
     out.print_info(*format_consent_request(out, card, dataset, own_mapping), "")
     if card.epsilon and dataset:

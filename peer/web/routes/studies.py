@@ -194,16 +194,6 @@ def _get_consent(study: StudyReporter) -> ConsentRecord:
     return ConsentRecord() if enrolment is None else enrolment.consent
 
 
-def _describe_mapping(
-    study: StudyReporter, mapping: Mapping[str, str], given: Mapping[str, str]
-) -> list[str]:
-    """Return notes on the entries of a mapping that the owner's request does not hold."""
-    before = _get_consent(study).mapping
-    columns = [column.name for column in study.log.card.columns]
-    saved = describe_saved_mapping(mapping, [*given, *find_withheld(before, columns)])
-    return [*saved, *describe_kept_columns(before, given, columns)]
-
-
 def _may_settle(study: StudyReporter) -> bool:
     enrolment = study.log.record.enrolment
     return enrolment is None or enrolment.settles
@@ -335,7 +325,7 @@ class StudyApi:
                 **report.to_json(),
             }
         notes = [
-            *_describe_mapping(study, mapping, params.map),
+            *self._describe_mapping(study, mapping, params.map),
             *report.notes,
             *_warn_of_few_rows(study.log.card, report.rows),
         ]
@@ -373,7 +363,7 @@ class StudyApi:
         change = ConsentChange(is_reviewed=params.review)
         record = change_consent(_get_consent(study), change, self._daemon.clock.now())
         enrolment = enrolment.with_consent(record)
-        notes = [*_describe_mapping(study, mapping, params.map), *report.notes, *warnings]
+        notes = [*self._describe_mapping(study, mapping, params.map), *report.notes, *warnings]
         self._daemon.datasets.remember_mapping(
             source, params.map | mapping | report.units, list_study_columns(log.card)
         )
@@ -721,9 +711,28 @@ class StudyApi:
         the entries that the dataset has saved.
         """
         columns = list_study_columns(study.log.card)
-        change = ConsentChange(mapping=given, columns=[column.name for column in columns])
+        change = ConsentChange(mapping=given, columns=self._list_unmapped(study))
         record = change_consent(_get_consent(study), change, self._daemon.clock.now())
         return self._daemon.datasets.complete_mapping(source, columns, record.mapping)
+
+    def _describe_mapping(
+        self, study: StudyReporter, mapping: Mapping[str, str], given: Mapping[str, str]
+    ) -> list[str]:
+        """Return notes on the entries of a mapping that the owner's request does not hold."""
+        before = _get_consent(study).mapping
+        columns = self._list_unmapped(study)
+        saved = describe_saved_mapping(mapping, [*given, *find_withheld(before, columns)])
+        return [*saved, *describe_kept_columns(before, given, columns)]
+
+    def _list_unmapped(self, study: StudyReporter) -> list[str]:
+        """Return the study's columns that the consent in force may withhold."""
+        enrolment = study.log.record.enrolment
+        if enrolment is None:
+            return []
+        registry = self._daemon.datasets.registry
+        source = registry.follow(enrolment.dataset_id, enrolment.source)
+        names = [column.name for column in study.log.card.columns]
+        return registry.list_unmapped(source, enrolment.mapping, names)
 
     async def _submit(self, study: StudyReporter, verb: str, **arguments: Any) -> None:
         await submit_command(

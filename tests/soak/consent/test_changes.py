@@ -337,3 +337,25 @@ def test_consent_after_a_revocation_covers_a_new_task_of_an_old_name(
         create(sites, "risk")
     [task] = [task for task in sites.owner.daemon.tasks() if not task["is_closed"]]
     assert task["decision"] == decision
+
+
+@pytest.mark.parametrize(("kind", "name"), [("task", "risk"), ("study", "cohort")])
+@pytest.mark.parametrize(("value", "is_kept"), [("2024", False), ("0", True)])
+def test_column_with_a_number_for_its_name_is_not_withheld(sites, kind, name, value, is_kept):
+    first = sites.network.folder / "owner-0.csv"
+    yearly = sites.network.folder / "yearly.csv"
+    yearly.write_text(first.read_text().replace("lab", "2024"))
+    create(sites, name)
+    accept = [kind, "accept", name, "--yes"]
+    sites.owner.type(*accept, "--data", yearly, "--map", f"lab={value}")
+    output = sites.owner.type(*accept, "--data", first, "--map", "age=age")
+    assert ("Still withheld: lab" in output) == is_kept
+    assert (f"{value} (as lab)" in output) == is_kept
+
+
+def test_column_with_a_number_for_its_name_is_not_called_withheld(sites):
+    yearly = sites.network.folder / "yearly.csv"
+    yearly.write_text((sites.network.folder / "owner-0.csv").read_text().replace("lab", "2024"))
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--data", yearly, "--map", "lab=2024", "--yes")
+    assert "withheld" not in sites.owner.type("task", "accept", "risk", "--yes")
