@@ -162,6 +162,10 @@ def _split_lines(chunks: Sequence[str]) -> list[str]:
     return re.findall(r"[^\n]*\n", "".join(chunks))
 
 
+def _leaves_cell_open(line: str) -> bool:
+    return line.count('"') % 2 == 1 and OPEN_CELL.search(line) is not None
+
+
 def is_unblanked(text: str) -> bool:
     """Return True if a long quoted text in a sample still has lines, which were therefore rows."""
     return "\n" in text.strip()
@@ -171,9 +175,11 @@ def iter_sample_records(lines: LineReader) -> Iterator[list[str]]:
     """Yield the lines of each record, for a sample from which the delimiter is yet to be inferred.
 
     The inner lines of a long cell are blank. A pasted log could otherwise fill the sample, and be
-    taken for the table.
+    taken for the table. Such a cell begins only below the first line with a delimiter, because an
+    earlier mark may be a stray one in a title.
     """
     previous = ""
+    has_columns = False
 
     def is_table(text: str) -> bool:
         separator = max(DELIMITERS, key=previous.count)
@@ -183,7 +189,7 @@ def iter_sample_records(lines: LineReader) -> Iterator[list[str]]:
     for line in lines:
         record = [line]
         last = line
-        while last.count('"') % 2 and OPEN_CELL.search(last) and (chunks := read_rest()):
+        while has_columns and _leaves_cell_open(last) and (chunks := read_rest()):
             *inner, closing = chunks
             n_lines = sum(chunk.count("\n") for chunk in inner)
             if n_lines >= MIN_BLANKED_LINES or sum(map(len, inner)) >= MIN_JUDGED_CHARACTERS:
@@ -193,5 +199,6 @@ def iter_sample_records(lines: LineReader) -> Iterator[list[str]]:
             record.append(closing)
             last = '"' + closing
         yield record
+        has_columns = has_columns or any(delimiter in line for delimiter in DELIMITERS)
         if len(record) == 1 and not line.isspace():
             previous = line

@@ -94,3 +94,10 @@ def test_unclosed_long_line_loses_only_itself(make_file):
     rows = make_tickets({1000: '"' + "x" * 200_000})
     text = "".join(",".join(row) + "\n" for row in rows)
     assert read_rows(make_file(text)) == rows[:1000] + rows[1001:]
+
+
+@pytest.mark.parametrize("title", ['"Report of 2026\n', 'Plant 7\n"North hall\n', 'Sizes, "in\n'])
+def test_stray_mark_in_a_title_does_not_hide_the_header(make_file, title):
+    rows = make_tickets({300: 'pipe of 5"'}, n_rows=400)
+    text = "".join(",".join(row) + "\n" for row in rows)
+    assert read_rows(make_file(title + text)) == rows
