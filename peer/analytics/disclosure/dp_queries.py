@@ -357,7 +357,10 @@ def _bracket_quantile(cumulative: Floats, probability: float, noise_sd: float) -
     margin = Z_95 * noise_sd * np.sqrt(variance)
     n_left = np.cumprod(excess < -margin).sum()
     n_right = np.cumprod((excess > margin)[::-1]).sum()
-    return int(n_left) - 1, n_bins + 1 - int(n_right)
+    # With a probability of 0 or 1, not even the end of the range passes its test.
+    first = max(int(n_left) - 1, 0)
+    last = min(n_bins + 1 - int(n_right), n_bins)
+    return first, last
 
 
 def _warn_of_wide_intervals(name: str, results: list[NoisyQuantiles]) -> list[str]:

@@ -62,3 +62,9 @@ def test_interval_covers_the_quantile_where_the_noise_dominates(probability):
         assert low <= result.values[0] <= high
         n_covered += low <= truth <= high
     assert n_covered >= 0.93 * 400
+
+
+def test_extreme_probabilities_of_the_wire_format_stay_within_the_range():
+    edges = np.array([0.0, 10.0, 20.0, 30.0])
+    result = _read_histogram(edges, np.full(3, 500.0), np.array([0.0, 1.0]), 1.0)
+    assert result.bounds == [0.0, 10.0, 20.0, 30.0]
