@@ -4,12 +4,14 @@ import copy
 import re
 import shlex
 
+import msgspec
 import pytest
 
 from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.events import TaskId
 from peer.local_api.api_client import Exit
+from peer.relay.published_tasks import PublishedTask
 from peer.terminal.output import CommandOutput
 
 from .daemons import simulate_daemons
@@ -273,3 +275,87 @@ def test_bins_of_quantiles_are_refused_while_a_participant_is_too_old(sites, mon
     assert "too old" in sites.author.type("ask", "quantiles", "age", "--bins=99", code=Exit.REFUSED)
     report_version("0.15.0")
     assert "50% low" in sites.author.type("ask", "quantiles", "age", "--bins=99")
+
+
+@pytest.mark.parametrize("term", ["--every=1h", "--only=author"])
+def test_publication_goes_on_while_a_term_forbids_secure_sums(sites, term):
+    def is_published():
+        sites.network.run(SETTLE_S)
+        [task] = msgspec.convert(sites.owner.node.tasks(), list[PublishedTask])
+        return not task.grant.is_shut
+
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--yes")
+    outlet = {"broker": "mqtt://127.0.0.1:1883", "topic": "home/risk"}
+    sites.owner.control.post("/tasks/risk/grant", {"publish": outlet})
+    sites.owner.type("grant", "risk", term)
+    assert is_published()
+    assert "only predictions leave" in sites.owner.type("grants")
+    sites.owner.type("pause")
+    assert not is_published()
+    assert "nothing leaves" in sites.owner.type("grants")
+
+
+def list_decisions(device):
+    return sorted(task["decision"] for task in device.daemon.tasks())
+
+
+@pytest.mark.parametrize(
+    ("term", "decision"), [("--no-terms", "accepted"), ("--every=1h", "offered")]
+)
+def test_namesake_asks_only_if_it_could_escape_the_owners_terms(sites, term, decision):
+    allow(sites)
+    create(sites, "risk")
+    sites.owner.type("grant", "risk", term)
+    sites.author.type(*REQUESTS["risk"][0].split(), "--drop=lab", "--yes")
+    sites.network.run(SETTLE_S)
+    assert list_decisions(sites.owner) == ["accepted", decision]
+
+
+@pytest.mark.parametrize(
+    ("withdrawal", "change", "decision"),
+    [
+        ("disallow author --leave", "close", "accepted"),
+        ("disallow author --leave", "revise", "offered"),
+        ("leave risk --yes", "close", "offered"),
+    ],
+)
+def test_consent_after_a_revocation_covers_a_new_task_of_an_old_name(
+    sites, withdrawal, change, decision
+):
+    allow(sites)
+    create(sites, "risk")
+    sites.owner.type(*withdrawal.split())
+    sites.network.run(SETTLE_S)
+    if change == "close":
+        sites.author.type("task", "close", "risk", "--yes")
+    else:
+        sites.author.type("task", "revise", "risk", "--about=Another purpose", "--yes")
+    sites.network.run(SETTLE_S)
+    allow(sites)
+    if change == "close":
+        create(sites, "risk")
+    [task] = [task for task in sites.owner.daemon.tasks() if not task["is_closed"]]
+    assert task["decision"] == decision
+
+
+@pytest.mark.parametrize(("kind", "name"), [("task", "risk"), ("study", "cohort")])
+@pytest.mark.parametrize(("value", "is_kept"), [("2024", False), ("0", True)])
+def test_column_with_a_number_for_its_name_is_not_withheld(sites, kind, name, value, is_kept):
+    first = sites.network.folder / "owner-0.csv"
+    yearly = sites.network.folder / "yearly.csv"
+    yearly.write_text(first.read_text().replace("lab", "2024"))
+    create(sites, name)
+    accept = [kind, "accept", name, "--yes"]
+    sites.owner.type(*accept, "--data", yearly, "--map", f"lab={value}")
+    output = sites.owner.type(*accept, "--data", first, "--map", "age=age")
+    assert ("Still withheld: lab" in output) == is_kept
+    assert (f"{value} (as lab)" in output) == is_kept
+
+
+def test_column_with_a_number_for_its_name_is_not_called_withheld(sites):
+    yearly = sites.network.folder / "yearly.csv"
+    yearly.write_text((sites.network.folder / "owner-0.csv").read_text().replace("lab", "2024"))
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--data", yearly, "--map", "lab=2024", "--yes")
+    assert "withheld" not in sites.owner.type("task", "accept", "risk", "--yes")
