@@ -135,7 +135,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.UNSUPPORTED: NEEDS_UPDATE,
     WaitCause.DECLINED: "you declined this task; this device does not take part",
     WaitCause.CONSENT: "waiting for your consent; this device shares nothing",
-    WaitCause.PAUSED: "{detail}: this device shares nothing[{if_kept}, but its model still predicts]",
+    WaitCause.PAUSED: "{detail}: this device contributes nothing[{if_kept}, but its model still predicts]",
     WaitCause.ERROR: "{detail}[{if_kept} This device keeps its earlier rows in the model until the file can be used.]",
     WaitCause.READING: "reading the rows",
     WaitCause.FEW_ROWS: "{done} training rows here, but the task needs {total}: this device only predicts[{if_kept}; its earlier rows are still in the model]",

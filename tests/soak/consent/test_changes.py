@@ -359,3 +359,14 @@ def test_column_with_a_number_for_its_name_is_not_called_withheld(sites):
     create(sites, "risk")
     sites.owner.type("task", "accept", "risk", "--data", yearly, "--map", "lab=2024", "--yes")
     assert "withheld" not in sites.owner.type("task", "accept", "risk", "--yes")
+
+
+def test_task_that_was_left_does_not_rejoin_as_a_later_revision(sites):
+    allow(sites)
+    create(sites, "risk")
+    sites.owner.type("disallow", "author", "--leave")
+    sites.network.run(SETTLE_S)
+    allow(sites)
+    sites.author.type("task", "revise", "risk", "--about=Another purpose", "--yes")
+    sites.network.run(SETTLE_S)
+    assert "accepted" not in list_decisions(sites.owner)
