@@ -103,11 +103,12 @@ def _list_fitted_arrays(estimator: Any) -> dict[str, Array]:
             values |= {f"{name}.{index}": item for index, item in enumerate(value)}
         else:
             values[name] = value
-    arrays = {}
+    arrays = {name: value for name, value in values.items() if isinstance(value, np.ndarray)}
+    if any(array.dtype.kind == "f" for array in arrays.values()):
+        # A helper beside the weights, such as a scaler, can describe private columns.
+        return arrays
     for name, value in values.items():
-        if isinstance(value, np.ndarray):
-            arrays[name] = value
-        elif hasattr(value, "partial_fit"):  # A wrapper holds one estimator per target or class.
+        if hasattr(value, "partial_fit"):  # A wrapper holds one estimator per target or class.
             inner = _list_fitted_arrays(value)
             arrays |= {f"{name}.{key}": array for key, array in inner.items()}
     return arrays

@@ -8,6 +8,7 @@ import pytest
 from sklearn.linear_model import SGDClassifier, SGDRegressor
 from sklearn.multioutput import MultiOutputRegressor
 from sklearn.neural_network import MLPClassifier, MLPRegressor
+from sklearn.preprocessing import StandardScaler
 
 import chinwag
 from chinwag.custom_models.local_test_network import accept_offers, start_local_peers
@@ -54,6 +55,17 @@ def test_columns_are_compared_where_both_sides_have_names(author, other, outcome
     else:
         second.check_against(task)
         assert len(second.warnings) == (outcome == "warned")
+
+
+def test_inner_estimators_are_shared_only_by_a_wrapper_without_weights():
+    model = SGDRegressor().partial_fit(ROWS, ROWS[:, 0])
+    model.scaler_ = StandardScaler().partial_fit(ROWS)
+    assert [tensor.name for tensor in ModelAdapter(model).shared] == ["coef_", "intercept_"]
+
+    table = pd.DataFrame(ROWS, columns=list("abc"))
+    wrapper = MultiOutputRegressor(SGDRegressor())
+    wrapper.partial_fit(table, ROWS[:, :2])
+    assert len(ModelAdapter(wrapper).shared) == 4
 
 
 def test_home_without_a_peer_names_the_setup_command(tmp_path):
