@@ -37,6 +37,24 @@ def adapt(mean):
     return layer
 
 
+def build_frozen_by_torch():
+    model = build()
+    model.layers[0].requires_grad_(False)
+    return model
+
+
+def build_with_torch_parameter():
+    model = build()
+    model.temperature = torch.nn.Parameter(torch.ones(1))
+    return model
+
+
+def build_with_torch_buffer():
+    model = build()
+    model.register_buffer("center", torch.zeros(3))
+    return model
+
+
 def draft(adapter):
     adapter.prepare_new_task()
     fields = {
@@ -147,6 +165,9 @@ def test_frozen_layer_must_be_equal_and_stay_so():
     [
         (build, []),
         (build_frozen, []),
+        (build_frozen_by_torch, []),
+        (build_with_torch_parameter, []),
+        (build_with_torch_buffer, []),
         (build, ["*head*"]),
         (lambda: build(layers.BatchNormalization(), layers.Dropout(0.5)), ["*moving*", "*seed*"]),
     ],

@@ -35,11 +35,22 @@ def select_framework(model: Any) -> Framework:
 
 
 def _is_keras_model(model: Any) -> bool:
-    """Return True for a model of Keras 3, unless it wraps a PyTorch module. Only `state_dict` lists
-    the buffers of such a module.
-    """
+    """Return True for a model of Keras 3, unless Keras knows only a part of its state."""
     keras: Any = sys.modules.get("keras")
     if not hasattr(keras, "ops") or not isinstance(model, keras.layers.Layer):
         return False
     wrapper = keras.layers.TorchModuleWrapper
-    return not any(isinstance(layer, wrapper) for layer in model._flatten_layers())
+    if any(isinstance(layer, wrapper) for layer in model._flatten_layers()):
+        return False  # Only `state_dict` lists the buffers of a wrapped module.
+    return not _has_torch_state(model)
+
+
+def _has_torch_state(model: Any) -> bool:
+    """Return True if a script has added or frozen a tensor of a Keras model through PyTorch."""
+    if not hasattr(model, "named_parameters"):
+        return False
+    if any(not variable.value.requires_grad for variable in model.trainable_weights):
+        return True
+    known = {id(variable.value) for variable in model.variables}
+    trained = [parameter for parameter in model.parameters() if parameter.requires_grad]
+    return any(id(tensor) not in known for tensor in [*trained, *model.buffers()])
