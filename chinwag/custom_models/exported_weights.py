@@ -8,7 +8,7 @@ from typing import Any
 
 import safetensors.numpy
 
-from peer.client.frameworks.interface import ModelError, select_averaged
+from peer.client.frameworks.interface import ModelError, check_has_shape, select_averaged
 from peer.client.frameworks.selection import select_framework
 from peer.text.formatting import format_list
 
@@ -27,6 +27,8 @@ def load_weights(model: Any, path: str | os.PathLike[str]) -> Any:
     """
     framework = select_framework(model)
     tensors = framework.list_tensors()
+    for name, tensor in tensors.items():
+        check_has_shape(name, tensor)
     stored = safetensors.numpy.load_file(path)
     averaged = select_averaged(tensors)
     arrays = {}

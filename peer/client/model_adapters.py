@@ -21,7 +21,7 @@ from protocol.wire import WireError
 
 from ..text.formatting import format_list
 from .frameworks.array_trees import ArrayTree
-from .frameworks.interface import Array, Framework, Identities, ModelTensor
+from .frameworks.interface import Array, Framework, Identities, ModelTensor, check_has_shape
 from .frameworks.interface import ModelError as ModelError
 from .frameworks.selection import select_framework
 from .frozen_checksums import (
@@ -83,7 +83,9 @@ class ModelAdapter:
                 continue
             if name not in unlisted or tensor.treatment == "private":
                 self.local.append(name)
-            elif tensor.treatment == "frozen":
+                continue
+            check_has_shape(name, tensor)
+            if tensor.treatment == "frozen":
                 self._frozen[name] = FrozenValues(framework, tensor)
             elif self._can_average(name, tensor):
                 self.shared.append(_describe_tensor(name, tensor))
@@ -360,9 +362,8 @@ class ModelAdapter:
         if not self.local:
             return {}
         tensors = self.framework.list_tensors()
-        return {
-            name: np.array(self.framework.read(tensors[name]), order="C") for name in self.local
-        }
+        names = [name for name in self.local if tensors[name].treatment != "lazy"]
+        return {name: np.array(self.framework.read(tensors[name]), order="C") for name in names}
 
     def write_local(self, arrays: Mapping[str, Array]) -> None:
         """Overwrite the local tensors for which `arrays` has values of the same shape."""
@@ -371,6 +372,8 @@ class ModelAdapter:
         own_names = self.framework.translate(arrays, local)
         arrays = {own_names[name]: array for name, array in arrays.items()}
         names = [name for name in self.local if name in arrays]
+        for name in names:
+            check_has_shape(name, tensors[name])
         fitting = {
             name: arrays[name] for name in names if arrays[name].shape == tensors[name].shape
         }

@@ -141,6 +141,23 @@ def test_lazy_module_is_refused_with_advice():
         ModelAdapter(nn.LazyLinear(2))
 
 
+def test_private_input_layer_may_be_lazy(peers):
+    def build():
+        return nn.Sequential(nn.LazyLinear(2), nn.Linear(2, 1))
+
+    def train(index, model, current):
+        model(torch.ones(1, 3 + index))
+        add_one(index, model, current)
+
+    models = [build() for _ in peers]
+    train_together(peers, "lazy", models, train, local=["0"])
+    assert models[0][1].weight.tolist() == models[2][1].weight.tolist()
+    # A restarted script must not silently lose its stored layer.
+    stored = ModelAdapter(models[0], ["0"]).copy_local()
+    with pytest.raises(ValueError, match="Call the model on one batch"):
+        ModelAdapter(build(), ["0"]).write_local(stored)
+
+
 def test_resized_buffer_sends_zeros_and_keeps_its_values():
     model = nn.Linear(1, 1, bias=False)
     model.register_buffer("scale", torch.ones(1))

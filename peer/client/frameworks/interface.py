@@ -18,7 +18,9 @@ Array = NDArray[Any]
 Identities = Collection[int | str]
 """Some tensors of a model, by their `identity`."""
 
-Treatment = Literal["parameter", "buffer", "variance", "frozen", "private", "ignored", "opaque"]
+Treatment = Literal[
+    "parameter", "buffer", "variance", "frozen", "private", "ignored", "opaque", "lazy"
+]
 """What Chinwag does with a tensor that `local` does not name.
 
 parameter  It is averaged by the outer optimizer, if it holds floating-point values.
@@ -28,6 +30,7 @@ frozen     It is never sent, and must be equal on all devices.
 private    It is local, although `local` does not name it.
 ignored    It is left alone.
 opaque     It is left alone even if `local` names it, because it is no plain array.
+lazy       It is refused, because it has no shape until the model's first call.
 """
 
 STATISTICS: Final[Mapping[str, Treatment]] = {
@@ -145,6 +148,14 @@ class Framework(ABC):
     ) -> dict[str, str]:
         """Return the name in `tensors` for each name of a card or file, or else that name."""
         return {name: name for name in names}
+
+
+def check_has_shape(name: str, tensor: ModelTensor) -> None:
+    """Raise ModelError if a tensor is lazy, so that it can be neither read nor written."""
+    if tensor.treatment == "lazy":
+        raise ModelError(
+            f"The lazy tensor {name!r} has no shape yet. Call the model on one batch first."
+        )
 
 
 def select_averaged(tensors: Mapping[str, ModelTensor]) -> dict[str, ModelTensor]:

@@ -92,10 +92,8 @@ def _list_normalizations(model: Any) -> list[Any]:
 
 
 def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
-    if is_parameter and sys.modules["torch"].nn.parameter.is_lazy(tensor):
-        raise ModelError(
-            f"The lazy parameter {name!r} has no shape yet. Call the model on one batch first."
-        )
+    if sys.modules["torch"].nn.parameter.is_lazy(tensor):
+        return "lazy"
     if is_parameter and not tensor.requires_grad:
         return "frozen"
     is_sparse = tensor.layout != sys.modules["torch"].strided
