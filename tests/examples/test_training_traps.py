@@ -85,6 +85,12 @@ def test_buffers_of_a_module_are_compared_except_for_the_batch_counter():
     assert adapter.list_changed_buffers() == ["mask"]
 
 
+def test_floating_point_batch_counter_is_averaged():
+    model = nn.Linear(2, 1, bias=False)
+    model.register_buffer("num_batches_tracked", torch.tensor(0.0))
+    assert [tensor.role for tensor in ModelAdapter(model).shared] == ["buffer", None]
+
+
 def make_backbone():
     return nn.Sequential(nn.Linear(300, 300).requires_grad_(False), nn.Linear(300, 1))
 

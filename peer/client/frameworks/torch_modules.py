@@ -101,7 +101,7 @@ def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
         raise ModelError(f"The parameter {name!r} is sparse. Make it dense, or freeze it.")
     if is_sparse and tensor.is_floating_point():
         return "opaque"
-    if name.endswith("num_batches_tracked"):
+    if name.endswith("num_batches_tracked") and not tensor.is_floating_point():
         return "ignored"
     return classify_by_name(name, "parameter" if is_parameter else "buffer")
 
