@@ -23,6 +23,11 @@ ROUNDING_TOLERANCE: Final = 1e-5
 adapter into its layer and taking it out again leaves such a change.
 """
 
+HALF_PRECISION_TOLERANCES: Final = {"float16": 2.0**-7, "bfloat16": 2.0**-4}
+"""The same share for coarser types, which is eight times their machine epsilon. Thirty merges left
+a change of up to three times that epsilon.
+"""
+
 
 def compute_checksum(values: Array) -> int:
     return zlib.crc32(np.ascontiguousarray(values, "<f4").data)
@@ -57,7 +62,8 @@ class FrozenValues:
             self._record(tensor)
             return False
         drift = np.abs(self._read_sample(tensor) - self._sample).max(initial=0.0)
-        if drift > ROUNDING_TOLERANCE * np.abs(self._sample).max(initial=0.0):
+        tolerance = HALF_PRECISION_TOLERANCES.get(tensor.type_name, ROUNDING_TOLERANCE)
+        if drift > tolerance * np.abs(self._sample).max(initial=0.0):
             return True
         is_written = tensor.treatment != "frozen" or _count_writes(tensor) != self._writes
         if not is_written and (drift > 0.0 or not is_thorough):

@@ -117,6 +117,21 @@ def test_rounding_of_a_frozen_parameter_is_no_change():
     adapter.check_unshared(is_thorough=True)
 
 
+@pytest.mark.parametrize("dtype", [torch.float16, torch.bfloat16])
+def test_adapter_may_be_merged_and_removed_in_half_precision(dtype):
+    torch.manual_seed(0)
+    model = make_backbone().to(dtype)
+    adapter = ModelAdapter(model)
+    for _ in range(30):
+        merged = 0.01 * torch.randn(300, 300, dtype=dtype)
+        model[0].weight.data += merged
+        model[0].weight.data -= merged
+    adapter.check_unshared(is_thorough=True)
+    model[0].weight.data += merged
+    with pytest.raises(ValueError, match=r"'0\.weight' was frozen"):
+        adapter.check_unshared()
+
+
 def test_round_reads_no_whole_frozen_tensor(monkeypatch):
     adapter = ModelAdapter(make_backbone())
     reads = []
