@@ -127,7 +127,7 @@ class ModelAdapter:
             self._classify(framework, tensors)
         # A script may load its frozen weights between participate() and the first round.
         for name, frozen in self._frozen.items():
-            if frozen.has_changed(tensors[name], is_thorough=False):
+            if frozen.has_changed(tensors[name], is_thorough=True):
                 self._frozen[name] = FrozenValues(framework, tensors[name])
 
     def hash_frozen(self) -> bytes:

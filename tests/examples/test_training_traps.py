@@ -200,3 +200,11 @@ def test_frozen_weights_may_be_loaded_before_the_task_is_created():
     adapter.prepare_new_task()
     adapter.check_unshared(is_thorough=True)
     assert adapter.encode_checksums() == ModelAdapter(model).encode_checksums()
+
+
+def test_single_frozen_value_may_be_set_before_the_task_is_created():
+    model = make_backbone()
+    adapter = ModelAdapter(model)
+    model[0].weight.data[0, 1] = 0
+    adapter.prepare_new_task()
+    adapter.check_unshared(is_thorough=True)
