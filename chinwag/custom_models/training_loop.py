@@ -300,7 +300,7 @@ class TrainingRun:
         self._is_synthetic = is_synthetic
         """True while an estimator has been fitted only on synthetic rows."""
         self._is_last_submitted = False
-        """True from the last round's `submit` until the script resumes the loop."""
+        """True from the last round's `submit` until the model receives shared weights."""
         self._count: int | None = None
         self._shared, self._change = np.empty((2, self._layout.size), np.float32)
         self._is_model_read = False
@@ -432,6 +432,7 @@ class TrainingRun:
         self._adapter.write(self._layout.split(checkpoint.state[0]))
         self._local_layers.load_best(self._task, checkpoint.progress)
         self._version = ""
+        self._is_last_submitted = False
         return self._earlier_rounds + checkpoint.progress.round
 
     def accept_model(self, model: Any) -> None:

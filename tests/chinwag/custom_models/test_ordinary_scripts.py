@@ -181,3 +181,23 @@ def test_loop_that_is_left_after_its_last_round_is_warned_of(peers, capsys, left
         partner.result()
     assert (model["w"][0] == 7) == (left_after is not None)
     assert capsys.readouterr().err.count(UNFINISHED_LOOP_WARNING) == (left_after == 2)
+
+
+@pytest.mark.slow
+def test_loop_that_is_left_for_the_best_weights_is_not_warned_of(peers, capsys):
+    def run_script(index):
+        model = {"w": np.zeros(1)}
+        options = {"home": peers[index].home, "create": index == 0, "timeout": 100}
+        with chinwag.participate("best", model, monitor="loss", min_devices=3, **options) as run:
+            for _, current in zip(range(3), run.rounds(3), strict=False):
+                model["w"] += 1
+                current.submit(examples=5, metrics={"loss": current.number})
+            run.load_best()
+
+    with ThreadPoolExecutor() as pool:
+        scripts = [pool.submit(run_script, index) for index in range(len(peers))]
+        for peer in peers:
+            until(lambda peer=peer: "best" in accept_offers(Control.of(peer.home)), list)
+        for script in scripts:
+            script.result()
+    assert UNFINISHED_LOOP_WARNING not in capsys.readouterr().err
