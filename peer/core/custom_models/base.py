@@ -736,13 +736,17 @@ class RoundProtocol(ABC):
 
     def _record_missing(self) -> list[StoreValue]:
         """Update the run's `missing` devices, and return the request to store any change."""
+        omitted = self._list_omitted(self._list_participants()) | self._list_finished_apart()
+        return self._set_missing(tuple(self.channel.list_names(omitted)))
+
+    def _list_participants(self) -> set[PeerId]:
+        """Return the devices that are known to train this model, including this one."""
         channel = self.channel
         participants = {self.me, *channel.peers}
         # The cluster of a device that is offline is unknown.
         if not self.run.cluster and not any(each.cluster for each in channel.received.values()):
             participants.update(channel.context.view.list_participants(self.run.task_id))
-        omitted = self._list_omitted(participants) | self._list_finished_apart()
-        return self._set_missing(tuple(channel.list_names(omitted)))
+        return participants
 
     def _compare_finals(self) -> list[Action]:
         """Add the devices that have finished with another model to the run's `missing` ones."""
@@ -758,7 +762,15 @@ class RoundProtocol(ABC):
 
     def _list_finished_apart(self) -> set[PeerId]:
         """Return the devices whose own final model, from the other side of a partition, is lost."""
-        return {peer for peer, digest in self._finals if digest != self._digest}
+        apart = {peer for peer, digest in self._finals if digest != self._digest}
+        if not apart or self.run.checkpoint is None:
+            return set()
+        history = self.run.checkpoint.progress.history
+        devices = self._list_participants() | {peer for peer, _ in self._finals}
+        # Devices that miss the total of the last round repeat it, although the model holds them.
+        if history and history[-1].devices >= len(devices):
+            return set()
+        return apart
 
     def _set_missing(self, missing: tuple[str, ...]) -> list[StoreValue]:
         if missing == self.run.missing:

@@ -286,6 +286,20 @@ def test_halves_that_finish_apart_name_the_devices_whose_training_is_lost(cut_at
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("protocol", "host", "cut_at"), [("synchronous", 3, 0.494), ("gossip", 2, 0.474)]
+)
+def test_final_model_of_all_devices_lacks_none_that_repeated_the_last_round(protocol, host, cut_at):
+    scripts = [Script(lambda w, k=k: (w + 1 + k, {}), seconds=0.1 + 0.003 * k) for k in range(4)]
+    faults = [Fault(cut_at, "one_way", (host,), 60.0)]
+    run = simulate(scripts, protocol=protocol, rounds=4, deadline=1, faults=faults, seconds=100)
+    announced = run.get_protocol(run.hosts[0])._finals
+    assert len({digest for _, digest in announced}) == 2
+    assert get_checkpoint(run, 0).progress.history[-1].devices == 4
+    assert list_missing(run) == [()] * 4
+
+
+@pytest.mark.slow
 def test_device_that_sleeps_only_at_the_end_is_not_called_missing():
     scripts = [make_counter(0.1) for _ in range(4)]
     faults = [Fault(5.0, "partition", (3,), 30.0)]
