@@ -85,6 +85,12 @@ def test_buffers_of_a_module_are_compared_except_for_the_batch_counter():
     assert adapter.list_changed_buffers() == ["mask"]
 
 
+def test_floating_point_batch_counter_is_averaged():
+    model = nn.Linear(2, 1, bias=False)
+    model.register_buffer("num_batches_tracked", torch.tensor(0.0))
+    assert [tensor.role for tensor in ModelAdapter(model).shared] == ["buffer", None]
+
+
 def make_backbone():
     return nn.Sequential(nn.Linear(300, 300).requires_grad_(False), nn.Linear(300, 1))
 
@@ -109,6 +115,21 @@ def test_rounding_of_a_frozen_parameter_is_no_change():
     adapter.check_unshared(is_thorough=True)
     model.to(torch.bfloat16)
     adapter.check_unshared(is_thorough=True)
+
+
+@pytest.mark.parametrize("dtype", [torch.float16, torch.bfloat16])
+def test_adapter_may_be_merged_and_removed_in_half_precision(dtype):
+    torch.manual_seed(0)
+    model = make_backbone().to(dtype)
+    adapter = ModelAdapter(model)
+    for _ in range(30):
+        merged = 0.01 * torch.randn(300, 300, dtype=dtype)
+        model[0].weight.data += merged
+        model[0].weight.data -= merged
+    adapter.check_unshared(is_thorough=True)
+    model[0].weight.data += merged
+    with pytest.raises(ValueError, match=r"'0\.weight' was frozen"):
+        adapter.check_unshared()
 
 
 def test_round_reads_no_whole_frozen_tensor(monkeypatch):
@@ -141,6 +162,23 @@ def test_lazy_module_is_refused_with_advice():
         ModelAdapter(nn.LazyLinear(2))
 
 
+def test_private_input_layer_may_be_lazy(peers):
+    def build():
+        return nn.Sequential(nn.LazyLinear(2), nn.Linear(2, 1))
+
+    def train(index, model, current):
+        model(torch.ones(1, 3 + index))
+        add_one(index, model, current)
+
+    models = [build() for _ in peers]
+    train_together(peers, "lazy", models, train, local=["0"])
+    assert models[0][1].weight.tolist() == models[2][1].weight.tolist()
+    # A restarted script must not silently lose its stored layer.
+    stored = ModelAdapter(models[0], ["0"]).copy_local()
+    with pytest.raises(ValueError, match="Call the model on one batch"):
+        ModelAdapter(build(), ["0"]).write_local(stored)
+
+
 def test_resized_buffer_sends_zeros_and_keeps_its_values():
     model = nn.Linear(1, 1, bias=False)
     model.register_buffer("scale", torch.ones(1))
@@ -162,3 +200,11 @@ def test_frozen_weights_may_be_loaded_before_the_task_is_created():
     adapter.prepare_new_task()
     adapter.check_unshared(is_thorough=True)
     assert adapter.encode_checksums() == ModelAdapter(model).encode_checksums()
+
+
+def test_single_frozen_value_may_be_set_before_the_task_is_created():
+    model = make_backbone()
+    adapter = ModelAdapter(model)
+    model[0].weight.data[0, 1] = 0
+    adapter.prepare_new_task()
+    adapter.check_unshared(is_thorough=True)

@@ -92,10 +92,8 @@ def _list_normalizations(model: Any) -> list[Any]:
 
 
 def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
-    if is_parameter and sys.modules["torch"].nn.parameter.is_lazy(tensor):
-        raise ModelError(
-            f"The lazy parameter {name!r} has no shape yet. Call the model on one batch first."
-        )
+    if sys.modules["torch"].nn.parameter.is_lazy(tensor):
+        return "lazy"
     if is_parameter and not tensor.requires_grad:
         return "frozen"
     is_sparse = tensor.layout != sys.modules["torch"].strided
@@ -103,7 +101,7 @@ def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
         raise ModelError(f"The parameter {name!r} is sparse. Make it dense, or freeze it.")
     if is_sparse and tensor.is_floating_point():
         return "opaque"
-    if name.endswith("num_batches_tracked"):
+    if name.endswith("num_batches_tracked") and not tensor.is_floating_point():
         return "ignored"
     return classify_by_name(name, "parameter" if is_parameter else "buffer")
 

@@ -8,6 +8,7 @@ import pytest
 from sklearn.linear_model import SGDClassifier, SGDRegressor
 from sklearn.multioutput import MultiOutputRegressor
 from sklearn.neural_network import MLPClassifier, MLPRegressor
+from sklearn.preprocessing import StandardScaler
 
 import chinwag
 from chinwag.custom_models.local_test_network import accept_offers, start_local_peers
@@ -54,6 +55,17 @@ def test_columns_are_compared_where_both_sides_have_names(author, other, outcome
     else:
         second.check_against(task)
         assert len(second.warnings) == (outcome == "warned")
+
+
+def test_inner_estimators_are_shared_only_by_a_wrapper_without_weights():
+    model = SGDRegressor().partial_fit(ROWS, ROWS[:, 0])
+    model.scaler_ = StandardScaler().partial_fit(ROWS)
+    assert [tensor.name for tensor in ModelAdapter(model).shared] == ["coef_", "intercept_"]
+
+    table = pd.DataFrame(ROWS, columns=list("abc"))
+    wrapper = MultiOutputRegressor(SGDRegressor())
+    wrapper.partial_fit(table, ROWS[:, :2])
+    assert len(ModelAdapter(wrapper).shared) == 4
 
 
 def test_home_without_a_peer_names_the_setup_command(tmp_path):
@@ -169,3 +181,23 @@ def test_loop_that_is_left_after_its_last_round_is_warned_of(peers, capsys, left
         partner.result()
     assert (model["w"][0] == 7) == (left_after is not None)
     assert capsys.readouterr().err.count(UNFINISHED_LOOP_WARNING) == (left_after == 2)
+
+
+@pytest.mark.slow
+def test_loop_that_is_left_for_the_best_weights_is_not_warned_of(peers, capsys):
+    def run_script(index):
+        model = {"w": np.zeros(1)}
+        options = {"home": peers[index].home, "create": index == 0, "timeout": 100}
+        with chinwag.participate("best", model, monitor="loss", min_devices=3, **options) as run:
+            for _, current in zip(range(3), run.rounds(3), strict=False):
+                model["w"] += 1
+                current.submit(examples=5, metrics={"loss": current.number})
+            run.load_best()
+
+    with ThreadPoolExecutor() as pool:
+        scripts = [pool.submit(run_script, index) for index in range(len(peers))]
+        for peer in peers:
+            until(lambda peer=peer: "best" in accept_offers(Control.of(peer.home)), list)
+        for script in scripts:
+            script.result()
+    assert UNFINISHED_LOOP_WARNING not in capsys.readouterr().err
