@@ -17,19 +17,23 @@ def load_weights(model: Any, path: str | os.PathLike[str]) -> Any:
     """Load a file of `chinwag model export` into a model, and return the model.
 
     `model` is anything that `participate` takes. A tree of JAX arrays cannot be changed, so the
-    result is then a new tree. A warning names the trainable tensors that the file lacks, such as
-    private layers that were exported without `--with-local`.
+    result is then a new tree. A warning names the trainable or private tensors that the file
+    lacks, as after an export without `--with-local`.
 
     Raises
     ------
     chinwag.ModelError
-        If the model has no tensor for one in the file. The model is then unchanged.
+        If the file is no export, or the model has no tensor for one in it. The model is then
+        unchanged.
     """
     framework = select_framework(model)
     tensors = framework.list_tensors()
     for name, tensor in tensors.items():
         check_has_shape(name, tensor)
-    stored = safetensors.numpy.load_file(path)
+    try:
+        stored = safetensors.numpy.load_file(path)
+    except safetensors.SafetensorError as error:
+        raise ModelError(f"{path} is not a file of chinwag model export: {error}") from None
     averaged = select_averaged(tensors)
     arrays = {}
     for stored_name, name in framework.translate(stored, averaged or tensors).items():
@@ -43,7 +47,8 @@ def load_weights(model: Any, path: str | os.PathLike[str]) -> Any:
     framework.write(tensors, arrays)
     loaded = {tensors[name].identity for name in arrays}
     trained = [name for name in averaged if tensors[name].treatment == "parameter"]
-    if missing := [name for name in trained if tensors[name].identity not in loaded]:
+    private = [name for name, tensor in tensors.items() if tensor.treatment == "private"]
+    if missing := [name for name in (*trained, *private) if tensors[name].identity not in loaded]:
         warnings.warn(
             f"The file lacks {format_list(missing)}, which keep their values. If they are private "
             "layers, export the model with --with-local.",

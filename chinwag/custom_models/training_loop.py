@@ -81,8 +81,8 @@ PRIVACY_SETTINGS = (
 """The settings in which a script must not differ from an existing task."""
 
 SKIPPED_ROUNDS_WARNING = (
-    "this device has skipped rounds; if the script has a learning-rate schedule, derive it from "
-    "round.number, because scheduler.step() falls behind the other devices"
+    "this script has restarted or skipped rounds; if it has a learning-rate schedule, derive that "
+    "from round.number, because scheduler.step() falls behind the other devices"
 )
 
 UNFINISHED_LOOP_WARNING = (

@@ -115,7 +115,7 @@ def parse_link(link: str, command: str) -> Invite:
     try:
         invite = read_link(link)
     except BadLink as error:
-        remedy = UserMessage(f"chinwag {command} LINK, with the whole link", "paste the whole link")
+        remedy = UserMessage("repeat the command with the whole link", "paste the whole link")
         raise ControlError(format_sentence(str(error)), remedy, Exit.USAGE) from None
     if invite.is_recovery and command != "recover":
         message = UserMessage(

@@ -297,6 +297,8 @@ class Wait(NamedTuple):
     paused: Sequence[str] = ()
     others: Sequence[str] = ()
     """Further devices in the role that the cause implies, such as the restored ones."""
+    excluded: Sequence[str] = ()
+    """The devices with which the owner's terms forbid sharing."""
     lacking: Sequence[str] = ()
     """The devices that have yet to gain the `n_rows` new rows which would end the wait."""
     unreadable: Sequence[str] = ()

@@ -241,7 +241,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.ROUND: (
         "[{detail} has {done} of the {total} devices it needs][{unless_total}{detail} is under way][ {cluster}][; waiting for {devices}]"
         "[; no script is contributing on {paused}][; offline, paused or yet to accept: {offline}]"
-        "[; the app sends other messages on {others}]"
+        "[; your terms exclude {excluded}][; the app sends other messages on {others}]"
     ),
     WaitCause.AGGREGATING: "aggregating {detail} among {n_devices} devices[; the app sends other messages on {others}]",
     WaitCause.PARTY_LEFT: "The task lacks the columns of {devices}, which left it.",
@@ -543,6 +543,7 @@ def _format_fields(wait: Wait, subject: Subject, now: float | None) -> dict[str,
         "offline": wait.offline,
         "paused": wait.paused,
         "others": wait.others,
+        "excluded": wait.excluded,
         "lacking": wait.lacking,
         "unreadable": wait.unreadable,
     }

@@ -47,7 +47,7 @@ N_DEVICES = {"gossip": 2, "masked": 3}
 """The size of the network in which each protocol is the default."""
 
 TASKS_PER_NETWORK = 24
-"""The tasks after which a network is replaced, because a device's number of tasks is limited."""
+"""The tasks after which a network is replaced, because this test does not close them."""
 
 
 @dataclass(frozen=True)

@@ -248,6 +248,19 @@ def test_export_with_local_layers_predicts_as_the_trained_model(tmp_path, has_dr
     assert loaded.predict_on_batch(rows) == pytest.approx(trained.predict_on_batch(rows))
 
 
+def test_export_without_the_adapted_normalization_is_warned_of(tmp_path, recwarn):
+    adapter = ModelAdapter(build(adapt(3.0)))
+    arrays = {tensor.name: np.empty(tensor.shape, "float32") for tensor in draft(adapter).tensors}
+    adapter.read_into(arrays)
+    path = tmp_path / "model.safetensors"
+    safetensors.numpy.save_file(arrays | adapter.copy_local(), path)
+    chinwag.load_weights(build(adapt(0.0)), path)
+    assert not any("--with-local" in str(warning.message) for warning in recwarn)
+    safetensors.numpy.save_file(arrays, path)
+    with pytest.warns(UserWarning, match="--with-local"):
+        chinwag.load_weights(build(adapt(0.0)), path)
+
+
 OTHER_BACKEND = """
 import sys, keras
 from peer.client.model_adapters import ModelAdapter

@@ -49,13 +49,20 @@ def grants(details: bool) -> None:
     control = Control.of(out.home)
     response = routes.GRANTS.call(control)
     result = unwrap_response(response)
-    activities = list_sharing(fetch_activities(control))
+    known = fetch_activities(control)
+    closed = {each.id for each in known if each.is_closed}
+    activities = list_sharing(known)
     forms = {each.id: view_response(each.description.get("form")) for each in activities}
     mappings = fetch_mappings(control)
     lines = []
+    names = [grant.name for grant in response.grants]
     for grant in response.grants:
+        title = grant.name if names.count(grant.name) == 1 else f"{grant.name} ({grant.id[:8]})"
+        if grant.id in closed:
+            title += ", closed"
         form = forms.get(grant.id)
-        lines += _format_grant(out, grant, form, mappings.get(grant.id), has_details=details)
+        mapping = mappings.get(grant.id)
+        lines += _format_grant(out, grant, form, mapping, title=title, has_details=details)
     for activity in activities:
         if activity.collection != "tasks":  # The grants of tasks are in the response already.
             result.setdefault(activity.collection, []).append(activity.description)
@@ -107,6 +114,7 @@ def _format_grant(
     form: ShortForm | None = None,
     mapping: Mapping[str, str] | None = None,
     *,
+    title: str | None = None,
     has_details: bool = False,
 ) -> list[str]:
     names = [*(grant.targets or ()), *grant.columns]
@@ -130,17 +138,21 @@ def _format_grant(
         fields["now"] = f"nothing leaves: {grant.shut}"
     if grant.hours or grant.not_on_battery or grant.not_metered:
         fields["away"] = AWAY_EFFECT
-    return format_fields(out, grant.name, fields) + _format_warnings(out, grant)
+    return format_fields(out, title or grant.name, fields) + _format_warnings(out, grant)
 
 
 def _format_warnings(out: CommandOutput, grant: GrantTold) -> list[str]:
     return [f"  {out.bad('warning')}: {warning}" for warning in grant.warnings or ()]
 
 
-def print_terms(out: CommandOutput, control: Control, task: str) -> None:
-    """Print the terms of a task that the owner has just accepted on terms."""
+def print_terms(
+    out: CommandOutput, control: Control, task: str, *, has_set_terms: bool = True
+) -> None:
+    """Print the terms of a task that the owner has just accepted, if the command has set them, or
+    if earlier ones limit the recipients or keep the task from sharing.
+    """
     grant = fetch_grant(control, task)
-    if grant is not None:
+    if grant is not None and (has_set_terms or grant.only or grant.shut or grant.warnings):
         out.print_info(f"It shares {describe_terms(grant)}.", *_format_warnings(out, grant))
 
 

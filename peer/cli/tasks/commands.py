@@ -227,5 +227,5 @@ def accept(name: str, **values: Any) -> None:
         reject_media_options(activity.name, chosen.text, chosen.encoder)
     with repeat_typed_terms():
         create_handler(out, control, activity).accept(chosen)
-    if chosen.terms.to_body():
-        print_terms(out, control, activity.id)
+    if activity.collection == "tasks":
+        print_terms(out, control, activity.id, has_set_terms=bool(chosen.terms.to_body()))

@@ -241,8 +241,11 @@ def _read_shared_tensors(
     from ...learning.custom_models.weight_updates import Layout
 
     checkpoint = read_checkpoint(out.home, task_id, "best" if is_best else "latest")
+    if checkpoint is None and is_best and task.training.monitor is None:
+        sentence = f"{task.name} monitors no metric, so it has no best checkpoint."
+        raise ControlError(sentence, "omit --best", Exit.FAILED)
     if checkpoint is None:
-        missing = "best checkpoint, which needs a monitored metric," if is_best else "checkpoint"
+        missing = "best checkpoint" if is_best else "checkpoint"
         raise ControlError(
             f"This device has no {missing} of {task.name} yet.", "chinwag status", Exit.FAILED
         )

@@ -584,6 +584,8 @@ class RoundProtocol(ABC):
         absent: set[PeerId] = set()
         if len(channel.peers) + 1 < self._quorum:
             absent = channel.context.view.neighbours.keys() - channel.peers.keys()
+        grant = channel.context.gate.grant(self.run)
+        excluded = absent.difference(grant.only) if grant and grant.only else set()
         progress = None
         if n_ready < self._quorum:
             progress = WaitProgress(n_ready, self._quorum)
@@ -594,7 +596,8 @@ class RoundProtocol(ABC):
                 channel.list_names(busy),
                 progress=progress,
                 paused=channel.list_names(idle),
-                offline=channel.list_names(absent),
+                offline=channel.list_names(absent - excluded),
+                excluded=channel.list_names(excluded),
                 cluster=self.run.cluster or None,
                 detail=self._round_label,
             )

@@ -151,7 +151,13 @@ def _warn_of_end(grant: PlainGrant, task_ends: float | None, now: float) -> list
 def _warn_of_recipients(
     grant: PlainGrant, task: Mapping[str, Any], names: Mapping[str, str], cohort: Collection[bytes]
 ) -> list[str]:
-    if grant.only is None or task["privacy"] != "sums" or task.get("custom"):
+    if grant.only is None:
+        return []
+    needed = task["thresholds"]["min_peers"] - 1
+    has_too_few = len(set(grant.only)) < needed
+    if task.get("custom") and task["custom"]["protocol"] != "gossip" and has_too_few:
+        return [f"A round needs {needed} other devices, so this device can never contribute."]
+    if task["privacy"] != "sums" or task.get("custom"):
         return []
     peers = {peer.hex() for peer in cohort}.difference(grant.only)
     excluded = ", ".join(sorted(names.get(peer, peer[:8]) for peer in peers))
@@ -159,7 +165,6 @@ def _warn_of_recipients(
         return [
             f"A secure sum goes to every device of the task, so this device stays away while you exclude {excluded}."
         ]
-    needed = task["thresholds"]["min_peers"] - 1
-    if len(set(grant.only)) < needed:
+    if has_too_few:
         return [f"A secure sum needs {needed} other devices, so this device can never contribute."]
     return []

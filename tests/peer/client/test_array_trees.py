@@ -38,6 +38,11 @@ def test_tree_that_cannot_be_updated_is_refused(model, message):
         ModelAdapter(model)
 
 
+def test_file_that_is_no_export_is_refused():
+    with pytest.raises(chinwag.ModelError, match="not a file of chinwag model export"):
+        chinwag.load_weights([np.zeros(1)], __file__)
+
+
 def test_export_of_another_model_changes_nothing(tmp_path):
     path = tmp_path / "model.safetensors"
     safetensors.numpy.save_file({"0": np.ones(1), "1": np.ones(2)}, path)

@@ -370,3 +370,26 @@ def test_task_that_was_left_does_not_rejoin_as_a_later_revision(sites):
     sites.author.type("task", "revise", "risk", "--about=Another purpose", "--yes")
     sites.network.run(SETTLE_S)
     assert "accepted" not in list_decisions(sites.owner)
+
+
+def test_too_few_recipients_for_a_custom_round_are_warned_of_at_each_acceptance(sites):
+    create_custom_task(sites)
+    assert "It shares" not in sites.owner.type("task", "accept", "own", "--yes")
+    assert "never contribute" in sites.owner.type("grant", "own", "--only=author")
+    assert "never contribute" in sites.owner.type("task", "accept", "own", "--yes")
+    sites.owner.type("grant", "own", "--only=author", "--only=third")
+    assert get_grant(sites)["warnings"] == []
+
+
+def test_grants_tell_a_closed_task_from_its_namesake(sites):
+    create_custom_task(sites)
+    sites.owner.type("task", "accept", "own", "--yes")
+    closed = get_grant(sites)["id"]
+    assert ", closed" not in sites.owner.type("grants")
+    sites.author.type("task", "close", "own", "--yes")
+    sites.network.run(SETTLE_S)
+    create_custom_task(sites)
+    sites.owner.type("task", "accept", "own", "--yes")
+    output = sites.owner.type("grants")
+    assert f"own ({closed[:8]}), closed" in output
+    assert output.count(", closed") == 1

@@ -296,6 +296,15 @@ def test_grant_limits_the_recipients_and_the_rate():
     assert min(np.diff(list_times(run, 3, "round.completed"))) >= 3.0
 
 
+def test_round_without_its_quorum_tells_an_excluded_device_from_an_absent_one():
+    run = build([make_training_script(1)] * 3, rounds=3, seconds=5)
+    grant = ev.SetGrant(run.task_id, Grant(only=(run.hosts[0].peer,)))
+    run.queue.at(0.0001, run.hosts[2].feed, (grant,))
+    run.run()
+    wait = run.get_protocol(run.hosts[2]).find_wait()
+    assert (list(wait.excluded), list(wait.offline)) == (["peer-1"], [])
+
+
 @pytest.mark.slow
 def test_large_model_is_sent_in_windows_within_the_byte_budget():
     size = 2_500_001
