@@ -143,8 +143,10 @@ class TaskRequest(OwnerRequest):
         is_accepted = other.decision == OwnerDecision.ACCEPTED
         if not (is_namesake and is_accepted and other.author == self.author):
             return False
-        own_terms = replace(other.get_grant() or Grant(), standing="", standing_until=None)
-        if own_terms != Grant() or other.has_expired():
+        grant = other.get_grant() or Grant()
+        own_terms = replace(grant, standing="", standing_until=None)
+        # Work that the owner accepted must not fall under a standing grant and its end.
+        if not grant.standing or own_terms != Grant() or other.has_expired():
             return True
         table = self.daemon.sources.table(TaskId(self.id), self.card.name)
         other_table = self.daemon.sources.table(TaskId(other.id), self.card.name)

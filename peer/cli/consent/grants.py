@@ -145,14 +145,10 @@ def _format_warnings(out: CommandOutput, grant: GrantTold) -> list[str]:
     return [f"  {out.bad('warning')}: {warning}" for warning in grant.warnings or ()]
 
 
-def print_terms(
-    out: CommandOutput, control: Control, task: str, *, has_set_terms: bool = True
-) -> None:
-    """Print the terms of a task that the owner has just accepted, if the command has set them, or
-    if earlier ones limit the recipients or keep the task from sharing.
-    """
+def print_terms(out: CommandOutput, control: Control, task: str) -> None:
+    """Print the terms of a task that the owner has just accepted on terms."""
     grant = fetch_grant(control, task)
-    if grant is not None and (has_set_terms or grant.only or grant.shut or grant.warnings):
+    if grant is not None:
         out.print_info(f"It shares {describe_terms(grant)}.", *_format_warnings(out, grant))
 
 

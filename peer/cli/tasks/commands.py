@@ -220,12 +220,14 @@ def accept(name: str, **values: Any) -> None:
     control = Control.of(out.home)
     activity = resolve_activity(out, control, name)
     names = []
+    is_restricted = False
     if activity.collection == "tasks":
         card: Task = view_response(activity.description)
+        is_restricted = bool(card.grant and (card.grant.only or card.grant.shut))
         names = [column.name for column in card.columns or ()]
     if parse_embedding(names) is None:
         reject_media_options(activity.name, chosen.text, chosen.encoder)
     with repeat_typed_terms():
         create_handler(out, control, activity).accept(chosen)
-    if activity.collection == "tasks":
-        print_terms(out, control, activity.id, has_set_terms=bool(chosen.terms.to_body()))
+    if chosen.terms.to_body() or is_restricted:
+        print_terms(out, control, activity.id)

@@ -393,3 +393,13 @@ def test_grants_tell_a_closed_task_from_its_namesake(sites):
     output = sites.owner.type("grants")
     assert f"own ({closed[:8]}), closed" in output
     assert output.count(", closed") == 1
+
+
+def test_revision_of_work_that_the_owner_accepted_gets_no_standing_end(sites):
+    create(sites, "risk")
+    sites.owner.type("task", "accept", "risk", "--yes")
+    allow(sites)
+    sites.author.type("task", "revise", "risk", "--alpha=19", "--yes")
+    sites.network.run(SETTLE_S)
+    grant = get_grant(sites)
+    assert (grant["until"], grant.get("standing")) == (None, None)
