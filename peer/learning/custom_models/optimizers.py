@@ -48,12 +48,16 @@ def apply_precise_step(
     from random weights and predicts nothing about the next. It also does in the last round, after
     which no update could correct an overshoot, and when the update reverses the velocity.
     """
+    is_damped = False
     if settings.optimizer == "damped-momentum":
         is_first_or_last = progress.round == 1 or progress.stopped is not None
-        if is_first_or_last or _is_reversed(layout, state[1], mean):
+        product = _compute_product(layout, state[1], mean)
+        if is_first_or_last or _is_reversed(layout, state[1], mean, product):
             state[1] = 0.0
             settings = replace(settings, optimizer="fedavg")
-    apply_outer_step(layout, settings, state, mean, progress.round - 1)
+        else:
+            is_damped = product < 0.0
+    _move_weights(layout, settings, state, mean, progress.round - 1, is_damped=is_damped)
 
 
 def apply_outer_step(
@@ -65,12 +69,27 @@ def apply_outer_step(
     `state` is updated in place. Its first row holds the weights, and the other rows hold the
     optimizer's state.
     """
-    rate = settings.learning_rate / (1.0 + settings.decay * completed_rounds)
+    is_damped = False
     if settings.optimizer == "damped-momentum":
         if completed_rounds == 0:
             settings = replace(settings, momentum=0.0)
-        elif _compute_product(layout, state[1], mean) < 0.0:
-            rate *= DAMPING
+        else:
+            is_damped = _compute_product(layout, state[1], mean) < 0.0
+    _move_weights(layout, settings, state, mean, completed_rounds, is_damped=is_damped)
+
+
+def _move_weights(
+    layout: Layout,
+    settings: RoundSettings,
+    state: Weights,
+    mean: Delta,
+    completed_rounds: int,
+    *,
+    is_damped: bool,
+) -> None:
+    rate = settings.learning_rate / (1.0 + settings.decay * completed_rounds)
+    if is_damped:
+        rate *= DAMPING
     for index, block in layout.iterate_blocks():
         role = layout.tensors[index].role
         weights = state[0, block]
@@ -97,9 +116,10 @@ def _compute_product(layout: Layout, velocity: Weights, mean: Delta) -> float:
     return product
 
 
-def _is_reversed(layout: Layout, velocity: Weights, mean: Delta) -> bool:
-    """Return True if the cosine between the update and the velocity is below `REVERSAL_COSINE`."""
-    product = _compute_product(layout, velocity, mean)
+def _is_reversed(layout: Layout, velocity: Weights, mean: Delta, product: float) -> bool:
+    """Return True if the cosine between the update and the velocity is below `REVERSAL_COSINE`.
+    `product` is their inner product.
+    """
     if product >= 0.0:
         return False
     squared_norm = 0.0
