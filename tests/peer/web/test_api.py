@@ -335,6 +335,7 @@ def test_grant_resolves_peer_names_and_is_listed_with_task(
             "ends": None,
             "columns": [{"name": "temp"}],
             "privacy": "open",
+            "thresholds": {"min_rows": 1, "min_peers": 2},
         }
         stub.known = [
             stub.known[0]

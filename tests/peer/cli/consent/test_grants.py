@@ -60,6 +60,8 @@ def test_device_that_answers_a_study_is_not_told_that_it_shares_nothing(
 def test_grants_lists_disclosures_and_terms(chinwag: Run, daemon: Any) -> None:
     until = time.mktime((2099, 12, 31, 12, 0, 0, 0, 0, -1))
     narrow = grant(
+        id="34" * 32,
+        name="failures",
         about="which pump fails next",
         hours=["22:00", "06:00"],
         every_s=600.0,
