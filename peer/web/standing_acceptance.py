@@ -225,7 +225,8 @@ class StandingAcceptor:
             or request.author in self._daemon.declined.authors
         ):
             return "you have left or declined an earlier request of this name or device"
-        if any(request.may_revise(other) for other in self.list_requests()):
+        active_ids = {each.id for each in self.list_active()}
+        if any(request.may_revise(other, active_ids) for other in self.list_requests()):
             # A revision can arrive before the notice that gives it the owner's terms.
             return "it has the name of a task in which this device takes part on its own terms"
         if request.has_expired():

@@ -7,7 +7,7 @@ for each kind.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar, Final, Literal
 
@@ -68,9 +68,9 @@ class OwnerRequest(ABC):
         """The ids of the request and of its earlier revisions."""
         return self.id, self.original_id, *self.daemon.node.lineage.list_former(TaskId(self.id))
 
-    def may_revise(self, other: OwnerRequest) -> bool:
+    def may_revise(self, other: OwnerRequest, active_ids: Collection[str]) -> bool:
         """Return True if this request may turn out to be a revision of an accepted task, whose
-        terms or mapping it lacks so far.
+        terms or mapping it lacks so far. `active_ids` are those of the standing grants in force.
         """
         return False
 
@@ -138,15 +138,15 @@ class TaskRequest(OwnerRequest):
     def original_id(self) -> bytes:
         return self.card.amends or self.id
 
-    def may_revise(self, other: OwnerRequest) -> bool:
+    def may_revise(self, other: OwnerRequest, active_ids: Collection[str]) -> bool:
         is_namesake = (other.kind, other.card.name) == (self.kind, self.card.name)
         is_accepted = other.decision == OwnerDecision.ACCEPTED
         if not (is_namesake and is_accepted and other.author == self.author):
             return False
         grant = other.get_grant() or Grant()
         own_terms = replace(grant, standing="", standing_until=None)
-        # Work that the owner accepted must not fall under a standing grant and its end.
-        if not grant.standing or own_terms != Grant() or other.has_expired():
+        # Work that the owner or an earlier standing grant accepted must not receive another end.
+        if grant.standing not in active_ids or own_terms != Grant() or other.has_expired():
             return True
         table = self.daemon.sources.table(TaskId(self.id), self.card.name)
         other_table = self.daemon.sources.table(TaskId(other.id), self.card.name)

@@ -403,3 +403,16 @@ def test_revision_of_work_that_the_owner_accepted_gets_no_standing_end(sites):
     sites.network.run(SETTLE_S)
     grant = get_grant(sites)
     assert (grant["until"], grant.get("standing")) == (None, None)
+
+
+def test_revision_keeps_the_end_of_the_withdrawn_consent_that_accepted_it(sites):
+    allow(sites, "--until=2027-02-01")
+    create(sites, "risk")
+    before = get_grant(sites)
+    sites.owner.type("disallow", "author")
+    allow(sites, "--no-end")
+    sites.author.type("task", "revise", "risk", "--alpha=19", "--yes")
+    sites.network.run(SETTLE_S)
+    after = get_grant(sites)
+    assert after["id"] != before["id"]
+    assert (after["until"], after["standing"]) == (before["until"], before["standing"])
