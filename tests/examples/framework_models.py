@@ -156,7 +156,8 @@ SUBJECTS = {
         lambda: [
             layers.BatchNormalization(momentum=0.8),
             layers.Dense(16, "relu"),
-            layers.Dropout(0.1),
+            # Without a seed, the threads of all devices would draw from one generator.
+            layers.Dropout(0.1, seed=0),
         ],
         has_labels=True,
         normalizes_inputs=True,
