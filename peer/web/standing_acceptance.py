@@ -225,10 +225,12 @@ class StandingAcceptor:
             or request.author in self._daemon.declined.authors
         ):
             return "you have left or declined an earlier request of this name or device"
-        active_ids = {each.id for each in self.list_active()}
-        if any(request.may_revise(other, active_ids) for other in self.list_requests()):
+        datasets = {each.id: each.statement.terms.dataset for each in self.list_active()}
+        if any(request.may_revise(other, datasets) for other in self.list_requests()):
             # A revision can arrive before the notice that gives it the owner's terms.
-            return "it has the name of a task in which this device takes part on its own terms"
+            return "it has the name of a task in which this device takes part on other terms"
+        if request.has_other_dataset(terms.dataset):
+            return "you have accepted its earlier revision with another dataset"
         if request.has_expired():
             return "your grant for its earlier revision has expired"
         if self.studies.context.gate.paused_since is not None:

@@ -7,7 +7,7 @@ for each kind.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, ClassVar, Final, Literal
 
@@ -68,9 +68,16 @@ class OwnerRequest(ABC):
         """The ids of the request and of its earlier revisions."""
         return self.id, self.original_id, *self.daemon.node.lineage.list_former(TaskId(self.id))
 
-    def may_revise(self, other: OwnerRequest, active_ids: Collection[str]) -> bool:
+    def may_revise(self, other: OwnerRequest, datasets: Mapping[str, str]) -> bool:
         """Return True if this request may turn out to be a revision of an accepted task, whose
-        terms or mapping it lacks so far. `active_ids` are those of the standing grants in force.
+        terms, dataset or mapping it lacks so far. `datasets` maps the id of each standing grant in
+        force to that of its dataset.
+        """
+        return False
+
+    def has_other_dataset(self, dataset_id: str) -> bool:
+        """Return True if this request, or an earlier revision of it, was accepted with another
+        dataset.
         """
         return False
 
@@ -138,7 +145,7 @@ class TaskRequest(OwnerRequest):
     def original_id(self) -> bytes:
         return self.card.amends or self.id
 
-    def may_revise(self, other: OwnerRequest, active_ids: Collection[str]) -> bool:
+    def may_revise(self, other: OwnerRequest, datasets: Mapping[str, str]) -> bool:
         is_namesake = (other.kind, other.card.name) == (self.kind, self.card.name)
         is_accepted = other.decision == OwnerDecision.ACCEPTED
         if not (is_namesake and is_accepted and other.author == self.author):
@@ -146,11 +153,24 @@ class TaskRequest(OwnerRequest):
         grant = other.get_grant() or Grant()
         own_terms = replace(grant, standing="", standing_until=None)
         # Work that the owner or an earlier standing grant accepted must not receive another end.
-        if grant.standing not in active_ids or own_terms != Grant() or other.has_expired():
+        if grant.standing not in datasets or own_terms != Grant() or other.has_expired():
+            return True
+        if other.has_other_dataset(datasets[grant.standing]):
             return True
         table = self.daemon.sources.table(TaskId(self.id), self.card.name)
         other_table = self.daemon.sources.table(TaskId(other.id), self.card.name)
         return table.map != other_table.map
+
+    def has_other_dataset(self, dataset_id: str) -> bool:
+        task_id = TaskId(self.id)
+        sources = self.daemon.sources
+        # A new task may find the settings of an unrelated one of the same name.
+        is_new = self.decision == OwnerDecision.OFFERED and not sources.list_former(task_id)
+        if is_new or not sources.has_table(task_id, self.card.name):
+            return False
+        source = sources.table(task_id, self.card.name).source
+        dataset = self.daemon.datasets.registry.find(source) if source else None
+        return dataset is None or dataset.id != dataset_id
 
     def get_mapping(self, source: str) -> dict[str, str]:
         return self.daemon.tables.resolve(TaskId(self.id), self.card.name, source).map

@@ -302,6 +302,7 @@ class History:
         assert set(grants) == {work.name for work in self._list_work("accepted")}, list(grants)
         datasets = self.owner.control.get("/datasets")["datasets"]
         uses = {use["name"]: use for dataset in datasets for use in dataset["used_by"]}
+        files = {use["name"]: each["source"] for each in datasets for use in each["used_by"]}
         statuses = {task["name"]: task for task in self.owner.read("status")["tasks"]}
         for work in self.model.work.values():
             if work.state != "accepted":
@@ -309,6 +310,7 @@ class History:
                 continue
             grant = grants[work.name]
             assert (grant["until"] or math.inf) == work.end, (grant["until"], work)
+            assert files[work.name] == str(self._files[self.owner][work.file]), (files, work)
             mapping = uses[work.name].get("map") or {}
             assert {name for name in mapping if mapping[name] == "NA"} == work.withheld, work
             if work.is_study:

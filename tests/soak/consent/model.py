@@ -157,13 +157,15 @@ class Owner:
             if work.state == "left" and self.consents:
                 work.is_refused = True
             if self._is_accepted_automatically(work, now):
-                self.accept(work, file=FIRST_FILE)
+                self.accept(work)
                 work.standing = self.consents[-1]
                 work.standing_end = work.standing.end
                 work.accepted_by.append(work.standing)
 
     def _is_accepted_automatically(self, work, now):
         if not self.consents or self.is_paused or work.state != "offered" or work.is_refused:
+            return False
+        if work.file != FIRST_FILE:
             return False
         consent = self.consents[-1]
         return not consent.is_revoked and now < min(consent.end, work.end) and consent.covers(work)

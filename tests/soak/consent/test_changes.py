@@ -3,6 +3,7 @@
 import copy
 import re
 import shlex
+import shutil
 
 import msgspec
 import pytest
@@ -416,3 +417,27 @@ def test_revision_keeps_the_end_of_the_withdrawn_consent_that_accepted_it(sites)
     after = get_grant(sites)
     assert after["id"] != before["id"]
     assert (after["until"], after["standing"]) == (before["until"], before["standing"])
+
+
+@pytest.mark.parametrize(
+    ("change", "has_other_file", "decision"),
+    [
+        ("--alpha=19", True, "accepted"),
+        ("--about=another purpose", True, "offered"),
+        ("--about=another purpose", False, "accepted"),
+    ],
+)
+def test_revision_never_returns_to_the_file_of_the_standing_consent(
+    sites, change, has_other_file, decision
+):
+    allow(sites)
+    create(sites, "risk")
+    path = sites.network.folder / "owner-0.csv"
+    if has_other_file:
+        path = shutil.copy(path, path.with_name("other.csv"))
+    sites.owner.type("task", "accept", "risk", "--data", path, "--yes")
+    sites.author.type("task", "revise", "risk", change, "--yes")
+    sites.network.run(SETTLE_S)
+    [task] = sites.owner.daemon.tasks()
+    assert task["decision"] == decision
+    assert sites.owner.daemon.sources.table(bytes.fromhex(task["id"]), "risk").source == str(path)
