@@ -108,7 +108,15 @@ def _list_fitted_arrays(estimator: Any) -> dict[str, Array]:
         # A helper beside the weights, such as a scaler, can describe private columns.
         return arrays
     for name, value in values.items():
-        if hasattr(value, "partial_fit"):  # A wrapper holds one estimator per target or class.
-            inner = _list_fitted_arrays(value)
-            arrays |= {f"{name}.{key}": array for key, array in inner.items()}
+        if not hasattr(value, "partial_fit"):
+            continue
+        # A wrapper holds one estimator per target or class.
+        if not hasattr(value, "predict"):
+            raise ModelError(
+                f"The {type(value).__name__} in {name!r} describes this device's columns, so it "
+                "cannot be shared. Transform the rows equally on all devices, and pass the inner "
+                "estimator to participate()."
+            )
+        inner = _list_fitted_arrays(value)
+        arrays |= {f"{name}.{key}": array for key, array in inner.items()}
     return arrays

@@ -67,6 +67,10 @@ def test_inner_estimators_are_shared_only_by_a_wrapper_without_weights():
     wrapper.partial_fit(table, ROWS[:, :2])
     assert len(ModelAdapter(wrapper).shared) == 4
 
+    wrapper.scaler_ = model.scaler_
+    with pytest.raises(chinwag.ModelError, match="StandardScaler in 'scaler_'"):
+        ModelAdapter(wrapper)
+
 
 def test_home_without_a_peer_names_the_setup_command(tmp_path):
     with pytest.raises(chinwag.ControlError, match="chinwag setup"):
