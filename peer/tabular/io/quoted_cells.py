@@ -171,19 +171,33 @@ def is_unblanked(text: str) -> bool:
     return "\n" in text.strip()
 
 
+def _has_rows_like(row: str, text: str) -> bool:
+    separator = max(DELIMITERS, key=row.count)
+    return has_rows(separator, row.count(separator) + 1, None, text)
+
+
+def _is_continued(chunks: Sequence[str], lines: LineReader) -> bool:
+    """Return True if the lines in `chunks` have as many cells as the next line, which is left
+    unread.
+    """
+    following = next(lines, "")
+    lines.push_back(following)
+    is_row = any(delimiter in following for delimiter in DELIMITERS)
+    return is_row and _has_rows_like(following, "".join(chunks))
+
+
 def iter_sample_records(lines: LineReader) -> Iterator[list[str]]:
     """Yield the lines of each record, for a sample from which the delimiter is yet to be inferred.
 
     The inner lines of a long cell are blank. A pasted log could otherwise fill the sample, and be
-    taken for the table. Such a cell begins only below the first line with a delimiter, because an
-    earlier mark may be a stray one in a title.
+    taken for the table. A stray mark in a title must not hide the header, so such a cell begins
+    only below the first line with a delimiter, and its lines must differ from the row after it.
     """
     previous = ""
     has_columns = False
 
     def is_table(text: str) -> bool:
-        separator = max(DELIMITERS, key=previous.count)
-        return has_rows(separator, previous.count(separator) + 1, None, text)
+        return _has_rows_like(previous, text)
 
     read_rest = partial(_read_rest_of_cell, lines, DELIMITERS, is_table)
     for line in lines:
@@ -192,7 +206,11 @@ def iter_sample_records(lines: LineReader) -> Iterator[list[str]]:
         while has_columns and _leaves_cell_open(last) and (chunks := read_rest()):
             *inner, closing = chunks
             n_lines = sum(chunk.count("\n") for chunk in inner)
-            if n_lines >= MIN_BLANKED_LINES or sum(map(len, inner)) >= MIN_JUDGED_CHARACTERS:
+            is_long = n_lines >= MIN_BLANKED_LINES or sum(map(len, inner)) >= MIN_JUDGED_CHARACTERS
+            if is_long and _is_continued(inner, lines):
+                lines.push_back_chunks(chunks)
+                break
+            if is_long:
                 record += ["\n"] * min(n_lines, MAX_BLANKED_LINES)
             else:
                 record += _split_lines(inner)

@@ -96,8 +96,27 @@ def test_unclosed_long_line_loses_only_itself(make_file):
     assert read_rows(make_file(text)) == rows[:1000] + rows[1001:]
 
 
-@pytest.mark.parametrize("title", ['"Report of 2026\n', 'Plant 7\n"North hall\n', 'Sizes, "in\n'])
-def test_stray_mark_in_a_title_does_not_hide_the_header(make_file, title):
-    rows = make_tickets({300: 'pipe of 5"'}, n_rows=400)
+TITLES = [
+    '"Report of 2026\n',
+    'Plant 7\n"North hall\n',
+    'Sizes, "in\n',
+    'Plant 7, Leeds\n"North hall\n',
+    'Exported Jan 5, 2026\nSizes, "in\n',
+    'Site;Leeds\n"North hall\n\n',
+    'Report,,,\n"North hall,,,\n',
+]
+
+
+@pytest.mark.parametrize("inch_row", [300, 3000])
+@pytest.mark.parametrize("title", TITLES)
+def test_stray_mark_in_a_title_does_not_hide_the_header(make_file, title, inch_row):
+    rows = make_tickets({inch_row: 'pipe of 5"'}, n_rows=inch_row + 100)
     text = "".join(",".join(row) + "\n" for row in rows)
     assert read_rows(make_file(title + text)) == rows
+
+
+@pytest.mark.parametrize("n_lines", [20, 1000])
+@pytest.mark.parametrize("row", [1, 2, 150, 2000])
+def test_cell_whose_lines_are_as_wide_as_the_table_is_one_cell(make_file, row, n_lines):
+    rows = make_tickets({row: "\n".join(["pump,started,by,timer"] * n_lines)})
+    assert read_rows(make_file(write_rows(rows))) == rows
