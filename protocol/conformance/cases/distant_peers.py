@@ -112,8 +112,10 @@ def silent_invite_address(t: Trial) -> None:
     def add_silent_port(link: str) -> str:
         invite = read_link(link)
         host = invite.addresses[0].rpartition(":")[0]
+        silent.bind((host, 0))
+        silent.listen()
         addresses = (f"{host}:{silent.getsockname()[1]}", *invite.addresses)
         return invite_link(replace(invite, addresses=addresses))
 
-    with socket.create_server(("", 0)) as silent:
+    with socket.socket() as silent:
         start_joiner(t, add_silent_port).receive_join()
