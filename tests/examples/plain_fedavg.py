@@ -171,6 +171,7 @@ def check_against_fedavg(networks, subject, units, n_rounds, protocol):
         np.testing.assert_equal(state, first)
 
     error = data.measure_error(subject, models)
+    assert np.isfinite(error)
     plain_errors = []
     for order in range(ORDERS_IF_ERRATIC if is_erratic(subject, units) else 1):
         references = average_plainly(subject, data, len(models), n_rounds, order)
