@@ -48,8 +48,15 @@ def has_room(table: TaskTable, view: View, new: Participation, now: float) -> bo
     before = _choose_running(table, running, now)
     after = _choose_running(table, running | {new.task_id}, now)
     displaced = {new.task_id, *before}.difference(after).intersection(table.supported)
-    is_harmless = all(_can_train_unannounced(table.supported[each], view) for each in displaced)
-    return is_harmless or new.task_id in running
+    for task_id in displaced:
+        participation = table.supported[task_id]
+        # An older task that lacks devices anyway must not keep a new one from training.
+        lacks_devices = participation.task.thresholds.min_peers > len(view.neighbours) + 1
+        if lacks_devices and task_id != new.task_id:
+            continue
+        if not _can_train_unannounced(participation, view):
+            return new.task_id in running
+    return True
 
 
 def _can_train_unannounced(participation: Participation, view: View) -> bool:

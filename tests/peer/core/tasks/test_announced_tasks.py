@@ -66,6 +66,19 @@ def test_new_task_is_refused_rather_than_displacing_a_running_one():
     assert set(list_announced(device)) == {*ids[1:], extra[0]}
 
 
+def test_task_that_lacks_devices_gives_way_to_one_that_trains():
+    lab = Laboratory(2)
+    lab.min_peers = 3
+    device = lab.devices[0]
+    waiting = [lab.create("averaged", [device]) for _ in range(MAX_TASKS)]
+    lab.min_peers = 1
+    extra = [lab.create("averaged", [device]) for _ in range(4)]
+    lab.run()
+    assert not list_refusals(lab)
+    assert min(extra) < max(waiting)
+    assert min(extra) in list_announced(device)
+
+
 @pytest.mark.parametrize("min_peers", [1, 2])
 def test_open_task_trains_unannounced_if_the_others_can_start_it(min_peers):
     lab = Laboratory(min_peers + 1)
