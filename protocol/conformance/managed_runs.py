@@ -69,6 +69,8 @@ def _name_batch(case: Case) -> str:
         return f"settings {min(chapter, 12)}"  # Together they bring too many tasks for one peer.
     if section in CROWDED_SECTIONS:
         return section
+    if case.profile == "owner" and section in ("7.1", "7.2", "7.3"):
+        return f"owner {section}"  # A peer may refuse more open tasks than its record can name.
     if case.profile in ("records", "owner") and chapter >= 7:
         return f"{case.profile} {min(chapter, 10)}"
     return case.profile
