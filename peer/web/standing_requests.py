@@ -69,7 +69,7 @@ class OwnerRequest(ABC):
         return self.id, self.original_id, *self.daemon.node.lineage.list_former(TaskId(self.id))
 
     def may_revise(self, other: OwnerRequest, datasets: Mapping[str, str]) -> bool:
-        """Return True if this request may turn out to be a revision of an accepted task, whose
+        """Return True if this request may turn out to be a revision of another task, whose
         terms, dataset or mapping it lacks so far. `datasets` maps the id of each standing grant in
         force to that of its dataset.
         """
@@ -147,8 +147,12 @@ class TaskRequest(OwnerRequest):
 
     def may_revise(self, other: OwnerRequest, datasets: Mapping[str, str]) -> bool:
         is_namesake = (other.kind, other.card.name) == (self.kind, self.card.name)
-        is_accepted = other.decision == OwnerDecision.ACCEPTED
-        if not (is_namesake and is_accepted and other.author == self.author):
+        if not is_namesake or other.author != self.author or other.id == self.id:
+            return False
+        if other.decision == OwnerDecision.OFFERED:
+            # A revision that waits for the owner still holds the choices for its predecessor.
+            return bool(self.daemon.node.lineage.list_former(TaskId(other.id)))
+        if other.decision != OwnerDecision.ACCEPTED:
             return False
         grant = other.get_grant() or Grant()
         own_terms = replace(grant, standing="", standing_until=None)

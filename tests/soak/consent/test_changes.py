@@ -441,3 +441,14 @@ def test_revision_never_returns_to_the_file_of_the_standing_consent(
     [task] = sites.owner.daemon.tasks()
     assert task["decision"] == decision
     assert sites.owner.daemon.sources.table(bytes.fromhex(task["id"]), "risk").source == str(path)
+
+
+def test_revision_of_a_revision_that_waits_for_the_owner_waits_too(sites):
+    allow(sites)
+    create(sites, "risk")
+    path = shutil.copy(sites.network.folder / "owner-0.csv", sites.network.folder / "other.csv")
+    sites.owner.type("task", "accept", "risk", "--data", path, "--yes")
+    for number in range(3):
+        sites.author.type("task", "revise", "risk", f"--about=purpose {number}", "--yes")
+        sites.network.run(SETTLE_S)
+        assert list_decisions(sites.owner) == ["offered"]
