@@ -194,7 +194,7 @@ def _move_back_centuries(dates: NDArray[np.datetime64], latest_year: int) -> NDA
     months = dates.astype("datetime64[M]")
     moved_months = months - n_centuries * np.timedelta64(100, "Y")
     moved: NDArray[np.datetime64] = moved_months + (dates - months)
-    moved[moved.astype("datetime64[M]") != moved_months] = np.datetime64("NaT")
+    moved[moved.astype("datetime64[M]") != moved_months] = np.datetime64("NaT", "s")
     return moved
 
 
