@@ -228,7 +228,7 @@ class StandingAcceptor:
         datasets = {each.id: each.statement.terms.dataset for each in self.list_active()}
         if any(request.may_revise(other, datasets) for other in self.list_requests()):
             # A revision can arrive before the notice that gives it the owner's terms.
-            return "it has the name of a task in which this device takes part on other terms"
+            return "it has the name of a task that runs on other terms or waits for your answer"
         if request.has_other_dataset(terms.dataset):
             return "you have accepted its earlier revision with another dataset"
         if request.has_expired():
