@@ -45,6 +45,8 @@ def has_room(table: TaskTable, view: View, new: Participation, now: float) -> bo
         return True
     running = _list_running(table, now)
     running |= {each.task_id for each in table.supported.values() if each.is_starting(now)}
+    if new.task_id in running:
+        return True
     before = _choose_running(table, running, now)
     after = _choose_running(table, running | {new.task_id}, now)
     displaced = {new.task_id, *before}.difference(after).intersection(table.supported)
@@ -55,7 +57,7 @@ def has_room(table: TaskTable, view: View, new: Participation, now: float) -> bo
         if lacks_devices and task_id != new.task_id:
             continue
         if not _can_train_unannounced(participation, view):
-            return new.task_id in running
+            return False
     return True
 
 

@@ -176,7 +176,7 @@ def _has_rows_like(row: str, text: str) -> bool:
     return has_rows(separator, row.count(separator) + 1, None, text)
 
 
-def _is_continued(chunks: Sequence[str], lines: LineReader) -> bool:
+def _has_rows_like_next_line(chunks: Sequence[str], lines: LineReader) -> bool:
     """Return True if the lines in `chunks` have as many cells as the next line, which is left
     unread.
     """
@@ -207,7 +207,7 @@ def iter_sample_records(lines: LineReader) -> Iterator[list[str]]:
             *inner, closing = chunks
             n_lines = sum(chunk.count("\n") for chunk in inner)
             is_long = n_lines >= MIN_BLANKED_LINES or sum(map(len, inner)) >= MIN_JUDGED_CHARACTERS
-            if is_long and _is_continued(inner, lines):
+            if is_long and _has_rows_like_next_line(inner, lines):
                 lines.push_back_chunks(chunks)
                 break
             if is_long:
