@@ -61,8 +61,8 @@ def _name_batch(case: Case) -> str:
         )
     if find_level(case) is TRAINING:
         return TRAINING.name  # These cases build on each other, so their order matters.
-    if case.clause == "5.6.3":
-        return case.clause  # A stalled exchange may keep a peer from starting other cases' ones.
+    if case.is_slow and case.clause in ("5.6.3", "5.6.5", "5.7.4"):
+        return "stalled"  # A stalled transfer may keep a peer from starting other cases' ones.
     section = case.clause.rpartition(".")[0]
     chapter = int(section.partition(".")[0])
     if case.varies_setting:

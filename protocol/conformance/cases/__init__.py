@@ -52,6 +52,7 @@ from . import (  # noqa: F401
     silent_partners,
     single_class,
     site_validation,
+    slow_partners,
     software_releases,
     stored_statistics,
     studies,

@@ -184,7 +184,7 @@ def _add_invalid_result_case(
 
     def run(t: Trial) -> None:
         wire = connect_partner(t)
-        wanted = _wait_for_fetch(t, wire)
+        wanted = wait_for_fetch(t, wire)
         send_result(wire, wanted, Epoch(3, t.kit.founder.peer), corrupt(_make_result()), **changes)
         wire.send_messages(Ping())
         wait_for_message(wire, lambda m: isinstance(m, Pong), "PONG", t.timeout_s)
@@ -204,7 +204,7 @@ def _add_invalid_result_case(
 )
 def lost_fetch_is_repeated(t: Trial) -> None:
     wire = connect_partner(t)
-    _wait_for_fetch(t, wire)
+    wait_for_fetch(t, wire)
     wire.link.close()
     wait_for_message(
         connect_partner(t),
@@ -214,7 +214,7 @@ def lost_fetch_is_repeated(t: Trial) -> None:
     )
 
 
-def _wait_for_fetch(t: Trial, wire: Wire) -> Fetch:
+def wait_for_fetch(t: Trial, wire: Wire) -> Fetch:
     """Wait for the tested peer to request converged statistics, and return the request. Raises
     Unimplemented on timeout.
     """

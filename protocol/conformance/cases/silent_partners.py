@@ -24,7 +24,7 @@ from ..verdicts import Hung, NotRecommended, Unclean
 from .connection_states import DEAD_S, GREETING_S, IDLE_S, SLACK_S
 from .data_changes_and_leaving import accept_and_exchange
 from .discovery import expect_dial, require_listening
-from .exchange_fixtures import ANSWER_S, PIECE_S
+from .exchange_fixtures import ANSWER_S, PIECE_S, ScriptedExchange
 from .framing import frame_header
 from .joiner import joiner_case, start_joiner
 from .several_partners import await_proposal
@@ -162,12 +162,18 @@ def unanswered_join(t: Trial) -> None:
 # Exchanges.
 
 
-@exchange_case("an initiator that falls silent within its state gets ABORTED")
-def initiator_stops_sending(t: Trial) -> None:
+def stall_exchange(t: Trial) -> ScriptedExchange:
+    """Fall silent within the state of an exchange, and return it once the target has aborted it."""
     exchange = accept_and_exchange(t)[1].connect_new_peer()
     exchange.begin()
     exchange.send_payload(exchange.payload[:-1])
     exchange.wire.expect(Aborted, PIECE_S + SLACK_S, xid=exchange.xid)
+    return exchange
+
+
+@exchange_case("an initiator that falls silent within its state gets ABORTED")
+def initiator_stops_sending(t: Trial) -> None:
+    stall_exchange(t)
 
 
 @exchange_case("an initiator that never sends COMMIT gets ABORTED")

@@ -15,6 +15,14 @@ LEGAL_VARIANTS = (
         "dialer",
     ),
     Mutant(
+        "impatient-transfers",
+        "tests/interop/js/exchange.js",
+        "const TRANSFER_S = 30;",
+        "const TRANSFER_S = 5;",
+        ("5.6.3", "5.6.5", "5.7.4"),
+        further=(Edit("tests/interop/js/results.js", "RESULT_S = 60", "RESULT_S = 10"),),
+    ),
+    Mutant(
         "one-random-row-per-step",
         "tests/interop/js/training.js",
         "rows.filter((_, i) => i % batches === step % batches)",

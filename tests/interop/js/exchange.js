@@ -89,7 +89,10 @@ export class ExchangePart {
   tick(now) {
     const { exchange } = this;
     if (!exchange || now < exchange.until) return;
-    if (exchange.state !== "COMMITTING") return this.#abort(exchange);
+    if (exchange.state !== "COMMITTING") {
+      this.peer.pauses.begin(exchange.connection, now);
+      return this.#abort(exchange);
+    }
     exchange.connection.send("Resolve", { xid: exchange.xid, task: this.id });
     this.#release();
   }
@@ -121,6 +124,7 @@ export class ExchangePart {
 
   #applyUpdate({ delta, partner }) {
     this.state = this.state.map((value, k) => value + delta[k]);
+    this.peer.pauses.forget(partner);
     this.onUpdate(delta, partner);
   }
 
@@ -230,6 +234,7 @@ export class ExchangePart {
     if (message.encoding !== this.encoding) return refuse("encoding");
     if (message.size !== this.size) return refuse("schema");
     if (!this.acceptsWeight(message.weight) || [...this.remembered.values()].includes(hex(message.xid))) return refuse("policy");
+    if (this.peer.pauses.isPaused(connection.peer, now)) return refuse("busy", { retry_ms: BUSY_MS });
     const own = this.exchange;
     const isCrossing = own?.state === "OFFERED" && own.partner === connection.peer && connection.peer < this.peer.me;
     if (isCrossing) this.#release();

@@ -8,6 +8,7 @@ import { InviteRegistry } from "./joining.js";
 import { Ledger } from "./ledger.js";
 import { NoticeBoard, amendTask } from "./notices.js";
 import { TaskParticipation } from "./participation.js";
+import { PartnerPauses } from "./pauses.js";
 import { Relay } from "./relay.js";
 import { dial, listen, updateCredentials } from "./sockets.js";
 import { StatementBoard } from "./statements.js";
@@ -44,6 +45,7 @@ export class Peer {
   tasks = new Map();
   lastSeenAt = new Map();
   addresses = new Map();
+  pauses = new PartnerPauses();
   /** The latest audit checkpoint of each neighbour, by peer id (6.8). */
   checkpoints = new Map();
   own = null;
@@ -290,7 +292,10 @@ export class Peer {
     const peer = hex(chain.peer);
     let connection = null;
     const link = attach(
-      (bytes) => connection.receive(bytes, nowSeconds()),
+      (bytes) => {
+        this.pauses.hear(peer, nowSeconds());
+        connection.receive(bytes, nowSeconds());
+      },
       (reason) => connection.onDisconnect(reason),
     );
     connection = new Connection(role, link, this, nowSeconds());
@@ -386,7 +391,7 @@ export class Peer {
   #propose(now) {
     for (const { participation } of this.tasks.values()) {
       if (!participation || participation.findRefusalReason(now)) continue;
-      const partners = new Set(this.knownPartners(participation.id));
+      const partners = new Set(this.knownPartners(participation.id).filter((peer) => !this.pauses.isPaused(peer, now)));
       for (const part of participation.parts.filter((p) => now >= p.nextAt && !p.findRefusalReason(now))) {
         const free = [...this.connections].filter((c) => c.isOpen && !c.isDuplicate && !c.exchange && partners.has(c.peer));
         const partner = free[Math.floor(Math.random() * free.length)];
