@@ -96,8 +96,8 @@ class EgressGate:
         """Current power and network state."""
         self.paused_since = saved.paused_since
         self.started_at = Seconds(0.0)
-        """Start time of this peer. Rate limits count from here because earlier disclosure times are
-        unknown.
+        """Start time of this peer. Rate limits count from here if the time of an earlier disclosure
+        is unknown.
         """
         self.waiting = waiting
         """Members awaiting the owner's confirmation. No data is sent to them."""
@@ -116,6 +116,16 @@ class EgressGate:
     def start(self, now: Seconds) -> None:
         """Begin to count the rate limits of the grants."""
         self.started_at = now
+        # A clock that was once far ahead must not block a task for ever.
+        self._last = {subject: min(at, now) for subject, at in self._last.items()}
+
+    def resume_interval(self, subject: Subject, sent_at: float) -> None:
+        """Count a rate limit from a disclosure that was stored before this peer started."""
+        self._last[subject] = sent_at
+
+    def get_last_time(self, subject: Subject) -> float:
+        """Return the time from which the rate limit for one kind of a task's data counts."""
+        return self._last.get(subject, self.started_at)
 
     # Grants
 
@@ -216,7 +226,7 @@ class EgressGate:
         """
         subject = Subject(participation.task_id, part.name)
         consent = self.get_consent(participation)
-        refusal = self._find_refusal(consent, to, now, self._last.get(subject, self.started_at))
+        refusal = self._find_refusal(consent, to, now, self.get_last_time(subject))
         if refusal is not None:
             return refusal
         # The exchange is logged when its payload is sent.
@@ -305,7 +315,7 @@ class EgressGate:
             consent = consent._replace(grant=NO_TERMS)
         if consent.grant is not None and to in self._cohorts.get(participation.task_id, ()):
             consent = consent._replace(grant=replace(consent.grant, only=None, every_s=0.0))
-        refusal = self._find_refusal(consent, to, now, self._last.get(subject, self.started_at))
+        refusal = self._find_refusal(consent, to, now, self.get_last_time(subject))
         if refusal is not None:
             return refusal
         self._mark_exact(participation)
@@ -382,9 +392,8 @@ class EgressGate:
         `payload_digest`, so that it is hashed only once.
         """
         subject = Subject(consent.id, part)
-        denial = self.find_denial(
-            consent, to, now, None if is_continuation else self._last.get(subject, self.started_at)
-        )
+        last = None if is_continuation else self.get_last_time(subject)
+        denial = self.find_denial(consent, to, now, last)
         if denial is None:
             entry = self.build_entry(consent, part, to, payload, now, payload_digest)
             self._log(consent, replace(entry, is_masked=is_masked))

@@ -240,7 +240,7 @@ CAUSES: Final[Mapping[WaitCause, str]] = {
     WaitCause.GRANT_INTERVAL: "waiting for the minimum interval that your grant sets",
     WaitCause.ROUND: (
         "[{detail} has {done} of the {total} devices it needs][{unless_total}{detail} is under way][ {cluster}][; waiting for {devices}]"
-        "[; no script is contributing on {paused}][; offline, paused or yet to accept: {offline}]"
+        "[; no script is running or allowed to send on {paused}][; offline, paused or yet to accept: {offline}]"
         "[; your terms exclude {excluded}][; the app sends other messages on {others}]"
     ),
     WaitCause.AGGREGATING: "aggregating {detail} among {n_devices} devices[; the app sends other messages on {others}]",

@@ -10,15 +10,18 @@ from typing import Final
 from protocol.custom_models.app_steps import APPS
 from protocol.custom_models.messages import (
     CONTROL_VARIATES,
+    CUSTOM,
     PACED_GOSSIP,
     ModelRefusal,
     RunStatus,
     RunWithdrawal,
 )
+from protocol.exchange import Subject
 from protocol.membership.identity import PeerId
 
-from ..events import Action, LinkId, Seconds
+from ..events import Action, LinkId, Persist, Seconds
 from ..overlay.connection_table import Link
+from ..persisted_records import StoreValue
 from ..protocol_extension import Extension
 from .training_run import CustomRun
 
@@ -46,7 +49,7 @@ class Channel:
         self._informed: set[LinkId] = set()
         """The links on which `_status` has been announced."""
         self._allowed: set[LinkId] = set()
-        self._last_release: dict[str, tuple[object, float]] = {}
+        self._released_versions: dict[str, object] = {}
 
     def refresh(self, now: Seconds) -> None:
         """Rebuild the table of connected peers that train the same model and with which the
@@ -171,7 +174,10 @@ class Channel:
         """
         gate = self.context.gate
         consent = gate.get_consent(self._run)
-        is_same_round = part in self._last_release and self._last_release[part][0] == version
+        # A round that has begun finishes, so its total belongs to the disclosure of its update.
+        counted = "update" if part == "total" else part
+        versions = self._released_versions
+        is_same_round = counted in versions and versions[counted] == version
         denial = gate.release_payload(
             consent,
             part,
@@ -184,7 +190,7 @@ class Channel:
         )
         if denial is not None:
             return False
-        self._last_release[part] = version, now
+        versions[counted] = version
         self._run.bytes_sent += len(payload)
         return True
 
@@ -193,10 +199,25 @@ class Channel:
         """The earliest time at which the device owner's rate limit allows the next model update to
         be sent.
         """
+        last = self.context.gate.get_last_time(Subject(self.task_id, "update"))
+        # A backup does not know what was sent after it was made.
+        last = max(last, self.context.membership.restored_at or last)
+        return last + self._interval_s
+
+    @property
+    def _interval_s(self) -> float:
         grant = self.context.gate.grant(self._run)
-        return self._last_release.get("update", (None, self.context.gate.started_at))[1] + (
-            grant.every_s if grant else 0.0
-        )
+        return grant.every_s if grant else 0.0
+
+    def store_sending_time(self, at: float) -> list[Action]:
+        """Store the time of a round if the grant has an interval. Otherwise delete any earlier
+        time, which this round outdates.
+        """
+        stored = str(at).encode() if self._interval_s else None
+        if stored == self._run.sending_time:
+            return []
+        self._run.sending_time = stored
+        return [Persist((StoreValue(CUSTOM, self._run.sending_key, stored),))]
 
     def format_names(self, peers: Iterable[bytes]) -> str:
         return ", ".join(self.list_names(peers))

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import math
 from abc import abstractmethod
+from dataclasses import replace
 
 from protocol.custom_models.messages import MAX_ROSTER, Roster, RunStatus
 from protocol.membership.identity import PeerId
@@ -33,6 +34,8 @@ class RosterProtocol(RoundProtocol):
         super().__init__(run, channel)
         self._attempt: Aggregation | None = None
         self._agreement = RosterAgreement(channel)
+        self._is_away = False
+        """True if the grant's interval outlasts the round's deadline, so that waiting is futile."""
 
     @abstractmethod
     def _create_attempt(self, roster: Roster, now: Seconds) -> Aggregation: ...
@@ -60,6 +63,8 @@ class RosterProtocol(RoundProtocol):
 
     def _advance_round(self, now: Seconds) -> list[Action]:
         actions = self._check_attempt(self._attempt, now) if self._attempt else []
+        if self._attempt is None:
+            self._apply_interval(now)
         if self._attempt or self.transfers.downloads:
             return actions
         sources = self._list_sources()
@@ -79,7 +84,25 @@ class RosterProtocol(RoundProtocol):
             return actions
         self._attempt = self._create_attempt(roster, now)
         self._agreement.cancel_proposal()
+        # The first input leaves as soon as all keys have come, and so before the attempt expires.
+        actions += self.channel.store_sending_time(self._attempt.expires_at)
         return actions + self._attempt.open(now) + self._check_attempt(self._attempt, now)
+
+    def _apply_interval(self, now: Seconds) -> None:
+        """Stay out of rosters until the grant allows the next update.
+
+        The egress gate would refuse the update only after the other members have spent theirs.
+        """
+        allowed_at = self.channel.next_update_at
+        self._is_away = not self._has_reached(allowed_at - self.settings.deadline, now)
+        if now < allowed_at:
+            self.update = None
+
+    def _build_status(self) -> RunStatus:
+        status = super()._build_status()
+        if self._is_away and status.phase in ("standby", "training"):
+            return replace(status, phase="idle")
+        return status
 
     # Agreeing on a roster
 

@@ -16,6 +16,7 @@ from protocol.custom_models.messages import (
     RunStatus,
     RunWithdrawal,
 )
+from protocol.exchange import Subject
 from protocol.membership.identity import PeerId
 from protocol.messages import Message
 from protocol.secagg.fixed_cohort_sessions import SumInput
@@ -64,6 +65,9 @@ class CustomModels(Extension):
             run.cluster = values.get(f"cluster/{task.hex()}", b"").decode()
             run.missing = tuple(values.get(f"missing/{task.hex()}", b"").decode().splitlines())
             run.releases = int(values.get(f"releases/{task.hex()}", b"0"))
+            run.sending_time = values.get(run.sending_key)
+            if run.sending_time is not None:
+                context.gate.resume_interval(Subject(task, "update"), float(run.sending_time))
 
     def get_protocol(self, run: CustomRun) -> RoundProtocol:
         """Return the state machine that runs a custom task's training rounds, creating it on first

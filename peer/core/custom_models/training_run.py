@@ -96,6 +96,8 @@ class CustomRun:
     """The number of noisy updates that have left this device, including those of abandoned
     rounds.
     """
+    sending_time: bytes | None = None
+    """The stored Unix time of this device's latest secure round, if its grant had an interval."""
     bytes_sent: int = 0
     bytes_received: int = 0
     gossip_record: bytes | None = None
@@ -118,6 +120,10 @@ class CustomRun:
     @property
     def gossip_key(self) -> str:
         return f"gossip/{self.task_id.hex()}"
+
+    @property
+    def sending_key(self) -> str:
+        return f"sent/{self.task_id.hex()}"
 
     @property
     def original_id(self) -> TaskId:

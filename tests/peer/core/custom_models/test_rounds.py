@@ -190,7 +190,7 @@ def test_nothing_leaves_below_the_quorum():
     assert not [entry for host in run.hosts for entry in host.disk.sent if entry.part == "update"]
     assert (
         run.get_protocol(run.hosts[0]).run.status()["why"]
-        == "round 1 has 2 of the 3 devices it needs; no script is contributing on peer-2"
+        == "round 1 has 2 of the 3 devices it needs; no script is running or allowed to send on peer-2"
     )
     assert run.get_protocol(run.hosts[2]).find_wait().cause == "few-examples"
 
