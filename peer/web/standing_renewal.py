@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 class Renewal:
     """A device's running work on one dataset, divided by what a new standing grant does to it.
 
-    `moved` pairs each request that moves to the new grant with the grant that it leaves.
-    `uncovered` was accepted by standing consent and exceeds the new limits. `kept` names the rest.
+    `moved` continues under the new grant. `uncovered` was accepted by standing consent and exceeds
+    the new limits. `kept` names the rest.
     """
 
-    moved: list[tuple[OwnerRequest, StandingGrant]] = field(default_factory=list)
+    moved: list[OwnerRequest] = field(default_factory=list)
     uncovered: list[UncoveredWork] = field(default_factory=list)
     kept: list[str] = field(default_factory=list)
 
@@ -58,7 +58,7 @@ def plan_renewal(
             )
             renewal.uncovered.append(work)
         elif origin is not None and origin in replaced and request.ends_with(origin):
-            renewal.moved.append((request, origin))
+            renewal.moved.append(request)
         elif is_same_dataset:
             renewal.kept.append(use.name)
     return renewal

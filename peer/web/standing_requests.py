@@ -25,7 +25,7 @@ from ..core.studies.jobs import PreviewStudy, RegisterStudyFile, StudyFile, Unit
 from ..core.studies.stored_state import TAKING_PART, Enrolment
 from ..core.tasks.owner_decision import OwnerDecision
 from ..daemon.dataset_catalog import list_study_columns
-from ..home.standing_grants import StandingGrant
+from ..home.standing_grants import StandingGrant, load_standing_grants
 from ..local_api.api_client import ControlError, Exit
 from ..worker.requests import CategoriesProposed, ProposeCategories
 from .routing import submit_command
@@ -124,8 +124,8 @@ class OwnerRequest(ABC):
         """
 
     @abstractmethod
-    async def move(self, earlier: StandingGrant, standing: StandingGrant) -> None:
-        """Continue under a standing grant that replaces an `earlier` one."""
+    async def move(self, standing: StandingGrant) -> None:
+        """Continue under a standing grant that replaces the earlier one."""
 
     @abstractmethod
     async def leave(self) -> None:
@@ -154,7 +154,7 @@ class TaskRequest(OwnerRequest):
             return bool(self.daemon.node.lineage.list_former(TaskId(other.id)))
         if other.decision != OwnerDecision.ACCEPTED:
             return False
-        grant = other.get_grant() or Grant()
+        grant = self._separate_ends(other.get_grant() or Grant())
         own_terms = replace(grant, standing="", standing_until=None)
         # Work that the owner or an earlier standing grant accepted must not receive another end.
         if grant.standing not in datasets or own_terms != Grant() or other.has_expired():
@@ -235,13 +235,11 @@ class TaskRequest(OwnerRequest):
         grant = self._link(daemon.node.get_terms(task_id), standing)
         await submit_command(daemon, AcceptTask(task_id, grant=grant))
 
-    async def move(self, earlier: StandingGrant, standing: StandingGrant) -> None:
+    async def move(self, standing: StandingGrant) -> None:
         grant = self.daemon.node.get_terms(TaskId(self.id))
-        # Release 0.14.0 stored one date. It is the owner's unless it is the standing grant's.
         if not grant.standing:
+            # Release 0.14.0 dropped the link, and such work moves only with the standing end.
             grant = replace(grant, until=None)
-        elif grant.standing_until not in (None, earlier.link.until):
-            grant = replace(grant, until=grant.end)
         await submit_command(self.daemon, SetGrant(TaskId(self.id), self._link(grant, standing)))
 
     async def leave(self) -> None:
@@ -264,8 +262,19 @@ class TaskRequest(OwnerRequest):
 
     def _link(self, grant: Grant, standing: StandingGrant) -> Grant:
         """Return the owner's terms under a standing grant and its end."""
+        record = ConsentRecord(grant=self._separate_ends(grant))
         change = ConsentChange(standing=standing.link)
-        return change_consent(ConsentRecord(grant=grant), change, self.daemon.clock.now()).grant
+        return change_consent(record, change, self.daemon.clock.now()).grant
+
+    def _separate_ends(self, grant: Grant) -> Grant:
+        """Return the terms with the owner's own end. Release 0.14.0 stored one date, which is the
+        owner's unless it is that of the standing grant.
+        """
+        stored = load_standing_grants(self.daemon.home.path)
+        ends = {standing.id: standing.link.until for standing in stored}
+        if grant.standing_until in (None, ends.get(grant.standing)):
+            return grant
+        return replace(grant, until=grant.end)
 
 
 @dataclass
@@ -326,7 +335,7 @@ class StudyRequest(OwnerRequest):
         }
         await submit_command(self.daemon, ExtensionCommand(Studies.name, "accept", arguments))
 
-    async def move(self, earlier: StandingGrant, standing: StandingGrant) -> None:
+    async def move(self, standing: StandingGrant) -> None:
         disclosure = self._list_disclosures()
         arguments = {"study": self.id, "standing": standing.link, "disclosure": disclosure}
         await submit_command(self.daemon, ExtensionCommand(Studies.name, "renew", arguments))

@@ -145,7 +145,7 @@ class StandingGrantApi:
 
         grants = self._acceptor.load()
         renewal = plan_renewal(self._daemon, self._acceptor, terms, grants)
-        moved = [work.card.name for work, _ in renewal.moved]
+        moved = [work.card.name for work in renewal.moved]
         grant = self._sign(terms, moved)
         if params.dry_run:
             subscription = self._acceptor.find_subscription(terms)
@@ -180,7 +180,7 @@ class StandingGrantApi:
         self,
         grant: StandingGrant,
         grants: list[StandingGrant],
-        moved: Sequence[tuple[OwnerRequest, StandingGrant]] = (),
+        moved: Sequence[OwnerRequest] = (),
     ) -> StandingGrantSummary:
         """Store a new grant after the earlier `grants`, move running work to it, and accept the
         requests that it covers.
@@ -199,8 +199,8 @@ class StandingGrantApi:
             if earlier.has_subject_of(terms) and earlier.revoked_at is None:
                 earlier.revoked_at = grant.statement.at
         self._acceptor.save([*grants, grant])
-        for work, earlier in moved:
-            await work.move(earlier, grant)
+        for work in moved:
+            await work.move(grant)
         self._daemon.publish("standing.changed", {"name": terms.device_name})
         await self._acceptor.review()
         self._acceptor.start()

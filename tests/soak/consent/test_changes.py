@@ -227,6 +227,23 @@ def test_renewal_extends_only_the_consents_date_of_release_0_14(
     assert not sites.owner.read("grants")["grants"]
 
 
+@pytest.mark.parametrize("change", ["--alpha=19", "--about=Another purpose"])
+@pytest.mark.parametrize("days_earlier", [0, 10])
+def test_revision_keeps_the_owners_date_of_release_0_14(sites, monkeypatch, change, days_earlier):
+    create(sites, "risk")
+    allow(sites)
+    before = get_grant(sites)
+    until = before["until"] - days_earlier * DAY_S
+    store_as_release_0_14(sites, monkeypatch, Grant(until=until, standing=before["standing"]))
+    sites.author.type("task", "revise", "risk", change, "--yes")
+    sites.network.run(SETTLE_S)
+    after = get_grant(sites)
+    assert after["id"] != before["id"]
+    assert after["until"] == until
+    allow(sites, "--no-end")
+    assert get_grant(sites)["until"] == (until if days_earlier else None)
+
+
 def test_copies_stay_until_the_last_task_or_study_is_left(sites):
     allow(sites, "--exact-answers")
     create(sites, "risk")
