@@ -107,6 +107,20 @@ class StudyRecord(msgspec.Struct):
     """The devices that the analyst of a closed large study has yet to tell, and to which it
     therefore still opens circuits.
     """
+    former_enrolment: Enrolment | None = None
+    """The enrolment that the owner has left, without its standing grant. Its review and withheld
+    columns apply if the owner accepts again.
+    """
+
+    @property
+    def latest_enrolment(self) -> Enrolment | None:
+        return self.enrolment or self.former_enrolment
+
+    def end_enrolment(self) -> None:
+        """Take the enrolment out of force."""
+        if self.enrolment is not None and not self.is_closed:
+            self.former_enrolment = msgspec.structs.replace(self.enrolment, until=None, standing="")
+        self.enrolment = None
 
 
 class Checkpoint(msgspec.Struct, frozen=True):

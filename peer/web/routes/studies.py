@@ -190,7 +190,7 @@ def _warn_of_few_rows(card: StudyCard, n_rows: int) -> list[str]:
 
 
 def _get_consent(study: StudyReporter) -> ConsentRecord:
-    enrolment = study.log.record.enrolment
+    enrolment = study.log.record.latest_enrolment
     return ConsentRecord() if enrolment is None else enrolment.consent
 
 
@@ -726,7 +726,7 @@ class StudyApi:
 
     def _list_unmapped(self, study: StudyReporter) -> list[str]:
         """Return the study's columns that the consent in force may withhold."""
-        enrolment = study.log.record.enrolment
+        enrolment = study.log.record.latest_enrolment
         if enrolment is None:
             return []
         registry = self._daemon.datasets.registry

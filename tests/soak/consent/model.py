@@ -103,8 +103,6 @@ class Owner:
     def leave(self, work):
         work.state = "left"
         if work.is_study:
-            work.is_reviewed = False
-            work.withheld = frozenset()
             work.file = FIRST_FILE
             work.standing = None
             work.standing_end = math.inf
