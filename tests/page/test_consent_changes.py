@@ -49,11 +49,14 @@ def sites(windows):
         names = [peer.name for peer in network.peers]
         owner = Owner(network.peers[1].home, controls[1], windows())
         limits = ["--updates=immediate", "--exact-answers", "--yes"]
-        owner.type("allow", names[0], "--data", str(sources[1]), *limits)
+        for peer, source in zip(network.peers[1:], sources[1:], strict=True):
+            words = ["allow", names[0], "--data", str(source), *limits]
+            assert main(["--home", str(peer.home), *words]) == 0
         for request in ("task new risk --target age", "study new wards --columns age,sex"):
             words = [*request.split(), "--data", str(sources[0]), "--yes"]
             assert main(["--home", str(network.peers[0].home), *words]) == 0
         _wait_until(lambda: len(controls[1].get("/standing-grants")["grants"][0]["running"]) == 2)
+        _wait_until(lambda: all(peer["tasks"] for peer in controls[1].get("/peers")["peers"]))
         yield owner, [names[0], names[2]]
 
 
@@ -96,6 +99,22 @@ def test_open_form_does_not_undo_a_command(owner):
     owner.page.get_by_label("How often").select_option("3600")
     after = owner.save_limits()
     assert (after["publish"], after["hours"], after["every_s"]) == (None, [1320, 360], 3600)
+
+
+def test_unticking_one_device_does_not_bring_back_another(owner, sites):
+    kept, removed = sites[1]
+    owner.type("grant", "risk", f"--only={kept}")
+    owner.open_limits()
+    owner.page.get_by_label(removed, exact=True).check()
+    assert len(owner.save_limits()["only"]) == 2
+    owner.open_limits()
+    owner.type("grant", "risk", f"--only={kept}")
+    before = owner.get_grant()
+    owner.page.get_by_label(kept, exact=True).uncheck()
+    owner.window.expect("status of 4")
+    owner.page.get_by_role("button", name="Save limits").click()
+    owner.window.wait_for_text("at least one device must be allowed")
+    assert owner.get_grant()["only"] == before["only"]
 
 
 def test_review_ends_only_if_the_owner_clears_it(owner):
