@@ -120,7 +120,7 @@ class EgressGate:
         self._last = {subject: min(at, now) for subject, at in self._last.items()}
 
     def resume_interval(self, subject: Subject, sent_at: float) -> None:
-        """Count a rate limit from a disclosure that was stored before this peer started."""
+        """Count a rate limit from a disclosure before this peer's start, or in an earlier task."""
         self._last[subject] = sent_at
 
     def get_last_time(self, subject: Subject) -> float:
@@ -154,6 +154,13 @@ class EgressGate:
         terms = self._terms.get(task, NO_TERMS)
         return terms if terms != NO_TERMS else None
 
+    def get_terms(self, *tasks: TaskId) -> Grant:
+        """Return the terms that the owner last set for the first of these tasks that has a grant.
+        Damaged terms count as none, so that the owner can set them again.
+        """
+        terms = next((self._terms[task] for task in tasks if task in self._terms), NO_TERMS)
+        return terms if terms.is_whole else NO_TERMS
+
     def allow(self, participation: GrantedTask, grant: Grant | None, now: Seconds) -> KeepGrant:
         """Sign and activate the owner's consent terms for a task, and return the record to persist.
 
@@ -161,8 +168,7 @@ class EgressGate:
         """
         task = participation.task_id
         if grant is None:
-            before = self._terms.get(task, NO_TERMS)
-            grant = before if before.is_whole else NO_TERMS
+            grant = self.get_terms(task)
         self._terms[task] = grant
         self._records[task] = self.sign_grant(task, participation.describe(), grant, now)
         return KeepGrant(task, self._records[task])

@@ -372,10 +372,11 @@ class Node:
 
     def get_terms(self, task: TaskId) -> Grant:
         """Return the terms that the owner last set for a task, even if it is not accepted now.
-        Damaged terms count as none, so that the owner can set them again.
+        A custom task begins with those of the task that it continues.
         """
-        grant = self._gate.get_restrictions(task)
-        return grant if grant is not None and grant.is_whole else Grant()
+        run = self._table.custom.get(task)
+        earlier = run.list_predecessors() if run is not None else []
+        return self._gate.get_terms(task, *(each.task_id for each in earlier))
 
     def get_name(self, peer: PeerId) -> str:
         """Return the name under which a member is shown."""

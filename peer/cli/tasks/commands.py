@@ -221,13 +221,15 @@ def accept(name: str, **values: Any) -> None:
     activity = resolve_activity(out, control, name)
     names = []
     is_restricted = False
+    inherits_terms = False
     if activity.collection == "tasks":
         card: Task = view_response(activity.description)
         is_restricted = bool(card.grant and (card.grant.only or card.grant.shut))
+        inherits_terms = bool(card.custom and card.custom.earlier_rounds)
         names = [column.name for column in card.columns or ()]
     if parse_embedding(names) is None:
         reject_media_options(activity.name, chosen.text, chosen.encoder)
     with repeat_typed_terms():
         create_handler(out, control, activity).accept(chosen)
-    if chosen.terms.to_body() or is_restricted:
+    if chosen.terms.to_body() or is_restricted or inherits_terms:
         print_terms(out, control, activity.id)

@@ -94,7 +94,9 @@ class RosterProtocol(RoundProtocol):
         The egress gate would refuse the update only after the other members have spent theirs.
         """
         allowed_at = self.channel.next_update_at
-        self._is_away = not self._has_reached(allowed_at - self.settings.deadline, now)
+        # Training begins only once the interval has passed, and must end within the deadline too.
+        slack_s = max(self.settings.deadline - self._took_ms / 1000, 0.0)
+        self._is_away = not self._has_reached(allowed_at - slack_s, now)
         if now < allowed_at:
             self.update = None
 

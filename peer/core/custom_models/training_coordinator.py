@@ -67,7 +67,11 @@ class CustomModels(Extension):
             run.releases = int(values.get(f"releases/{task.hex()}", b"0"))
             run.sending_time = values.get(run.sending_key)
             if run.sending_time is not None:
-                context.gate.resume_interval(Subject(task, "update"), float(run.sending_time))
+                self._resume_interval(run, float(run.sending_time))
+
+    def _resume_interval(self, run: CustomRun, sent_at: float) -> None:
+        for part in ("update", "reply"):
+            self.context.gate.resume_interval(Subject(run.task_id, part), sent_at)
 
     def get_protocol(self, run: CustomRun) -> RoundProtocol:
         """Return the state machine that runs a custom task's training rounds, creating it on first
@@ -170,6 +174,12 @@ class CustomModels(Extension):
                 f"{problem} with “Stop” under Sharing",
             )
             return [CommandRejected(reason)]
+        gate = self.context.gate
+        # More rounds are a new task, which must escape neither the terms nor their interval.
+        earlier = [each.task_id for each in run.list_predecessors()]
+        if earlier and run.decision == OwnerDecision.OFFERED:
+            times = [gate.get_last_time(Subject(task, "update")) for task in earlier]
+            self._resume_interval(run, max(times))
         run.decision = OwnerDecision.ACCEPTED
         run.cluster = cluster
         stored_cluster = StoreValue(
@@ -177,7 +187,7 @@ class CustomModels(Extension):
         )
         records = (
             KeepTask(run.task_id, run.card, OwnerDecision.ACCEPTED),
-            self.context.gate.allow(run, None, now),
+            gate.allow(run, gate.get_terms(run.task_id, *earlier), now),
             stored_cluster,
         )
         return [Persist(records), TaskAccepted(run.task.name)]

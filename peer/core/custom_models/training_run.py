@@ -4,6 +4,7 @@ device's owner.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, cast
@@ -173,23 +174,28 @@ class CustomRun:
         settings = self.definition.training
         return settings.is_private and self.releases >= settings.rounds
 
-    def compute_earlier_rho(self) -> float:
-        """Return the privacy cost (zCDP) of this device's updates in the tasks that this one
-        continues.
+    def list_predecessors(self) -> list[CustomRun]:
+        """Return the tasks that this one continues, the latest first.
 
         A card does not name its predecessors. They have the same author and name, and they begin at
         an earlier round.
         """
         task = self.definition
         first_round = task.training.earlier_rounds or 0
-        rho = 0.0
+        found = []
         for run in self.all_runs:
             other = run.definition
             is_namesake = other.author == task.author and other.name == task.name
-            is_earlier = (other.training.earlier_rounds or 0) < first_round
-            if is_namesake and is_earlier and other.training.is_private:
-                rho += compute_rho(other, run.releases)
-        return rho
+            if is_namesake and (other.training.earlier_rounds or 0) < first_round:
+                found.append(run)
+        return sorted(found, key=_get_position, reverse=True)
+
+    def compute_earlier_rho(self) -> float:
+        """Return the privacy cost (zCDP) of this device's updates in the tasks that this one
+        continues.
+        """
+        private = [run for run in self.list_predecessors() if run.definition.training.is_private]
+        return math.fsum(compute_rho(run.definition, run.releases) for run in private)
 
     def leave(self, now: float, *, erase: bool) -> None:
         self.decision = OwnerDecision.LEFT
@@ -315,11 +321,16 @@ class CustomRun:
         return TaskState("running", self.protocol.find_wait())
 
 
+def _get_position(run: CustomRun) -> tuple[int, int]:
+    """Return a key that orders tasks by age, also within one second."""
+    return run.definition.created, run.definition.training.earlier_rounds or 0
+
+
 def describe_missing_devices(names: Sequence[str]) -> str:
     """Return the warning about the participants that a model lacks, with the remedy."""
     return (
         f"the model lacks training from {join_names(names)}; in a new task, start every script in time, "
-        "keep the devices connected, and train fewer steps per round or set a longer deadline"
+        "keep the devices connected, check their terms, and train fewer steps per round or set a longer deadline"
     )
 
 

@@ -86,11 +86,11 @@ def test_advice_for_a_task_repeats_the_terms(sites):
     assert not count_masked(sites)
 
 
-def create_custom_task(sites):
+def create_custom_task(sites, **settings):
     tensors = [{"name": "w", "dtype": "F32", "shape": [4]}]
     digest = "00" * 32
-    body = {"name": "own", "tensors": tensors, "initial": digest, "frozen": digest, "settings": {}}
-    sites.author.control.post("/custom-tasks", body)
+    body = {"name": "own", "tensors": tensors, "initial": digest, "frozen": digest}
+    sites.author.control.post("/custom-tasks", body | {"settings": settings})
     sites.network.run(SETTLE_S)
 
 
@@ -98,6 +98,41 @@ def test_custom_model_is_accepted_on_terms(sites):
     create_custom_task(sites)
     sites.owner.type("task", "accept", "own", "--every", "60s", "--yes")
     assert get_grant(sites)["every_s"] == 60
+
+
+@pytest.mark.parametrize(("settings", "every_s"), [({"earlier_rounds": 3}, 60), ({}, 0)])
+@pytest.mark.parametrize("options", [[], ["--not-metered"]])
+def test_only_a_continuation_inherits_the_terms(sites, settings, every_s, options):
+    create_custom_task(sites)
+    sites.owner.type("task", "accept", "own", "--every=60s", "--yes")
+    finished = get_grant(sites)["id"]
+    sites.author.type("task", "close", "own", "--yes")
+    create_custom_task(sites, **settings)
+    output = sites.owner.type("task", "accept", "own", *options, "--yes")
+    assert ("every 1 min" in output) == bool(every_s)
+    [grant] = [each for each in sites.owner.read("grants")["grants"] if each["id"] != finished]
+    assert (grant["every_s"], grant["not_metered"]) == (every_s, bool(options))
+
+
+@pytest.mark.parametrize("has_new_file", [True, False])
+def test_study_that_was_left_keeps_its_review_and_withheld_columns(sites, has_new_file):
+    path = sites.network.folder / "owner-0.csv"
+    allow(sites, "--exact-answers")
+    create(sites, "cohort")
+    sites.owner.type("study", "accept", "cohort", "--review", "--map=lab=NA", "--yes")
+    sites.owner.type("leave", "cohort", "--yes")
+    sites.network.restart([sites.owner])
+    if has_new_file:
+        sites.owner.type("data", "remove", "owner-0", "--yes")
+        path = shutil.copy(path, path.with_name("april.csv"))
+    output = sites.owner.type("study", "accept", "cohort", "--data", path, "--yes")
+    assert "Still withheld: lab" in output
+    study = sites.owner.control.get("/studies/cohort")
+    assert (study["is_reviewed"], study["until"]) == (True, None)
+    sites.owner.type("leave", "cohort", "--yes")
+    words = ["study", "accept", "cohort", "--data", path, "--no-review", "--map=lab=lab", "--yes"]
+    assert "withheld" not in sites.owner.type(*words)
+    assert not sites.owner.control.get("/studies/cohort")["is_reviewed"]
 
 
 def test_data_map_shares_a_withheld_column_only_if_it_names_it(sites):

@@ -76,6 +76,15 @@ def test_others_wait_for_an_interval_within_the_deadline():
     assert min(gaps) >= 3.0
 
 
+def test_others_do_not_wait_for_a_device_that_could_not_train_in_time():
+    scripts = [make_training_script(1, seconds=10)] * 4
+    simulation = build(scripts, seconds=600, deadline=30, rounds=12)
+    host = restrict(simulation, 33.0, at=1.0)
+    finish(simulation)
+    assert list_times(simulation, host.number, "round.completed")
+    assert len(list_times(simulation, host.number, "round.missed")) <= 1
+
+
 def test_quorum_waits_for_a_long_interval():
     simulation = build([make_training_script(1)] * 3, rounds=3, seconds=100)
     host = restrict(simulation, 20.0)
@@ -110,3 +119,14 @@ def test_app_goes_on_without_a_device_that_must_wait():
     assert count_aborts(simulation) == 0
     assert len(simulation.read_log(host.number)) == 5
     assert max(np.diff(list_times(simulation, 0, "step.completed"))) < 5
+
+
+@pytest.mark.parametrize("is_masked", [True, False])
+def test_app_resumes_its_interval_after_a_restart(is_masked):
+    scripts = [Script(None, examples=1)] * 3
+    simulation = AppSimulation(scripts, is_masked=is_masked, steps=3, seconds=200)
+    restart(simulation, restrict(simulation, 40.0), 70.0)
+    finish(simulation)
+    assert count_aborts(simulation) == 0
+    gaps = np.diff(list_times(simulation, 0, "step.completed"))
+    assert 40 <= min(gaps) <= max(gaps) < 50
