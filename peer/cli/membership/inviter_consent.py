@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import shlex
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -24,6 +25,17 @@ CONNECT_TIMEOUT_S: Final = 30.0
 """Seconds to wait for the first connection to the inviter, which supplies its name for the consent
 form.
 """
+
+_LIMITS: Final = (
+    "until",
+    "updates",
+    "trees",
+    "exact_answers",
+    "exact_times",
+    "epsilon",
+    "open_tasks",
+    "later_columns",
+)
 
 allow_option = click.option(
     "--allow",
@@ -83,6 +95,12 @@ def allow_inviter(
         # whole dataset.
         limits = limits._replace(topics=draft.feed_topics)
         draft = allow_device(control, inviter, limits, is_dry_run=True)
+    if is_sure or is_agreed:
+        changed = _find_later_change(routes.STANDING_GRANTS.call(control).grants, draft)
+        if changed is not None:
+            command = shlex.join(["chinwag", "allow", changed.terms.device_name])
+            out.note(f"You have since changed this standing consent. To widen it again: {command}")
+            return changed
     if is_agreed:
         return allow_device(control, inviter, limits.restrict_to(draft))
     print_draft(out, draft)
@@ -90,10 +108,36 @@ def allow_inviter(
     return allow_device(control, inviter, limits.restrict_to(draft))
 
 
+def _find_later_change(
+    grants: Sequence[StandingGrantSummary], draft: StandingGrantSummary
+) -> StandingGrantSummary | None:
+    """Return the latest grant if the drafted one was given before, and the owner has replaced or
+    revoked it since. A provisioning script that runs again must not undo that.
+    """
+    subject = (draft.terms.device, draft.terms.dataset)
+    related = [grant for grant in grants if (grant.terms.device, grant.terms.dataset) == subject]
+    given = [grant for grant in related if _get_limits(grant) == _get_limits(draft)]
+    if not given or related[-1].state == "damaged":
+        return None
+    latest = related[-1]
+    has_all_columns = set(given[0].terms.columns) <= set(latest.terms.columns)
+    is_unchanged = latest.state == "active" and latest.id == given[-1].id and has_all_columns
+    return None if is_unchanged else latest
+
+
+def _get_limits(grant: StandingGrantSummary) -> list[object]:
+    """Return the terms that depend on the options alone, and not on the dataset's growth."""
+    return [getattr(grant.terms, name) for name in _LIMITS]
+
+
 def format_grant(grant: StandingGrantSummary) -> str:
-    """Confirm a standing consent without an end date."""
+    """Say what a standing consent allows after `allow_inviter`."""
     device = grant.terms.device_name
+    if grant.state != "active":
+        return f"Every request from {device} asks you first."
     command = shlex.join(["chinwag", "disallow", device])
+    if grant.terms.until is not None:
+        return f"Your earlier consent for {device} stays in force."
     return f"The tasks of {device} may use {grant.terms.dataset_name} without asking, until you run: {command}"
 
 
