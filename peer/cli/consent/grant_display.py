@@ -31,6 +31,8 @@ def format_study_grant(
     )
     if study.until:
         fields["terms"] += f"; until {format_time(study.until)}, under standing consent"
+    if study.decision == "optional" and study.optional_warning:
+        fields["waiver"] = study.optional_warning
     return format_fields(out, f"study {study.name}", fields)
 
 
