@@ -1,41 +1,18 @@
-"""The options with which commands set a task's terms, and their repetition in advice."""
+"""The options with which commands set a task's terms."""
 
 from __future__ import annotations
 
 import re
-import shlex
-from collections.abc import Callable, Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass, fields
 from datetime import datetime
 from functools import wraps
-from itertools import pairwise
 from typing import Any, Final
 
 import click
 
-from ...local_api.api_client import ControlError
-from ...terminal.output import get_output
 from ..duration_option import DurationOption
 from .deadline_option import DeadlineOption
-
-_VALUED_OPTIONS: Final = ("--only", "--hours", "--every", "--until")
-_FLAGS: Final = (
-    "--not-on-battery",
-    "--not-metered",
-    "--no-terms",
-    "--no-propose",
-    "--review",
-    "--no-review",
-    "--optional",
-)
-"""With `_VALUED_OPTIONS`, the options that an advised command must repeat, because it would accept
-on other terms without them.
-"""
-
-_ACCEPTING_COMMAND: Final = re.compile(
-    r"""chinwag (?:study accept|task accept|data map) (?:'[^']*'|"[^"]*"|[^\s'"])+"""
-)
 
 
 class HoursOption(click.ParamType):  # type: ignore[type-arg]  # generic only in click 8.4 and later
@@ -121,31 +98,3 @@ def add_term_options(callback: Callable[..., None]) -> Callable[..., None]:
     for option in reversed(TERM_OPTIONS):
         decorated = option(decorated)
     return decorated
-
-
-@contextmanager
-def repeat_typed_terms() -> Iterator[None]:
-    """Add the terms on the command line to the accepting command that an error advises."""
-    try:
-        yield
-    except ControlError as error:
-        if error.next is not None:
-            error.next = _insert_options(error.next, _list_typed_terms(get_output().settings.words))
-        raise
-
-
-def _list_typed_terms(words: Collection[str]) -> list[str]:
-    options = []
-    for word, following in pairwise([*words, ""]):
-        if word in _VALUED_OPTIONS:
-            options.append(shlex.join([word, following]))
-        elif word in _FLAGS or word.partition("=")[0] in _VALUED_OPTIONS:
-            options.append(shlex.quote(word))
-    return options
-
-
-def _insert_options(advice: str, options: list[str]) -> str:
-    missing = [option for option in options if f" {option} " not in f"{advice} "]
-    if not missing:
-        return advice
-    return _ACCEPTING_COMMAND.sub(lambda command: " ".join([command[0], *missing]), advice)

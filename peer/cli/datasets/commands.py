@@ -23,7 +23,8 @@ from ...tabular.mapping.column_names import ABSENCE_COST, ABSENT, KIND_KEY_SUFFI
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.formatting import format_list, plural
 from ..activity_handlers import create_handler
-from ..consent.term_options import TermOptions, add_term_options, repeat_typed_terms
+from ..consent.repeated_options import repeat_typed_options
+from ..consent.term_options import TermOptions, add_term_options
 from ..models.daemon_forecast import fetch_summary, print_first_answer
 from ..root_command import Command, Group
 from ..tasks.display import format_acceptance, require_consent
@@ -214,7 +215,7 @@ def map_columns(
         send_proposal(control, task_info, proposal)
     else:
         _confirm_absent_columns(out, updates, is_sure=is_sure)
-    with repeat_typed_terms():
+    with repeat_typed_options(texts):
         answer = accept_task(
             out, control, task_info.id, task_info.name, fields, mapping, updates, terms
         )

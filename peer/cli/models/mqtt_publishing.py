@@ -91,10 +91,13 @@ def publish(
             Exit.REFUSED,
         )
     if not stop and url is None and len(brokers) > 1:
+        advice = ["chinwag", "publish", task, "--broker", brokers[0]]
+        if topic:
+            advice += ["--topic", topic]
+        if listen:
+            advice.append("--listen")
         raise ControlError(
-            f"Several brokers are used: {', '.join(brokers)}.",
-            f"chinwag publish {shlex.quote(task)} --broker {shlex.quote(brokers[0])}",
-            Exit.USAGE,
+            f"Several brokers are used: {', '.join(brokers)}.", shlex.join(advice), Exit.USAGE
         )
     level = before.name.replace("+", "_").replace("#", "_")  # MQTT reserves these as wildcards.
     if not topic and before.publish:

@@ -19,8 +19,8 @@ from ...terminal.short_form import format_request
 from ...text.formatting import plural
 from ...text.unmatched_labels import format_unmatched
 from ..consent.own_columns import name_own_columns
+from ..consent.repeated_options import repeat_typed_options
 from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
-from ..consent.term_options import repeat_typed_terms
 from ..datasets.options import (
     ColumnValueParam,
     data_option,
@@ -264,7 +264,7 @@ def new(
     help="Hold each question until you approve it (default: as before, and at first no review).",
 )
 @yes_option
-@repeat_typed_terms()
+@repeat_typed_options()
 def accept(
     name: str,
     source: str | None,
@@ -332,7 +332,7 @@ def accept(
     is_reviewed = offer.is_reviewed if review is None else review
     answering = "Each question waits." if is_reviewed else "No question waits."
     out.print_info(f"  Review   {answering}")
-    if optional and offer.optional_warning:
+    if (optional or offer.decision == "optional") and offer.optional_warning:
         out.print_info(out.strong(offer.optional_warning))
     require_consent(out, is_sure, "Contribute your rows to this study?")
     body = {"source": source, "map": entries, "optional": optional}

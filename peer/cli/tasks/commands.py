@@ -18,7 +18,8 @@ from ...terminal.status_blocks import format_block
 from ...terminal.vertical_tasks import build_offer_blocks
 from ...web.task_headline import Headline, build_headline
 from ..activity_handlers import create_handler
-from ..consent.term_options import add_term_options, repeat_typed_terms
+from ..consent.repeated_options import repeat_typed_options
+from ..consent.term_options import add_term_options
 from ..datasets.media_options import (
     MEDIA_HEADING,
     encoder_option,
@@ -229,7 +230,7 @@ def accept(name: str, **values: Any) -> None:
         names = [column.name for column in card.columns or ()]
     if parse_embedding(names) is None:
         reject_media_options(activity.name, chosen.text, chosen.encoder)
-    with repeat_typed_terms():
+    with repeat_typed_options():
         create_handler(out, control, activity).accept(chosen)
     if chosen.terms.to_body() or is_restricted or inherits_terms:
         print_terms(out, control, activity.id)

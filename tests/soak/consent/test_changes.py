@@ -4,10 +4,13 @@ import copy
 import re
 import shlex
 import shutil
+from unittest import mock
 
 import msgspec
 import pytest
 
+from peer.cli.membership.inviter_consent import allow_inviter
+from peer.client.standing_grants import GrantLimits
 from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.events import TaskId
@@ -84,6 +87,60 @@ def test_advice_for_a_task_repeats_the_terms(sites):
     type_advice(sites, output)
     assert get_grant(sites)["every_s"] == 3600
     assert not count_masked(sites)
+
+
+@pytest.mark.parametrize("words", ["task accept risk --map=lab=NA", "data map risk lab=NA"])
+def test_advice_to_propose_repeats_the_file_and_the_withheld_column(sites, words):
+    path = sites.network.folder / "other file.csv"
+    rows = (sites.network.folder / "owner-0.csv").read_text()
+    path.write_text(rows.replace("yes", "dead").replace("no", "alive"))
+    create(sites, "risk")
+    options = ["--data", path, "--every", "1h", "--yes"]
+    output = sites.owner.type(*words.split(), *options, code=Exit.SCHEMA)
+    advice = re.search(r"(task accept risk .*--propose)", output)[1]
+    sites.owner.type(*shlex.split(advice), "--yes")
+    sites.network.run(SETTLE_S)
+    grant = get_grant(sites)
+    table = sites.owner.daemon.sources.table(bytes.fromhex(grant["id"]), "risk")
+    assert (table.source, table.map, grant["every_s"]) == (str(path), {"lab": "NA"}, 3600)
+
+
+def test_optional_study_is_described_as_such_until_it_is_left(sites):
+    sites.author.type("study", "new", "trial", "--columns=age", "--updates=batched", "--yes")
+    sites.network.run(SETTLE_S)
+    assert "you waive" not in sites.owner.type("study", "accept", "trial", "--yes")
+    assert "you waive" not in sites.owner.type("grants")
+    sites.owner.type("study", "accept", "trial", "--optional", "--yes")
+    assert "you waive" in sites.owner.type("study", "accept", "trial", "--yes")
+    assert "you waive" in sites.owner.type("grants")
+
+
+@pytest.mark.parametrize(
+    ("change", "limits", "is_renewed"),
+    [
+        ("grants", {}, True),
+        ("disallow author", {}, False),
+        ("allow author --updates=immediate --until=2027-02-01 --yes", {}, False),
+        ("allow author --updates=immediate --no-end --columns=age --yes", {}, False),
+        ("disallow author", {"trees": True}, True),
+    ],
+)
+def test_repeated_setup_keeps_a_later_change_of_consent(sites, change, limits, is_renewed):
+    def set_up(**options):
+        limits = GrantLimits(updates="immediate", **options)
+        out = mock.MagicMock(is_terminal=False)
+        inviter = sites.author.daemon.identity.peer.hex()
+        return allow_inviter(
+            out, sites.owner.control, inviter, limits, is_sure=True, is_agreed=True
+        )
+
+    set_up()
+    sites.owner.type(*change.split())
+    sites.network.run(1)
+    before = sites.owner.control.get("/standing-grants")["grants"]
+    set_up(**limits)
+    after = sites.owner.control.get("/standing-grants")["grants"]
+    assert (after != before) == is_renewed
 
 
 def create_custom_task(sites, **settings):

@@ -56,6 +56,7 @@ def test_publish_says_that_it_covers_excluded_rows(chinwag, daemon, where):
     [
         (["pumps"], [], 4, "No broker is used"),
         (["pumps"], [NAS, AWAY], 2, "Several brokers"),
+        (["pumps", "--listen", "--topic", "a/b"], [NAS, AWAY], 2, "--topic a/b --listen"),
         (["pumps", "--broker", "elsewhere"], [NAS], 4, "does not use mqtt://elsewhere:1883"),
         (["pumps", "--broker", "http://nas"], [NAS], 2, "mqtt://"),
         (["boilers"], [NAS], 2, "takes part in no task boilers"),

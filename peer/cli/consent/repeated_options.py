@@ -1,0 +1,93 @@
+"""The repetition of typed options in the accepting command that an error advises.
+
+Without them, the advised command would accept on other terms, or with another file or columns.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from ...local_api.api_client import ControlError
+from ...terminal.output import get_output
+from ...text.password_redaction import redact_passwords
+
+_FLAGS: Final = (
+    "--not-on-battery",
+    "--not-metered",
+    "--no-terms",
+    "--no-propose",
+    "--review",
+    "--no-review",
+    "--optional",
+)
+_TERMS: Final = ("--only", "--hours", "--every", "--until")
+_FILE_OPTIONS: Final = ("--data", "--sheet", "--header", "--pivot", "--carry")
+_DATA_OPTIONS: Final = ("--map", "--holdout", "--cluster", "--predictions", "--text", "--encoder")
+
+_ACCEPTING_COMMAND: Final = re.compile(
+    r"""chinwag (?P<verb>study accept|task accept|data map) (?:'[^']*'|"[^"]*"|[^\s'"`])+"""
+)
+
+
+class _TypedOption(NamedTuple):
+    """An option on the command line. A flag has no value."""
+
+    name: str
+    value: str | None = None
+
+    def format(self) -> str:
+        return self.name if self.value is None else shlex.join([self.name, self.value])
+
+    def is_settled_by(self, advice: str) -> bool:
+        """Return True if the advice already holds this option, or deliberately another choice."""
+        words = advice.replace("`", " ").split()
+        if self.name == "--map":
+            key = re.escape(str(self.value).rpartition("=")[0])
+            return re.search(f"--map '?{key}=", advice) is not None
+        if self.name == "--no-propose" and "--propose" in words:
+            return True
+        return ("--data" if self.name in _FILE_OPTIONS else self.name) in words
+
+
+@contextmanager
+def repeat_typed_options(entries: Sequence[str] = ()) -> Iterator[None]:
+    """Add the typed options to the accepting commands that an error advises. `entries` are mapping
+    entries that were typed without `--map`.
+    """
+    try:
+        yield
+    except ControlError as error:
+        options = _list_typed_options(get_output().settings.words)
+        options += [_TypedOption("--map", entry) for entry in entries]
+        complete = partial(_complete_command, options)
+        if error.next is not None:
+            error.next = _ACCEPTING_COMMAND.sub(complete, error.next)
+        # Only a quoted command has an end that cannot be confused with punctuation.
+        error.sentence = re.sub(f"(?<=`){_ACCEPTING_COMMAND.pattern}", complete, error.sentence)
+        raise
+
+
+def _list_typed_options(words: Sequence[str]) -> list[_TypedOption]:
+    options = []
+    for word, following in pairwise([*words, ""]):
+        name, equals, value = word.partition("=")
+        if name in (*_TERMS, *_FILE_OPTIONS, *_DATA_OPTIONS):
+            options.append(_TypedOption(name, value if equals else following))
+        elif word in _FLAGS:
+            options.append(_TypedOption(word))
+    return options
+
+
+def _complete_command(options: Sequence[_TypedOption], command: re.Match[str]) -> str:
+    if command["verb"] == "data map":
+        # That advice carries the file and the mapping itself.
+        options = [option for option in options if option.name in (*_TERMS, *_FLAGS)]
+    rest = command.string[command.end() :].partition("chinwag ")[0]
+    missing = [option.format() for option in options if not option.is_settled_by(rest)]
+    return redact_passwords(" ".join([command[0], *missing]))
