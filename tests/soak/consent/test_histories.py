@@ -31,7 +31,7 @@ def drop_link_with_any_term(monkeypatch):
 
 
 def keep_old_end_after_renewal(monkeypatch):
-    async def stay(request, earlier, standing):
+    async def stay(request, standing):
         pass
 
     monkeypatch.setattr(TaskRequest, "move", stay)
