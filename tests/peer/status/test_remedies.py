@@ -23,7 +23,7 @@ from protocol.signed_envelopes import card_id, sign_card
 from protocol.studies.study_definition import StudyCard
 from scenarios.sim.network import Barrier
 from scenarios.upkeep.secagg_test_network import Consortium, Device, _draft_card
-from tests.peer.core.custom_models import test_rounds as rounds
+from tests.peer.core.custom_models import round_simulation as rounds
 from tests.peer.core.release_rule.test_lifecycle import change_first_rows, start
 from tests.peer.core.release_rule.test_stalled_sessions import start_with_holdout
 from tests.peer.core.release_rule.test_unattended_updates import restore_while_another_sleeps

@@ -14,7 +14,14 @@ from protocol.wire import OutOfBounds
 from scenarios.sim.custom_models import Script
 from scenarios.sim.inputs_and_results import Fault, NetworkConditions
 
-from .test_rounds import build, finish, get_checkpoint, list_times, make_training_script, simulate
+from .round_simulation import (
+    build,
+    finish,
+    get_checkpoint,
+    list_times,
+    make_training_script,
+    simulate,
+)
 
 PROTOCOLS = ["gossip", "synchronous"]
 

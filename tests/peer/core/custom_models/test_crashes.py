@@ -12,7 +12,7 @@ from peer.core.custom_models.checkpoints import is_best_of
 from scenarios.sim.custom_models import Script
 from scenarios.sim.inputs_and_results import Fault
 
-from .test_rounds import build, finish, get_checkpoint, list_times
+from .round_simulation import build, finish, get_checkpoint, list_times
 
 ROUNDS = 16
 BEST = 4

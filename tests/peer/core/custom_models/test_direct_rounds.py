@@ -14,7 +14,7 @@ from protocol.secagg.fixed_cohort_sessions import SumInput, SumKey
 from scenarios.sim.custom_models import CustomSimulation
 from scenarios.sim.inputs_and_results import Fault
 
-from .test_rounds import (
+from .round_simulation import (
     build,
     count_devices,
     drop_out_during_aggregation,

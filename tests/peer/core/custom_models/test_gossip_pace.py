@@ -17,8 +17,15 @@ from protocol.wire import decode
 from scenarios.sim.custom_models import CustomSimulation, Script
 from scenarios.sim.inputs_and_results import Fault, NetworkConditions
 
+from .round_simulation import (
+    build,
+    finish,
+    get_checkpoint,
+    list_times,
+    make_training_script,
+    simulate,
+)
 from .test_control_variates import get_weight, make_scripts
-from .test_rounds import build, finish, get_checkpoint, list_times, make_training_script, simulate
 
 
 def make_counter(seconds, **fields):

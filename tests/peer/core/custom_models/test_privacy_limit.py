@@ -10,9 +10,14 @@ from scenarios.sim.custom_models import Script
 from scenarios.sim.inputs_and_results import Fault, NetworkConditions
 
 from .app_simulation import AppSimulation
-from .test_rounds import build, finish, get_checkpoint, make_training_script
+from .round_simulation import (
+    NOISE,
+    build,
+    finish,
+    get_final_round,
+    make_training_script,
+)
 
-NOISE = {"clip_norm": 1.0, "noise_multiplier": 4.0}
 SLOW_LINKS = NetworkConditions(bytes_per_s=20_000.0)
 
 
@@ -35,13 +40,6 @@ def check_totals(simulation):
     for host in simulation.hosts:
         run = simulation.get_protocol(host).run
         assert 0 < run.status()["custom"].epsilon <= run.describe()["custom"]["total_epsilon"]
-
-
-def get_final_round(simulation):
-    """Return the round of the model with which all hosts have ended."""
-    [progress] = {get_checkpoint(simulation, host.number).progress for host in simulation.hosts}
-    assert progress.stopped
-    return progress.round
 
 
 @pytest.mark.parametrize("rounds", [1, 3])

@@ -9,8 +9,14 @@ from scenarios.sim.custom_models import Script
 from scenarios.sim.inputs_and_results import Latency, NetworkConditions
 
 from .app_simulation import AppSimulation
-from .test_privacy_limit import NOISE, get_final_round
-from .test_rounds import build, finish, list_times, make_training_script
+from .round_simulation import (
+    NOISE,
+    build,
+    finish,
+    get_final_round,
+    list_times,
+    make_training_script,
+)
 
 
 def restrict(simulation, every_s, at=0.0001):

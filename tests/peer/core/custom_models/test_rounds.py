@@ -12,53 +12,18 @@ from peer.core.custom_models.synchronous_rounds import SynchronousProtocol
 from scenarios.sim.custom_models import CustomSimulation, Script
 from scenarios.sim.inputs_and_results import Fault, Latency, NetworkConditions
 
+from .round_simulation import (
+    build,
+    count_devices,
+    drop_out_during_aggregation,
+    finish,
+    get_checkpoint,
+    list_times,
+    make_training_script,
+    simulate,
+)
+
 PROTOCOLS = ["synchronous", "gossip", "robust"]
-
-
-def make_training_script(goal, rate=0.5, **fields):
-    """Return a script that moves every weight towards `goal`."""
-    return Script(lambda w: (w + rate * (goal - w), {"loss": np.mean((w - goal) ** 2)}), **fields)
-
-
-def build(scripts, *, size=10, seconds=30.0, faults=(), seed=1, weather=None, **settings):
-    conditions = {
-        "seconds": seconds,
-        "faults": tuple(faults),
-        "weather": weather or NetworkConditions(),
-        "sample_every_s": 10.0,
-    }
-    return CustomSimulation(
-        scripts,
-        np.zeros(size, np.float32),
-        {"rounds": 6, "deadline": 5} | settings,
-        seed,
-        **conditions,
-    )
-
-
-def finish(simulation):
-    assert [violation.says for violation in simulation.run().violations] == []
-    return simulation
-
-
-def simulate(scripts, **options):
-    return finish(build(scripts, **options))
-
-
-def get_checkpoint(simulation, host, slot="latest"):
-    return simulation.hosts[host].disk.checkpoints[simulation.task_id, slot]
-
-
-def list_times(simulation, host, kind):
-    return [
-        event["at"]
-        for event in simulation.trace.events
-        if (event["peer"], event["kind"]) == (host, kind)
-    ]
-
-
-def count_devices(simulation, host=0):
-    return [summary.devices for summary in get_checkpoint(simulation, host).progress.history]
 
 
 @pytest.mark.parametrize(
@@ -146,20 +111,6 @@ def test_straggler_contributes_again_once_it_is_fast():
 def test_late_device_is_told_that_it_does_not_contribute():
     run = simulate([*[make_training_script(1)] * 3, make_training_script(1, seconds=8)], seconds=9)
     assert "closed without this device" in run.get_protocol(run.hosts[3]).run.status()["notice"]
-
-
-def drop_out_during_aggregation():
-    slow_links = NetworkConditions(bytes_per_s=20_000.0)
-    run = build([make_training_script(1)] * 4, size=5000, rounds=2, weather=slow_links)
-
-    def kill_when_spent():
-        attempt = run.get_protocol(run.hosts[3])._attempt
-        run.hosts[3].power_off(
-            is_silent=False
-        ) if attempt and attempt.is_spent else run.queue.after(0.05, kill_when_spent)
-
-    run.queue.at(0.5, kill_when_spent)
-    return run
 
 
 def test_dropout_during_aggregation_discards_the_updates():

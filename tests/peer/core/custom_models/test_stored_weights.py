@@ -15,8 +15,8 @@ from protocol.custom_models.task_definition import SharedTensor
 from scenarios.sim.custom_models import Script
 from scenarios.sim.inputs_and_results import Fault
 
+from .round_simulation import build, finish, get_checkpoint, list_times
 from .test_control_variates import get_weight, make_scripts
-from .test_rounds import build, finish, get_checkpoint, list_times
 
 SIZE = 3001
 PROTOCOLS = [

@@ -16,7 +16,7 @@ from peer.home.store import Store
 from peer.status.waits import RemedyKind, WaitCause
 from protocol.cards.task_notices import NOTICES
 from scenarios.sim.custom_models import Script
-from tests.peer.core.custom_models import test_rounds as rounds
+from tests.peer.core.custom_models import round_simulation as rounds
 from tests.peer.core.custom_models.app_simulation import AppSimulation
 from tests.peer.daemon.local_daemons import make_home
 from tests.peer.status.causes.situation_registry import (
