@@ -36,6 +36,7 @@ _LIMITS: Final = (
     "open_tasks",
     "later_columns",
 )
+"""The terms by which a repeated command recognizes the consent that it gave earlier."""
 
 allow_option = click.option(
     "--allow",
