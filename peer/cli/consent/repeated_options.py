@@ -28,7 +28,32 @@ _FLAGS: Final = (
 )
 _TERMS: Final = ("--only", "--hours", "--every", "--until")
 _FILE_OPTIONS: Final = ("--data", "--sheet", "--header", "--pivot", "--carry")
-_DATA_OPTIONS: Final = ("--map", "--holdout", "--cluster", "--predictions", "--text", "--encoder")
+_DATA_OPTIONS: Final = (
+    "--map",
+    "--holdout",
+    "--cluster",
+    "--predictions",
+    "--text",
+    "--encoder",
+    "--test",
+    "--split-by",
+    "--split-time",
+    "--sample-weight",
+    "--use",
+    "--class-weight",
+    "--threshold",
+    "--positive",
+    "--timezone",
+    "--duplicates",
+)
+_ACCEPT_FLAGS: Final = (
+    "--propose",
+    "--at-once",
+    "--share-rare-columns",
+    "--disclose-values",
+    "--reuse-identifiers",
+)
+"""The flags that `data map` lacks."""
 
 _ACCEPTING_COMMAND: Final = re.compile(
     r"""chinwag (?P<verb>study accept|task accept|data map) (?:'[^']*'|"[^"]*"|[^\s'"`])+"""
@@ -79,7 +104,7 @@ def _list_typed_options(words: Sequence[str]) -> list[_TypedOption]:
         name, equals, value = word.partition("=")
         if name in (*_TERMS, *_FILE_OPTIONS, *_DATA_OPTIONS):
             options.append(_TypedOption(name, value if equals else following))
-        elif word in _FLAGS:
+        elif word in (*_FLAGS, *_ACCEPT_FLAGS):
             options.append(_TypedOption(word))
     return options
 

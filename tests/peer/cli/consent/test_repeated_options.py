@@ -31,6 +31,14 @@ def test_accepting_command_gets_the_options_that_it_lacks(monkeypatch, advice, a
     assert error.next == f"chinwag task accept 'a task' {added} {advice}"
 
 
+def test_options_that_are_not_terms_are_repeated_only_where_they_exist(monkeypatch):
+    words = ["--split-by", "patient", "--at-once", "--yes"]
+    error = fail(monkeypatch, words, "It failed.", "chinwag task accept risk --propose")
+    assert error.next == "chinwag task accept risk --split-by patient --at-once --propose"
+    advice = "chinwag data map risk c=COLUMN"
+    assert fail(monkeypatch, words, "It failed.", advice).next == advice
+
+
 def test_mapping_command_gets_only_the_terms(monkeypatch):
     words = [*TYPED, "--only", "ann", "--only=bob"]
     error = fail(monkeypatch, words, "It failed.", "chinwag data map risk c=COLUMN")
