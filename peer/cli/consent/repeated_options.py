@@ -14,6 +14,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from ...local_api.api_client import ControlError
+from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
 from ...terminal.output import get_output
 from ...text.password_redaction import redact_passwords
 
@@ -30,6 +31,7 @@ _TERMS: Final = ("--only", "--hours", "--every", "--until")
 _FILE_OPTIONS: Final = ("--data", "--sheet", "--header", "--pivot", "--carry")
 _DATA_OPTIONS: Final = (
     "--map",
+    "--unit",
     "--holdout",
     "--cluster",
     "--predictions",
@@ -50,6 +52,7 @@ _ACCEPT_FLAGS: Final = (
     "--propose",
     "--at-once",
     "--share-rare-columns",
+    "--no-share-rare-columns",
     "--disclose-values",
     "--reuse-identifiers",
 )
@@ -72,9 +75,11 @@ class _TypedOption(NamedTuple):
     def is_settled_by(self, advice: str) -> bool:
         """Return True if the advice already holds this option, or deliberately another choice."""
         words = advice.replace("`", " ").split()
+        key = re.escape(str(self.value).rpartition("=")[0])
         if self.name == "--map":
-            key = re.escape(str(self.value).rpartition("=")[0])
             return re.search(f"--map '?{key}=", advice) is not None
+        if self.name == "--unit":
+            return re.search(f"--unit '?{key}=|--map '{key}{UNIT_KEY_SUFFIX}=", advice) is not None
         if self.name == "--no-propose" and "--propose" in words:
             return True
         return ("--data" if self.name in _FILE_OPTIONS else self.name) in words
@@ -113,6 +118,9 @@ def _complete_command(options: Sequence[_TypedOption], command: re.Match[str]) -
     if command["verb"] == "data map":
         # That advice carries the file and the mapping itself.
         options = [option for option in options if option.name in (*_TERMS, *_FLAGS)]
+    elif command["verb"] == "task accept":
+        # That command takes a unit as a mapping entry.
+        options = [option for option in options if option.name != "--unit"]
     rest = command.string[command.end() :].partition("chinwag ")[0]
     missing = [option.format() for option in options if not option.is_settled_by(rest)]
     return redact_passwords(" ".join([command[0], *missing]))

@@ -215,7 +215,7 @@ def map_columns(
         send_proposal(control, task_info, proposal)
     else:
         _confirm_absent_columns(out, updates, is_sure=is_sure)
-    with repeat_typed_options(texts):
+    with repeat_typed_options([f"{key}={value}" for key, value in updates.items()]):
         answer = accept_task(
             out, control, task_info.id, task_info.name, fields, mapping, updates, terms
         )

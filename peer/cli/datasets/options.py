@@ -343,8 +343,11 @@ def _parse_mapping_entry(text: str, task: Task | None) -> tuple[str, str]:
         return next((split for split in splits if split[1] in task.classes), splits[0])
     if any(text.startswith(f"{column}:") for column in known):
         return splits[-1]
+    from ...tabular.mapping.column_names import KIND_KEY_SUFFIX
     from ...text.cell_text import find_similar_name
 
+    if task.forecast and splits[-1][0].endswith(KIND_KEY_SUFFIX):
+        return splits[-1]  # Advice repeats --readings in this form, and a series is no column.
     near = find_similar_name(splits[0][0], known)
     hint = f"; did you mean {near!r}?" if near else "."
     remedy = shlex.join(["chinwag", "task", "show", task.name])

@@ -1,10 +1,15 @@
 """Advice repeats the typed options, unless it holds them or another choice for them."""
 
+import shlex
 from types import SimpleNamespace
 
 import pytest
 
 from peer.cli.consent import repeated_options
+from peer.cli.datasets.commands import map_columns
+from peer.cli.datasets.options import extend_map_suggestion, parse_mapping
+from peer.cli.studies.commands import accept as accept_study
+from peer.cli.tasks.commands import accept as accept_task
 from peer.local_api.api_client import ControlError
 
 TYPED = ["--data", "my rows.csv", "--sheet=2", "--map", "a b=NA", "--map=c=d", "--no-propose"]
@@ -54,3 +59,39 @@ def test_only_a_quoted_command_in_the_sentence_is_completed(monkeypatch):
 def test_password_of_a_database_is_not_repeated(monkeypatch):
     words = ["--data", "postgresql://reader:secret@db/ward"]
     assert "secret" not in fail(monkeypatch, words, "It failed.", "chinwag task accept risk").next
+
+
+@pytest.mark.parametrize(
+    ("advice", "added"),
+    [
+        ("study accept cohort --data FILE", " --unit temp=°F"),
+        ("study accept cohort --unit 'lab=mg'", " --unit temp=°F"),
+        ("study accept cohort --unit 'temp=K'", ""),
+        ("study accept cohort --map 'temp: unit=°F'", ""),
+        ("task accept cohort --propose", ""),
+    ],
+)
+def test_unit_is_repeated_where_it_is_missing_and_the_option_exists(monkeypatch, advice, added):
+    error = fail(monkeypatch, ["--unit", "temp=°F"], "It failed.", f"chinwag {advice}")
+    expected = advice.replace("cohort", f"cohort{added}")
+    assert shlex.split(error.next) == ["chinwag", *shlex.split(expected)]
+
+
+@pytest.mark.parametrize("command", [accept_task, accept_study, map_columns])
+def test_every_option_of_an_accepting_command_is_recognized(command):
+    names = {name for each in command.params for name in (*each.opts, *each.secondary_opts)}
+    # The owner confirms the advised command anew. `--readings` is repeated as a mapping entry.
+    names = {name for name in names if name.startswith("--")} - {"--yes", "--readings"}
+    names -= {"--home", "--json", "--quiet", "--verbose", "--no-color", "--help-all", "--version"}
+    assert not {name for name in names if not repeated_options._list_typed_options([name, "x"])}
+
+
+def test_repeated_kind_of_readings_can_be_typed_for_a_forecast():
+    entries = {"*: readings": "total"}
+    advice = extend_map_suggestion("chinwag data map water time=COLUMN", "water", {}, entries)
+    fields = {"name": "water", "columns": [], "target": "time", "classes": []}
+    task = SimpleNamespace(extra_targets=None, definitions=None, forecast=True, **fields)
+    assert parse_mapping(shlex.split(advice)[4:], task) == entries | {"time": "COLUMN"}
+    task.forecast = None
+    with pytest.raises(ControlError):
+        parse_mapping(shlex.split(advice)[4:], task)
