@@ -17,6 +17,11 @@ from protocol.light_dataclasses import dataclass
 
 DAY_MIN: Final = 24 * 60
 
+CLOSING_MIN: Final = 5
+"""Minutes before the end of the sharing hours in which no session with noise begins. The end would
+abort it, and waste what all its members have paid. At most half of the hours are closed like this.
+"""
+
 MAX_RETRY_DELAY_S: Final = 3600.0
 """Retry delay in seconds when a denial has no known end. This is the longest delay that the
 protocol allows.
@@ -239,6 +244,7 @@ class DenialReason(Enum):
     OTHER_PEERS = "the grant allows sharing only with other devices"
     NOT_PUBLISHED = "this device's owner has not allowed it to be published"
     TOO_SOON = "the grant's minimum interval has not passed yet"
+    CLOSING = "the sharing hours end too soon to begin a session with noise"
 
     @property
     def means_away(self) -> bool:
@@ -250,7 +256,9 @@ class DenialReason(Enum):
         return self in _AWAY_REASONS
 
 
-SESSION_REASONS: Final = frozenset({DenialReason.OTHER_PEERS, DenialReason.TOO_SOON})
+SESSION_REASONS: Final = frozenset(
+    {DenialReason.OTHER_PEERS, DenialReason.TOO_SOON, DenialReason.CLOSING}
+)
 """The reasons that deny a whole task only if it is secure. They stop its sessions, but not the
 publication of its predictions, which has no recipients and counts its own interval.
 """
@@ -284,6 +292,7 @@ class DisclosureRequest(NamedTuple):
     data was last sent; None skips either check. `is_waiting` means that the owner has not yet
     confirmed the recipient. `is_public` means that the message goes to an MQTT broker, where anyone
     can read it. `is_held` means that the release rule holds back the open task that it belongs to.
+    `begins_noisy_session` means that it would begin a session that costs privacy budget.
     """
 
     at: float
@@ -295,6 +304,7 @@ class DisclosureRequest(NamedTuple):
     around: DeviceConditions = DeviceConditions()
     is_public: bool = False
     is_held: bool = False
+    begins_noisy_session: bool = False
 
 
 def find_denial_reason(grant: Grant | None, request: DisclosureRequest) -> DenialReason | None:
@@ -335,7 +345,15 @@ def find_denial_reason(grant: Grant | None, request: DisclosureRequest) -> Denia
         and not request.at - request.last >= grant.every_s
     ):
         return DenialReason.TOO_SOON
+    if request.begins_noisy_session and grant.hours and _is_closing(grant.hours, request.minute):
+        return DenialReason.CLOSING
     return None
+
+
+def _is_closing(hours: tuple[int, int], minute: int) -> bool:
+    start, end = hours
+    length_min = (end - start) % DAY_MIN
+    return (end - minute) % DAY_MIN <= min(CLOSING_MIN, length_min // 2)
 
 
 def compute_retry_delay(

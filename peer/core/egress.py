@@ -213,7 +213,9 @@ class EgressGate:
             "shut": shut,
         }
 
-    def find_task_denial(self, participation: GrantedTask, now: Seconds) -> DenialReason | None:
+    def find_task_denial(
+        self, participation: GrantedTask, now: Seconds, *, begins_noisy_session: bool = False
+    ) -> DenialReason | None:
         """Return the reason why all disclosures for this task are denied now, or None if some are
         allowed.
         """
@@ -222,7 +224,8 @@ class EgressGate:
             and self._terms.get(participation.task_id, NO_TERMS) == NO_TERMS
         ):
             return None
-        return find_denial_reason(self.grant(participation), self._build_request(None, now))
+        request = self._build_request(None, now)._replace(begins_noisy_session=begins_noisy_session)
+        return find_denial_reason(self.grant(participation), request)
 
     def release(
         self, participation: Participation, part: Part, snapshot: Snapshot, to: PeerId, now: Seconds
@@ -293,9 +296,15 @@ class EgressGate:
 
     def admit_session(self, task: TaskId, others: Collection[PeerId]) -> None:
         """Let a session with these members finish, whatever the terms on recipients and intervals
-        then are (`secagg/session_terms.py`).
+        then are (`secagg/session_terms.py`). An empty collection ends the admission.
         """
         self._cohorts[task] = others
+
+    def apply_admission(self, consent: Consent, to: PeerId) -> Consent:
+        """Return the consent that holds within the admitted session, if `to` is a member of it."""
+        if consent.grant is None or to not in self._cohorts.get(TaskId(consent.id), ()):
+            return consent
+        return consent._replace(grant=replace(consent.grant, only=None, every_s=0.0))
 
     def release_masked_input(
         self,
@@ -319,8 +328,7 @@ class EgressGate:
         consent = self.get_consent(participation)
         if is_subtraction and self.is_unrestricted(participation.task_id):
             consent = consent._replace(grant=NO_TERMS)
-        if consent.grant is not None and to in self._cohorts.get(participation.task_id, ()):
-            consent = consent._replace(grant=replace(consent.grant, only=None, every_s=0.0))
+        consent = self.apply_admission(consent, to)
         refusal = self._find_refusal(consent, to, now, self.get_last_time(subject))
         if refusal is not None:
             return refusal

@@ -167,6 +167,11 @@ class RoundProtocol(ABC):
         return None
 
     @property
+    def _awaits_noisy_session(self) -> bool:
+        """True between the secure rounds of a task with noise."""
+        return False
+
+    @property
     def _deadline_s(self) -> float:
         return self.settings.deadline
 
@@ -424,7 +429,10 @@ class RoundProtocol(ABC):
         """
         run, gate = self.run, self.channel.context.gate
         grant = gate.grant(run)
-        denial = gate.find_task_denial(run, now) if run.decision == OwnerDecision.ACCEPTED else None
+        denial = None
+        if run.decision == OwnerDecision.ACCEPTED:
+            is_noisy = self._awaits_noisy_session
+            denial = gate.find_task_denial(run, now, begins_noisy_session=is_noisy)
         permissions = grant, denial, run.task_id in self.channel.context.table.closed
         if now < self.due and permissions == (self._grant, run.denial, run.is_closed):
             return []

@@ -4,7 +4,7 @@ consent before data is sent.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from protocol.custom_models.app_steps import APPS
@@ -29,6 +29,9 @@ MAX_EXPECTED_TRANSFERS: Final = 1024
 """The number of incoming transfers to remember. Abandoned ones stay for a while, because an
 unexpected chunk is an offence.
 """
+
+_ROUND_PARTS: Final = ("update", "total", "reply")
+"""The kinds of data that the members of a secure round need from each other."""
 
 
 class Channel:
@@ -65,10 +68,13 @@ class Channel:
         if capability is not None:
             # Other peers could not decode the status of such a task.
             links = {link.id: link for link in links.values() if link.supports(capability)}
+        # A device that is away withdraws its status, so that no round waits for it.
         self._allowed = {
             link.id
             for link in links.values()
-            if link.peer and gate.find_denial(consent, link.peer, now) is None
+            if link.peer
+            and not self._run.is_away
+            and gate.find_denial(gate.apply_admission(consent, link.peer), link.peer, now) is None
         }
         self.received = {link: status for link, status in self.received.items() if link in links}
         usable = [
@@ -82,6 +88,14 @@ class Channel:
             if link.peer
         }
         self.peers = {peer: self.received[self.links[peer].id] for peer in sorted(self.links)}
+
+    def admit_round(self, members: Collection[PeerId], now: Seconds) -> None:
+        """Let a secure round with these members finish, even if the owner excludes one of them or
+        sets an interval meanwhile. An empty collection ends the admission.
+        """
+        self.context.gate.admit_session(self.task_id, members)
+        # The next roster must not be drawn from members that only the last one admitted.
+        self.refresh(now)
 
     def is_usable(self, link: Link) -> bool:
         """Return True if a link is open and leads to a participant."""
@@ -174,10 +188,10 @@ class Channel:
         """
         gate = self.context.gate
         consent = gate.get_consent(self._run)
-        # A round that has begun finishes, so its total belongs to the disclosure of its update.
-        counted = "update" if part == "total" else part
+        if part in _ROUND_PARTS:
+            consent = gate.apply_admission(consent, peer)
         versions = self._released_versions
-        is_same_round = counted in versions and versions[counted] == version
+        is_same_round = part in versions and versions[part] == version
         denial = gate.release_payload(
             consent,
             part,
@@ -190,7 +204,7 @@ class Channel:
         )
         if denial is not None:
             return False
-        versions[counted] = version
+        versions[part] = version
         self._run.bytes_sent += len(payload)
         return True
 

@@ -57,6 +57,10 @@ class RosterProtocol(RoundProtocol):
     def _roster(self) -> Roster | None:
         return self._attempt.roster if self._attempt else None
 
+    @property
+    def _awaits_noisy_session(self) -> bool:
+        return self.settings.is_private and self._attempt is None and not self._is_finished
+
     def on_chunk(self, peer: PeerId, xid: bytes, data: bytes, now: Seconds) -> list[Action] | None:
         actions = self._attempt.on_chunk(peer, xid, data, now) if self._attempt else None
         return super().on_chunk(peer, xid, data, now) if actions is None else actions
@@ -84,6 +88,7 @@ class RosterProtocol(RoundProtocol):
             return actions
         self._attempt = self._create_attempt(roster, now)
         self._agreement.cancel_proposal()
+        self.channel.admit_round(self._attempt.members, now)
         # The first input leaves as soon as all keys have come, and so before the attempt expires.
         actions += self.channel.store_sending_time(self._attempt.expires_at)
         return actions + self._attempt.open(now) + self._check_attempt(self._attempt, now)
@@ -202,6 +207,7 @@ class RosterProtocol(RoundProtocol):
 
     def _check_attempt(self, attempt: Aggregation, now: Seconds) -> list[Action]:
         if attempt.is_complete:
+            self.channel.admit_round((), now)
             return self._apply_result(attempt, now)
         reason = attempt.failure
         if departed := attempt.list_departed():
@@ -237,6 +243,7 @@ class RosterProtocol(RoundProtocol):
         attempt, self._attempt = self._attempt, None
         if attempt is None:
             return []
+        self.channel.admit_round((), now)
         if attempt.is_spent:
             self.update = None
         self._agreement.abandon(attempt.roster, now)

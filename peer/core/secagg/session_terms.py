@@ -3,6 +3,8 @@
 A masked input is useful only if every member of the cohort receives it, and a task with noise pays
 for it before it is sent. These terms therefore decide whether a session may begin. While they
 forbid that, the device counts as away (SPEC 20). A session that has begun finishes.
+
+Nothing leaves after the sharing hours, so a task with noise begins no session just before they end.
 """
 
 from __future__ import annotations
@@ -53,7 +55,7 @@ class SessionTerms:
     def find_denial(self, participation: Participation, now: Seconds) -> DenialReason | None:
         """Return the reason why a session with all of a task's devices may not begin, or None."""
         grant = self._gate.grant(participation)
-        if grant is None or (grant.only is None and not grant.every_s):
+        if grant is None or not (grant.only or grant.every_s or grant.hours):
             return None
         return self._check(participation, self.list_cohort(participation.task_id), now)
 
@@ -116,6 +118,8 @@ class SessionTerms:
             return DenialReason.OTHER_PEERS
         if grant.every_s and now - self._get_last(participation, now) < grant.every_s:
             return DenialReason.TOO_SOON
+        if participation.task.epsilon is not None:
+            return self._gate.find_task_denial(participation, now, begins_noisy_session=True)
         return None
 
     def _get_last(self, participation: Participation, now: Seconds) -> float:

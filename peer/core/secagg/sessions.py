@@ -217,9 +217,7 @@ class SecAggCoordinator:
         return actions + self._ledger_tasks.delete_unused_copies(participation)
 
     def find_absence(self, participation: Participation, now: Seconds) -> DenialReason | None:
-        """Return the term on recipients or intervals that keeps this device away from a secure
-        task, or None.
-        """
+        """Return the term that keeps this device out of a secure task's next session, or None."""
         if not participation.task.has_private_sums or participation.sharing.has_ended(now):
             return None
         is_in_session = self._is_in_session(participation)

@@ -41,6 +41,14 @@ def minutes(hours: tuple[int, int] | None) -> set[int]:
     return found
 
 
+@cache
+def list_closing_minutes(hours):
+    """Return the last five minutes of the sharing hours that lie in their second half."""
+    length = len(minutes(hours))
+    ordered = [(hours[0] + step) % DAY_MIN for step in range(length)]
+    return ordered[math.ceil(length / 2) :][-5:]
+
+
 def evaluate_reference_policy(
     grant: Grant | None, request: DisclosureRequest
 ) -> DenialReason | None:
@@ -69,6 +77,9 @@ def evaluate_reference_policy(
         DenialReason.TOO_SOON: grant.every_s == 0.0
         or request.last is None
         or request.at - request.last >= grant.every_s,
+        DenialReason.CLOSING: not request.begins_noisy_session
+        or grant.hours is None
+        or request.minute not in list_closing_minutes(grant.hours),
     }
     return next((why for why in DenialReason if not fine.get(why, True)), None)
 
@@ -93,7 +104,7 @@ def test_random_requests_match_reference_policy() -> None:
     edges = [0, 1, 359, 360, 361, 719, 720, 1319, 1320, 1321, 1439]
     peers = [NAS, PI, ATTIC]
     seen = dict.fromkeys((None, *DenialReason), 0)
-    for _ in range(100_000):
+    for _ in range(120_000):
         start, end = random.sample(edges, 2)
         grant = Grant(
             random.choice([None, None, 1_000.0, 2_000.0, math.inf, math.nan]),
@@ -105,9 +116,10 @@ def test_random_requests_match_reference_policy() -> None:
             random.choice([None, HOME.publish]),
             random.random() < 0.95,
         )
+        last_minutes = [(end - left) % DAY_MIN for left in range(1, 7)]
         asked = DisclosureRequest(
             random.choice(times),
-            random.choice([*edges, random.randrange(DAY_MIN)]),
+            random.choice([*edges, *last_minutes, random.randrange(DAY_MIN)]),
             random.choice([None, *peers]),
             random.choice([None, *times]),
             random.random() < 0.1,
@@ -117,6 +129,7 @@ def test_random_requests_match_reference_policy() -> None:
             ),
             random.random() < 0.3,
             random.random() < 0.05,
+            random.random() < 0.7,
         )
         given = None if random.random() < 0.05 else grant
         why = find_denial_reason(given, asked)

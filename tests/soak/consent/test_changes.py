@@ -4,6 +4,7 @@ import copy
 import re
 import shlex
 import shutil
+import time
 from unittest import mock
 
 import msgspec
@@ -13,10 +14,12 @@ from peer.cli.membership.inviter_consent import allow_inviter
 from peer.client.standing_grants import GrantLimits
 from peer.consent.grants import Grant
 from peer.core import events as ev
+from peer.core.custom_models.training_coordinator import CustomModels
 from peer.core.events import TaskId
 from peer.local_api.api_client import Exit
 from peer.relay.published_tasks import PublishedTask
 from peer.terminal.output import CommandOutput
+from protocol.exchange import Subject
 
 from .daemons import simulate_daemons
 from .histories import NAMES, REQUESTS, SETTLE_S, History
@@ -105,6 +108,20 @@ def test_advice_to_propose_repeats_the_file_and_the_withheld_column(sites, words
     assert (table.source, table.map, grant["every_s"]) == (str(path), {"lab": "NA"}, 3600)
 
 
+def test_advice_to_propose_repeats_a_unit(sites):
+    path = sites.network.folder / "owner-0.csv"
+    path.write_text(path.read_text().replace("yes", "dead").replace("no", "alive"))
+    sites.author.type(*REQUESTS["risk"][0].split(), "--unit", "lab=mg/dL", "--yes")
+    sites.network.run(SETTLE_S)
+    options = ["--unit", "lab=mmol/L*18", "--yes"]
+    output = sites.owner.type("data", "map", "risk", *options, code=Exit.SCHEMA)
+    advice = re.search(r"(task accept risk .*--propose)", output)[1]
+    sites.owner.type(*shlex.split(advice), "--yes")
+    sites.network.run(SETTLE_S)
+    table = sites.owner.daemon.sources.table(bytes.fromhex(get_grant(sites)["id"]), "risk")
+    assert table.map == {"lab: unit": "mmol/L*18"}
+
+
 def test_optional_study_is_described_as_such_until_it_is_left(sites):
     sites.author.type("study", "new", "trial", "--columns=age", "--updates=batched", "--yes")
     sites.network.run(SETTLE_S)
@@ -169,6 +186,21 @@ def test_only_a_continuation_inherits_the_terms(sites, settings, every_s, option
     assert ("every 1 min" in output) == bool(every_s)
     [grant] = [each for each in sites.owner.read("grants")["grants"] if each["id"] != finished]
     assert (grant["every_s"], grant["not_metered"]) == (every_s, bool(options))
+
+
+def test_continuation_inherits_the_time_of_the_last_round(sites):
+    create_custom_task(sites)
+    sites.owner.type("task", "accept", "own", "--every=1h", "--yes")
+    sites.network.run(600)
+    gate = sites.owner.node._gate
+    sent_at = sites.network.now
+    gate.resume_interval(Subject(bytes.fromhex(get_grant(sites)["id"]), "update"), sent_at)
+    sites.author.type("task", "close", "own", "--yes")
+    create_custom_task(sites, earlier_rounds=3)
+    sites.owner.type("task", "accept", "own", "--yes")
+    runs = sites.owner.node.extensions.get(CustomModels).runs.values()
+    [continuation] = [run for run in runs if not run.is_closed]
+    assert continuation.protocol.channel.next_update_at == sent_at + 3600
 
 
 @pytest.mark.parametrize("has_new_file", [True, False])
@@ -265,6 +297,36 @@ def test_session_that_has_begun_finishes(sites, term):
     sites.network.run(SETTLE_S)
     assert sites.author.get_status(task)["peers"] == 4
     assert sites.owner.get_status(task)["state"] == "paused"
+
+
+def format_hours(sites, minutes_left):
+    """Return sharing hours that began an hour ago, and end after some full minutes."""
+    times = [sites.network.now + 60 * minutes for minutes in (-60, minutes_left)]
+    return "-".join(time.strftime("%H:%M", time.localtime(at)) for at in times)
+
+
+def test_task_with_noise_waits_for_the_next_sharing_hours_if_these_end_soon(sites):
+    create(sites, "noisy")
+    third = sites.network.devices[2]
+    third.type("leave", "noisy", "--yes")
+    [task] = sites.owner.node.participations
+    sites.owner.type("task", "accept", "noisy", "--hours", format_hours(sites, 5), "--yes")
+    sites.network.run(400)
+    assert not any(device.node.budgets.get_spent(task) for device in sites.network.devices)
+    sites.network.restart(sites.network.devices, 23.5 * 3600)
+    assert count_masked(sites)
+    assert sites.author.get_status(task)["peers"] == 3
+
+
+@pytest.mark.parametrize(
+    ("name", "minutes_left", "is_sent"),
+    [("noisy", 5, False), ("noisy", 7, True), ("risk", 3, True)],
+)
+def test_only_sessions_with_noise_stop_before_the_hours_end(sites, name, minutes_left, is_sent):
+    create(sites, name)
+    sites.owner.type("task", "accept", name, "--hours", format_hours(sites, minutes_left), "--yes")
+    assert bool(count_masked(sites)) == is_sent
+    assert ("end too soon" in sites.owner.type("grants")) != is_sent
 
 
 def test_owners_who_exclude_each_other_stay_away(sites):

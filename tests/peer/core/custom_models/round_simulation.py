@@ -73,3 +73,9 @@ def drop_out_during_aggregation():
 
     run.queue.at(0.5, kill_when_spent)
     return run
+
+
+def count_aborts(simulation):
+    return sum(
+        len(list_times(simulation, each.number, "round.aborted")) for each in simulation.hosts
+    )

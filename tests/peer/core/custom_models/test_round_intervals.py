@@ -1,5 +1,7 @@
 """An owner's `--every` keeps a device out of secure rounds, and costs nobody a privacy budget."""
 
+import copy
+
 import numpy as np
 import pytest
 
@@ -12,6 +14,7 @@ from .app_simulation import AppSimulation
 from .round_simulation import (
     NOISE,
     build,
+    count_aborts,
     finish,
     get_final_round,
     list_times,
@@ -30,12 +33,6 @@ def restrict(simulation, every_s, at=0.0001):
 def restart(simulation, host, at):
     simulation.queue.at(at, lambda: host.power_off(is_silent=False, is_durable=True))
     simulation.queue.at(at + 1.0, simulation.start, (host,))
-
-
-def count_aborts(simulation):
-    return sum(
-        len(list_times(simulation, each.number, "round.aborted")) for each in simulation.hosts
-    )
 
 
 def list_gaps(simulation, host):
@@ -106,6 +103,26 @@ def test_interval_survives_restarts():
         restart(simulation, host, at)
     [gap] = list_gaps(finish(simulation), host)
     assert 40 <= gap < 50
+
+
+def test_interval_counts_from_a_noticed_restore():
+    simulation = build([make_training_script(1)] * 3, rounds=3, seconds=200)
+    host = restrict(simulation, 40.0)
+    backups = []
+    simulation.queue.at(60.0, lambda: backups.append(copy.deepcopy(host.disk)))
+
+    def restore():
+        host.power_off(is_silent=False, is_durable=True)
+        host.disk = backups[0]
+        simulation.start(host)
+
+    # A restore is noticed by a newer record, which this restart signs.
+    restart(simulation, host, 65.0)
+    # The backup knows only the round at about 45 s, and not the next one.
+    simulation.queue.at(95.0, restore)
+    times = list_times(finish(simulation), host.number, "round.completed")
+    assert times[1] < 95
+    assert 135 <= times[2] < 145
 
 
 def test_time_of_an_outdated_round_is_forgotten():
