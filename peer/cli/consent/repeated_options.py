@@ -14,7 +14,6 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from ...local_api.api_client import ControlError
-from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
 from ...terminal.output import get_output
 from ...text.password_redaction import redact_passwords
 
@@ -74,6 +73,8 @@ class _TypedOption(NamedTuple):
 
     def is_settled_by(self, advice: str) -> bool:
         """Return True if the advice already holds this option, or deliberately another choice."""
+        from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
+
         words = advice.replace("`", " ").split()
         key = re.escape(str(self.value).rpartition("=")[0])
         if self.name == "--map":

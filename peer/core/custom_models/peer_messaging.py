@@ -58,8 +58,7 @@ class Channel:
         """Rebuild the table of connected peers that train the same model and with which the
         device's owner allows sharing.
         """
-        gate, links = self.context.gate, self.extension.links
-        consent = gate.get_consent(self._run)
+        links = self.extension.links
         capability = None
         if self._run.definition.app is not None:
             capability = APPS
@@ -68,13 +67,8 @@ class Channel:
         if capability is not None:
             # Other peers could not decode the status of such a task.
             links = {link.id: link for link in links.values() if link.supports(capability)}
-        # A device that is away withdraws its status, so that no round waits for it.
         self._allowed = {
-            link.id
-            for link in links.values()
-            if link.peer
-            and not self._run.is_away
-            and gate.find_denial(gate.apply_admission(consent, link.peer), link.peer, now) is None
+            link.id for link in links.values() if link.peer and self._may_share(link.peer, now)
         }
         self.received = {link: status for link, status in self.received.items() if link in links}
         usable = [
@@ -88,6 +82,14 @@ class Channel:
             if link.peer
         }
         self.peers = {peer: self.received[self.links[peer].id] for peer in sorted(self.links)}
+
+    def _may_share(self, peer: PeerId, now: Seconds) -> bool:
+        # A device that is away withdraws its status, so that no round waits for it.
+        if self._run.is_away:
+            return False
+        gate = self.context.gate
+        consent = gate.apply_admission(gate.get_consent(self._run), peer)
+        return gate.find_denial(consent, peer, now) is None
 
     def admit_round(self, members: Collection[PeerId], now: Seconds) -> None:
         """Let a secure round with these members finish, even if the owner excludes one of them or

@@ -241,7 +241,7 @@ CUSTOM_MODELS = (
     Mutant(
         "offered-run-is-announced",
         "peer/core/custom_models/peer_messaging.py",
-        "gate.find_denial(consent, link.peer, now) is None",
+        "gate.find_denial(consent, peer, now) is None",
         "True",
         ("14.2.1",),
     ),
