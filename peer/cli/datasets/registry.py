@@ -15,6 +15,7 @@ from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import FEED_URL, resolve_storable_source
 from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ...tabular.mapping.column_names import ABSENT
 from ...terminal.output import CommandOutput, get_output
 from ...text.formatting import plural
 from ..duration_option import DurationOption
@@ -136,9 +137,23 @@ def add(
     summary = f"The dataset {out.strong(dataset.name)} reads {dataset.source}: {plural(result.rows, 'row')}."
     out.print_result(unwrap_response(result), summary, *_format_mapping(dataset), *result.notes)
     out.print_info(*describe_unread_media(source))
+    _warn_of_present_columns(out, mapping, dataset.columns)
     if replace:
         _print_replacement_notes(out, dataset.used_by)
     out.next(shlex.join(["chinwag", "data", "check", dataset.name]), "to see how it is read")
+
+
+def _warn_of_present_columns(
+    out: CommandOutput, mapping: dict[str, str], columns: list[str]
+) -> None:
+    """Warn of entries that seem to withhold a column. They apply only while the file lacks it."""
+    for column, value in mapping.items():
+        if value == ABSENT and column in columns and ABSENT not in columns:
+            option = shlex.join(["--map", f"{column}={value}"])
+            out.note(
+                f"The file has the column {column}, so this entry does not withhold it. To withhold "
+                f"it, give {option} when you accept a task or study."
+            )
 
 
 def _print_replacement_notes(out: CommandOutput, uses: list[DatasetReader]) -> None:

@@ -263,6 +263,8 @@ def _move_grants(
 
     with out.busy("connecting …"):
         wait_for_name(control, founder)
+    active = [grant.terms for grant in _list_active_grants(control)]
+    allowed_datasets = {terms.dataset for terms in active if terms.device == founder}
     moved = []
     for grant in grants:
         draft = routes.MOVE_STANDING_GRANT.call(
@@ -271,6 +273,11 @@ def _move_grants(
         terms = draft.terms
         out.print_info("")
         print_draft(out, draft, details="chinwag grants --details")
+        if terms.dataset in allowed_datasets:
+            out.note(
+                f"This replaces the standing consent that {terms.device_name} already has for "
+                f"{terms.dataset_name}, even if that one is narrower."
+            )
         question = (
             f"Move this standing consent from {grant.terms.device_name} to {terms.device_name}?"
         )

@@ -15,7 +15,7 @@ FOUNDER = "22" * 32
 GRANT = {
     "id": "g",
     "state": "active",
-    "terms": {"device": LOST, "device_name": "attic", "dataset_name": "air"},
+    "terms": {"device": LOST, "device_name": "attic", "dataset": "a", "dataset_name": "air"},
 }
 
 
@@ -43,6 +43,14 @@ def test_yes_alone_only_suggests_the_move(chinwag, follower):
 def test_named_consent_is_moved(chinwag, follower):
     assert chinwag("recover", RECOVERY_LINK, "--move-consent", "attic", "--yes").code == 0
     assert follower.body_of("POST /standing-grants/g/move") == {"device": FOUNDER}
+
+
+@pytest.mark.parametrize(("dataset", "is_replaced"), [("a", True), ("b", False)])
+def test_move_says_whether_it_replaces_a_consent(chinwag, follower, dataset, is_replaced):
+    terms = GRANT["terms"] | {"device": FOUNDER, "device_name": "barn", "dataset": dataset}
+    follower.respond("GET /standing-grants", {"grants": [GRANT, GRANT | {"terms": terms}]})
+    ran = chinwag("recover", RECOVERY_LINK, "--move-consent", "attic", "--yes")
+    assert ("This replaces" in ran.err) == is_replaced
 
 
 @pytest.mark.parametrize("options", [("shed", "--yes"), ("attic",), ("attic", "--allow", "--yes")])

@@ -52,3 +52,14 @@ def test_new_task_uses_the_saved_mapping_unless_an_option_overrides_it(
         "sex:man": "male",
         "temp: unit": "°F",
     }
+
+
+@pytest.mark.parametrize(
+    ("entry", "is_warned"),
+    [("temp=NA", True), ("lactate=NA", False), ("temp:99=NA", False)],
+)
+def test_saved_entry_that_cannot_withhold_a_column_draws_a_warning(chinwag, file, entry, is_warned):
+    assert chinwag("init", "--data", file).code == 0
+    ran = chinwag("data", "add", file, "--map", entry)
+    assert ran.code == 0
+    assert ("does not withhold" in ran.err) == is_warned
