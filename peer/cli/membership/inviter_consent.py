@@ -121,14 +121,15 @@ def _find_later_change(
     if not given or related[-1].state == "damaged":
         return None
     latest = related[-1]
-    has_all_columns = set(given[0].terms.columns) <= set(latest.terms.columns)
+    given_columns = {column for grant in given for column in grant.terms.columns}
+    has_all_columns = given_columns <= set(latest.terms.columns)
     is_unchanged = latest.state == "active" and latest.id == given[-1].id and has_all_columns
     return None if is_unchanged else latest
 
 
 def _get_limits(grant: StandingGrantSummary) -> list[object]:
     """Return the terms that depend on the options alone, and not on the dataset's growth."""
-    return [getattr(grant.terms, name) for name in _LIMITS]
+    return [bool(grant.terms.topics), *(getattr(grant.terms, name) for name in _LIMITS)]
 
 
 def format_grant(grant: StandingGrantSummary) -> str:
