@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from ...local_api.api_client import ControlError
 from ...terminal.output import get_output
+from ...text.formatting import format_list
 from ...text.password_redaction import redact_passwords
 
 _FLAGS: Final = (
@@ -30,7 +31,6 @@ _TERMS: Final = ("--only", "--hours", "--every", "--until")
 _FILE_OPTIONS: Final = ("--data", "--sheet", "--header", "--pivot", "--carry")
 _DATA_OPTIONS: Final = (
     "--map",
-    "--unit",
     "--holdout",
     "--cluster",
     "--predictions",
@@ -47,6 +47,9 @@ _DATA_OPTIONS: Final = (
     "--timezone",
     "--duplicates",
 )
+_MEASURE_OPTIONS: Final = ("--unit", "--readings")
+"""The options that `task accept` takes only as mapping entries."""
+
 _ACCEPT_FLAGS: Final = (
     "--propose",
     "--at-once",
@@ -56,6 +59,8 @@ _ACCEPT_FLAGS: Final = (
     "--reuse-identifiers",
 )
 """The flags that `data map` lacks."""
+
+_STUDY_OPTIONS: Final = (*_FILE_OPTIONS, "--map", "--unit", "--optional", "--review", "--no-review")
 
 _ACCEPTING_COMMAND: Final = re.compile(
     r"""chinwag (?P<verb>study accept|task accept|data map) (?:'[^']*'|"[^"]*"|[^\s'"`])+"""
@@ -101,6 +106,9 @@ def repeat_typed_options(entries: Sequence[str] = ()) -> Iterator[None]:
             error.next = _ACCEPTING_COMMAND.sub(complete, error.next)
         # Only a quoted command has an end that cannot be confused with punctuation.
         error.sentence = re.sub(f"(?<=`){_ACCEPTING_COMMAND.pattern}", complete, error.sentence)
+        unknown = sorted({option.name for option in options}.difference(_STUDY_OPTIONS))
+        if unknown and "chinwag study accept" in (error.next or ""):
+            error.sentence += f" A study cannot be accepted with {format_list(unknown)}."
         raise
 
 
@@ -108,7 +116,7 @@ def _list_typed_options(words: Sequence[str]) -> list[_TypedOption]:
     options = []
     for word, following in pairwise([*words, ""]):
         name, equals, value = word.partition("=")
-        if name in (*_TERMS, *_FILE_OPTIONS, *_DATA_OPTIONS):
+        if name in (*_TERMS, *_FILE_OPTIONS, *_DATA_OPTIONS, *_MEASURE_OPTIONS):
             options.append(_TypedOption(name, value if equals else following))
         elif word in (*_FLAGS, *_ACCEPT_FLAGS):
             options.append(_TypedOption(word))
@@ -116,12 +124,21 @@ def _list_typed_options(words: Sequence[str]) -> list[_TypedOption]:
 
 
 def _complete_command(options: Sequence[_TypedOption], command: re.Match[str]) -> str:
-    if command["verb"] == "data map":
-        # That advice carries the file and the mapping itself.
-        options = [option for option in options if option.name in (*_TERMS, *_FLAGS)]
-    elif command["verb"] == "task accept":
-        # That command takes a unit as a mapping entry.
-        options = [option for option in options if option.name != "--unit"]
+    options = [option for option in options if _is_repeated(option.name, command)]
     rest = command.string[command.end() :].partition("chinwag ")[0]
     missing = [option.format() for option in options if not option.is_settled_by(rest)]
     return redact_passwords(" ".join([command[0], *missing]))
+
+
+def _is_repeated(name: str, command: re.Match[str]) -> bool:
+    """Return True if an advised command has an option, and gets its value in no other way."""
+    if command["verb"] == "data map":
+        # That advice carries the file and the mapping itself.
+        return name in (*_TERMS, *_FLAGS)
+    if command["verb"] == "study accept":
+        return name in _STUDY_OPTIONS
+    if name == "--map":
+        # A preceding `data map` stores the repaired mapping, which the failed one must not replace.
+        before = command.string[: command.start()]
+        return not (before.startswith("chinwag data map") and before.endswith("then run: "))
+    return name not in _MEASURE_OPTIONS

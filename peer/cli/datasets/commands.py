@@ -258,6 +258,7 @@ def _offer_to_other_tasks(
             accept_task(out, control, task.id, task.name, {}, mapping, updates)
 
 
+@repeat_typed_options()
 def _refer_to_study(
     control: Control,
     name: str,

@@ -80,8 +80,8 @@ def test_unit_is_repeated_where_it_is_missing_and_the_option_exists(monkeypatch,
 @pytest.mark.parametrize("command", [accept_task, accept_study, map_columns])
 def test_every_option_of_an_accepting_command_is_recognized(command):
     names = {name for each in command.params for name in (*each.opts, *each.secondary_opts)}
-    # The owner confirms the advised command anew. `--readings` is repeated as a mapping entry.
-    names = {name for name in names if name.startswith("--")} - {"--yes", "--readings"}
+    # The owner confirms the advised command anew.
+    names = {name for name in names if name.startswith("--")} - {"--yes"}
     names -= {"--home", "--json", "--quiet", "--verbose", "--no-color", "--help-all", "--version"}
     assert not {name for name in names if not repeated_options._list_typed_options([name, "x"])}
 
@@ -95,3 +95,15 @@ def test_repeated_kind_of_readings_can_be_typed_for_a_forecast():
     task.forecast = None
     with pytest.raises(ControlError):
         parse_mapping(shlex.split(advice)[4:], task)
+
+
+def test_command_after_a_repaired_mapping_does_not_repeat_the_failed_one(monkeypatch):
+    words = ["--map", "age=Altr", "--every", "1h"]
+    advice = "chinwag data map risk age=COLUMN   then run: chinwag task accept risk --at-once"
+    error = fail(monkeypatch, words, "It failed.", advice)
+    assert error.next == advice.replace("risk", "risk --every 1h")
+
+
+def test_options_of_a_study_are_those_of_its_command():
+    names = {name for each in accept_study.params for name in (*each.opts, *each.secondary_opts)}
+    assert set(repeated_options._STUDY_OPTIONS) <= names
