@@ -22,6 +22,11 @@ CLOSING_MIN: Final = 5
 abort it, and waste what all its members have paid. At most half of the hours are closed like this.
 """
 
+EXPIRING_S: Final = 60.0
+"""Seconds before a grant's end in which no session with noise begins. They are fewer than for the
+sharing hours, because no later chance follows.
+"""
+
 MAX_RETRY_DELAY_S: Final = 3600.0
 """Retry delay in seconds when a denial has no known end. This is the longest delay that the
 protocol allows.
@@ -244,7 +249,7 @@ class DenialReason(Enum):
     OTHER_PEERS = "the grant allows sharing only with other devices"
     NOT_PUBLISHED = "this device's owner has not allowed it to be published"
     TOO_SOON = "the grant's minimum interval has not passed yet"
-    CLOSING = "the sharing hours end too soon to begin a session with noise"
+    CLOSING = "sharing ends too soon to begin a session with noise"
 
     @property
     def means_away(self) -> bool:
@@ -345,15 +350,20 @@ def find_denial_reason(grant: Grant | None, request: DisclosureRequest) -> Denia
         and not request.at - request.last >= grant.every_s
     ):
         return DenialReason.TOO_SOON
-    if request.begins_noisy_session and grant.hours and _is_closing(grant.hours, request.minute):
+    if request.begins_noisy_session and _ends_soon(grant, request):
         return DenialReason.CLOSING
     return None
 
 
-def _is_closing(hours: tuple[int, int], minute: int) -> bool:
-    start, end = hours
+def _ends_soon(grant: Grant, request: DisclosureRequest) -> bool:
+    """Return True if the grant, or today's sharing hours, would end in the middle of a session."""
+    if grant.has_expired(request.at + EXPIRING_S):
+        return True
+    if grant.hours is None:
+        return False
+    start, end = grant.hours
     length_min = (end - start) % DAY_MIN
-    return (end - minute) % DAY_MIN <= min(CLOSING_MIN, length_min // 2)
+    return (end - request.minute) % DAY_MIN <= min(CLOSING_MIN, length_min // 2)
 
 
 def compute_retry_delay(

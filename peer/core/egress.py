@@ -56,6 +56,13 @@ class Consent(NamedTuple):
     grant_name: str = ""
 
 
+class _Admission(NamedTuple):
+    """The members of an aggregation session that has begun, and the interval that holds in it."""
+
+    members: Collection[PeerId]
+    every_s: float
+
+
 GrantedTask = Participation | CustomRun
 """A task whose grant the gate signs and stores. Studies and vertical tasks store theirs, and
 present a `Consent` directly.
@@ -107,8 +114,8 @@ class EgressGate:
         """
         self._minute_of = config.minute_of
         self._last: dict[Subject, float] = {}
-        self._cohorts: dict[TaskId, Collection[PeerId]] = {}
-        """The other members of each task's latest admitted aggregation session."""
+        self._admissions: dict[bytes, _Admission] = {}
+        """The latest admitted aggregation session of each task."""
         self._lines: list[AuditEntry] = []
         self._exact_datasets: dict[str, str] = {}
         """The labels of datasets that were used without noise since the last write."""
@@ -294,17 +301,20 @@ class EgressGate:
         self._log(consent, replace(entry, epoch=number, is_own=True))
         return True
 
-    def admit_session(self, task: TaskId, others: Collection[PeerId]) -> None:
+    def admit_session(self, task: TaskId, others: Collection[PeerId], every_s: float = 0.0) -> None:
         """Let a session with these members finish, whatever the terms on recipients and intervals
         then are (`secagg/session_terms.py`). An empty collection ends the admission.
+
+        `every_s` is the interval that still applies within the session.
         """
-        self._cohorts[task] = others
+        self._admissions[task] = _Admission(others, every_s)
 
     def apply_admission(self, consent: Consent, to: PeerId) -> Consent:
         """Return the consent that holds within the admitted session, if `to` is a member of it."""
-        if consent.grant is None or to not in self._cohorts.get(TaskId(consent.id), ()):
+        admission = self._admissions.get(consent.id)
+        if consent.grant is None or admission is None or to not in admission.members:
             return consent
-        return consent._replace(grant=replace(consent.grant, only=None, every_s=0.0))
+        return consent._replace(grant=replace(consent.grant, only=None, every_s=admission.every_s))
 
     def release_masked_input(
         self,

@@ -132,6 +132,10 @@ class Aggregation:
         self.failure: str | None = None
 
     @property
+    def is_masked(self) -> bool:
+        return True
+
+    @property
     def is_complete(self) -> bool:
         return self._has_total and self._reduction.is_complete
 

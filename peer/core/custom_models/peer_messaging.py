@@ -95,7 +95,7 @@ class Channel:
         """Let a secure round with these members finish, even if the owner excludes one of them or
         sets an interval meanwhile. An empty collection ends the admission.
         """
-        self.context.gate.admit_session(self.task_id, members)
+        self.context.gate.admit_session(self.task_id, members, self._interval_s)
         # The next roster must not be drawn from members that only the last one admitted.
         self.refresh(now)
 
@@ -192,8 +192,10 @@ class Channel:
         consent = gate.get_consent(self._run)
         if part in _ROUND_PARTS:
             consent = gate.apply_admission(consent, peer)
+        # A round that has begun finishes, so its total belongs to the disclosure of its update.
+        counted = "update" if part == "total" else part
         versions = self._released_versions
-        is_same_round = part in versions and versions[part] == version
+        is_same_round = counted in versions and versions[counted] == version
         denial = gate.release_payload(
             consent,
             part,
@@ -206,7 +208,7 @@ class Channel:
         )
         if denial is not None:
             return False
-        versions[part] = version
+        versions[counted] = version
         self._run.bytes_sent += len(payload)
         return True
 

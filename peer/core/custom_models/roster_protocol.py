@@ -88,7 +88,9 @@ class RosterProtocol(RoundProtocol):
             return actions
         self._attempt = self._create_attempt(roster, now)
         self._agreement.cancel_proposal()
-        self.channel.admit_round(self._attempt.members, now)
+        if self._attempt.is_masked:
+            # New terms stop an unmasked step at once, because its replies can hold raw rows.
+            self.channel.admit_round(self._attempt.members, now)
         # The first input leaves as soon as all keys have come, and so before the attempt expires.
         actions += self.channel.store_sending_time(self._attempt.expires_at)
         return actions + self._attempt.open(now) + self._check_attempt(self._attempt, now)

@@ -101,6 +101,10 @@ class StepAggregation(Aggregation):
         context = b"".join(offers[member].encode() for member in sorted(offers))
         super().__init__(owner, roster, update, now, context)
 
+    @property
+    def is_masked(self) -> bool:
+        return self._shape.is_masked
+
     def build_step(self) -> tuple[StepRecord, list[Buffer]]:
         """Return the record and the parts of the completed step."""
         parts: list[Buffer] = [self._replies[offer.reply] or b"" for offer in self._offers]

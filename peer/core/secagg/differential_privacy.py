@@ -17,6 +17,7 @@ from ..persisted_records import StoreValue
 from ..privacy_budgets import BudgetExceeded, PrivacyBudgets
 from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import Participation
+from .statistics import SecureStatistics
 from .trainer_jobs import Failed
 from .training_run import TaskRun
 
@@ -128,6 +129,12 @@ class NoisyTasks:
         return epsilon_to_rho(participation.task.epsilon) - self._budgets.get_spent(
             participation.task_id
         )
+
+
+def lacks_finished_model(participation: Participation) -> bool:
+    """Return True if a secure task has no joint model, or only that of an interrupted run."""
+    part = participation.statistics
+    return isinstance(part, SecureStatistics) and (part.is_unfinished or not part.is_shared)
 
 
 def _compute_restart_cost(participation: Participation) -> float:

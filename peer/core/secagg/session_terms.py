@@ -4,7 +4,8 @@ A masked input is useful only if every member of the cohort receives it, and a t
 for it before it is sent. These terms therefore decide whether a session may begin. While they
 forbid that, the device counts as away (SPEC 20). A session that has begun finishes.
 
-Nothing leaves after the sharing hours, so a task with noise begins no session just before they end.
+Nothing leaves after the end of the sharing hours or of the grant, so a task with noise begins no
+session just before it.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from ..events import Seconds, TaskId
 from ..persisted_records import Saved, StoreValue
 from ..protocol_extension import NodeContext
 from ..tasks.participation import Participation
+from .differential_privacy import lacks_finished_model
 
 if TYPE_CHECKING:
     from ..release_rule.ledger_state import LedgerState
@@ -55,9 +57,11 @@ class SessionTerms:
     def find_denial(self, participation: Participation, now: Seconds) -> DenialReason | None:
         """Return the reason why a session with all of a task's devices may not begin, or None."""
         grant = self._gate.grant(participation)
-        if grant is None or not (grant.only or grant.every_s or grant.hours):
+        if grant is None:
             return None
-        return self._check(participation, self.list_cohort(participation.task_id), now)
+        # Listing the cohort is slow in a large task, and only a list of recipients needs it.
+        cohort = self.list_cohort(participation.task_id) if grant.only else ()
+        return self._check(participation, cohort, now)
 
     def find_absence(
         self, participation: Participation, now: Seconds, *, is_in_session: bool
@@ -118,7 +122,7 @@ class SessionTerms:
             return DenialReason.OTHER_PEERS
         if grant.every_s and now - self._get_last(participation, now) < grant.every_s:
             return DenialReason.TOO_SOON
-        if participation.task.epsilon is not None:
+        if participation.task.epsilon is not None and lacks_finished_model(participation):
             return self._gate.find_task_denial(participation, now, begins_noisy_session=True)
         return None
 

@@ -48,7 +48,7 @@ from ..tasks.owner_decision import OwnerDecision
 from ..tasks.participation import EPOCH_SLACK_S, Participation
 from ..tasks.result_fetches import CATCH_UP_FETCHES
 from ..tasks.status_fields import TaskStatus
-from .differential_privacy import NoisyTasks
+from .differential_privacy import NoisyTasks, lacks_finished_model
 from .groups.group_run_status import describe_group_runs, refine_group_wait
 from .session_frames import choose_link, encode_sends, has_capability
 from .session_terms import SessionTerms
@@ -328,7 +328,7 @@ class SecAggCoordinator:
         ):
             return []
         participation = self._tasks[event.task]
-        if participation.decision != OwnerDecision.ACCEPTED or not _lacks_finished_model(
+        if participation.decision != OwnerDecision.ACCEPTED or not lacks_finished_model(
             participation
         ):
             return []
@@ -414,7 +414,7 @@ class SecAggCoordinator:
             block = refine_group_wait(block, self.ledger, schedule, now)
         if not participation.sharing.has_ended(now):
             has_session = self.get_run(participation.task_id) is not None
-            is_idle = not has_session and _lacks_finished_model(participation)
+            is_idle = not has_session and lacks_finished_model(participation)
             waits.append(self._noisy_tasks.find_block(participation, is_idle=is_idle))
         if offline := self._view.list_names(self._list_awaited(participation)):
             action = Remedy(RemedyKind.START_DAEMON, offline)
@@ -494,7 +494,7 @@ class SecAggCoordinator:
         """Abort a private session that waits for a revoked member, or whose model has arrived from
         a member that completed the last sum.
         """
-        has_model = not _lacks_finished_model(participation)
+        has_model = not lacks_finished_model(participation)
         if has_model:
             self._noisy_tasks.failures.pop(participation.task_id, None)
         for member in self._list_awaited(participation):
@@ -584,7 +584,7 @@ class SecAggCoordinator:
             return []
         del self._interrupted_at[task]
         run = self._noisy_tasks.furthest_runs.get(task) or self._runs.get(task)
-        if run is None or not len(run.transcript) or not _lacks_finished_model(participation):
+        if run is None or not len(run.transcript) or not lacks_finished_model(participation):
             return []
         # An attempt that began after a restart of the daemon may have got less far.
         stored_steps = 0 if part.result is None else part.result.facts.get("unfinished_after", 0)
@@ -789,11 +789,6 @@ def _get_highest_number(participation: Participation, now: Seconds) -> int:
     per second of the task's age.
     """
     return int(max(now - participation.task.created, 0) + EPOCH_SLACK_S)
-
-
-def _lacks_finished_model(participation: Participation) -> bool:
-    part = participation.statistics
-    return isinstance(part, SecureStatistics) and (part.is_unfinished or not part.is_shared)
 
 
 def supports_secagg(link: Link) -> bool:

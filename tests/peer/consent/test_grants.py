@@ -57,6 +57,8 @@ def evaluate_reference_policy(
     """
     if grant is None:
         return DenialReason.NOT_ACCEPTED
+    has_time = grant.until is None or request.at + 60 < grant.until
+    has_hours = grant.hours is None or request.minute not in list_closing_minutes(grant.hours)
     fine = {
         DenialReason.DAMAGED: grant.is_whole,
         DenialReason.PAUSED: not request.is_paused,
@@ -77,9 +79,7 @@ def evaluate_reference_policy(
         DenialReason.TOO_SOON: grant.every_s == 0.0
         or request.last is None
         or request.at - request.last >= grant.every_s,
-        DenialReason.CLOSING: not request.begins_noisy_session
-        or grant.hours is None
-        or request.minute not in list_closing_minutes(grant.hours),
+        DenialReason.CLOSING: not request.begins_noisy_session or (has_time and has_hours),
     }
     return next((why for why in DenialReason if not fine.get(why, True)), None)
 
@@ -93,6 +93,8 @@ def test_random_requests_match_reference_policy() -> None:
         599.0,
         600.0,
         601.0,
+        939.0,
+        940.0,
         1_000.0,
         1_600.0,
         2_000.0,

@@ -70,6 +70,14 @@ def type_advice(sites, output):
     return sites.owner.type(*shlex.split(advice.replace("COLUMN", "Alter")), "--yes")
 
 
+def run_setup(sites, **options):
+    """Give the consent that `setup --allow --yes` gives, and return the grant in force."""
+    limits = GrantLimits(updates="immediate", **options)
+    out = mock.MagicMock(is_terminal=False)
+    inviter = sites.author.daemon.identity.peer.hex()
+    return allow_inviter(out, sites.owner.control, inviter, limits, is_sure=True, is_agreed=True)
+
+
 def rename_age(sites):
     path = sites.network.folder / "owner-0.csv"
     path.write_text(path.read_text().replace("age", "Alter"))
@@ -122,6 +130,17 @@ def test_advice_to_propose_repeats_a_unit(sites):
     assert table.map == {"lab: unit": "mmol/L*18"}
 
 
+@pytest.mark.parametrize("words", ["task accept cohort --map=lab=NA", "data map cohort lab=NA"])
+@pytest.mark.parametrize("terms", [[], ["--hours", "22:00-06:00"]])
+def test_advice_for_a_study_names_the_terms_that_it_cannot_repeat(sites, words, terms):
+    create(sites, "cohort")
+    output = sites.owner.type(*words.split(), *terms, "--yes", code=Exit.USAGE)
+    assert ("cannot be accepted with --hours" in output) == bool(terms)
+    type_advice(sites, output)
+    [dataset] = sites.owner.control.get("/datasets")["datasets"]
+    assert [use["map"] for use in dataset["used_by"]] == [{"lab": "NA"}]
+
+
 def test_optional_study_is_described_as_such_until_it_is_left(sites):
     sites.author.type("study", "new", "trial", "--columns=age", "--updates=batched", "--yes")
     sites.network.run(SETTLE_S)
@@ -143,21 +162,23 @@ def test_optional_study_is_described_as_such_until_it_is_left(sites):
     ],
 )
 def test_repeated_setup_keeps_a_later_change_of_consent(sites, change, limits, is_renewed):
-    def set_up(**options):
-        limits = GrantLimits(updates="immediate", **options)
-        out = mock.MagicMock(is_terminal=False)
-        inviter = sites.author.daemon.identity.peer.hex()
-        return allow_inviter(
-            out, sites.owner.control, inviter, limits, is_sure=True, is_agreed=True
-        )
-
-    set_up()
+    run_setup(sites)
     sites.owner.type(*change.split())
     sites.network.run(1)
     before = sites.owner.control.get("/standing-grants")["grants"]
-    set_up(**limits)
+    run_setup(sites, **limits)
     after = sites.owner.control.get("/standing-grants")["grants"]
     assert (after != before) == is_renewed
+
+
+def test_repeated_setup_does_not_restore_a_later_column_that_was_removed(sites):
+    run_setup(sites)
+    path = sites.network.folder / "owner-0.csv"
+    header, *rows = path.read_text().splitlines()
+    path.write_text("\n".join([f"{header},hiv", *(f"{row},0" for row in rows)]) + "\n")
+    assert "hiv" in run_setup(sites).terms.columns
+    allow(sites, "--no-end", "--columns", header)
+    assert "hiv" not in run_setup(sites).terms.columns
 
 
 def create_custom_task(sites, **settings):
@@ -326,7 +347,19 @@ def test_only_sessions_with_noise_stop_before_the_hours_end(sites, name, minutes
     create(sites, name)
     sites.owner.type("task", "accept", name, "--hours", format_hours(sites, minutes_left), "--yes")
     assert bool(count_masked(sites)) == is_sent
-    assert ("end too soon" in sites.owner.type("grants")) != is_sent
+    sites.network.run(60)
+    # A finished model needs no further session, so its device is not away.
+    assert ("ends too soon" in sites.owner.type("grants")) != is_sent
+
+
+@pytest.mark.parametrize(("seconds_left", "is_sent"), [(50, False), (70, True)])
+def test_no_session_with_noise_begins_just_before_the_grant_ends(sites, seconds_left, is_sent):
+    create(sites, "noisy")
+    end = sites.network.now // 60 * 60 + 180
+    sites.network.run(end - seconds_left - sites.network.now)
+    until = time.strftime("%Y-%m-%d %H:%M", time.localtime(end))
+    sites.owner.type("task", "accept", "noisy", "--until", until, "--yes")
+    assert bool(count_masked(sites)) == is_sent
 
 
 def test_owners_who_exclude_each_other_stay_away(sites):

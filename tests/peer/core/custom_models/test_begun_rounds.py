@@ -22,6 +22,8 @@ from .round_simulation import (
 
 SLOW_LINKS = NetworkConditions(latency_ms=Latency(40.0, 0.3))
 
+APP_SCRIPTS = [Script(None, examples=1)] * 4
+
 STAGES = {
     "keys": lambda attempt: not attempt.is_spent,
     "first sum": lambda attempt: attempt.is_spent,
@@ -69,20 +71,39 @@ def test_round_finishes_and_is_the_last_one_on_the_old_terms(term, stage):
 
 
 @pytest.mark.parametrize("term", ["only", "every"])
-@pytest.mark.parametrize(
-    ("is_masked", "stage"), [*((True, stage) for stage in STAGES), (False, "keys")]
-)
-def test_step_of_an_app_finishes(term, is_masked, stage):
-    scripts = [Script(None, examples=1)] * 4
-    simulation = AppSimulation(
-        scripts, is_masked=is_masked, steps=2, weather=SLOW_LINKS, seconds=30
-    )
+@pytest.mark.parametrize("stage", STAGES)
+def test_masked_step_of_an_app_finishes(term, stage):
+    simulation = AppSimulation(APP_SCRIPTS, is_masked=True, steps=2, weather=SLOW_LINKS, seconds=30)
     changed_at = restrict_during_round(simulation, term, stage)
     finish(simulation)
     assert changed_at
     assert count_aborts(simulation) == 0
     for host in simulation.hosts:
         assert [len(record.members) for record, _ in simulation.read_log(host.number)] == [4, 4]
+
+
+def test_unmasked_step_sends_nothing_to_a_newly_excluded_device():
+    simulation = AppSimulation(
+        APP_SCRIPTS, is_masked=False, steps=2, weather=SLOW_LINKS, seconds=30
+    )
+    changed_at = restrict_during_round(simulation, "only", "keys")
+    finish(simulation)
+    excluded, *_, host = simulation.hosts
+    assert excluded.identity.peer not in list_later_recipients(host, changed_at[0])
+
+
+@pytest.mark.parametrize(("part", "is_allowed"), [("total", True), ("reply", False)])
+def test_interval_at_the_start_of_a_round_still_holds_in_it(part, is_allowed):
+    simulation = finish(AppSimulation(APP_SCRIPTS, is_masked=True, steps=1, seconds=50))
+    member, *_, host = simulation.hosts
+    host.feed(ev.SetGrant(simulation.task_id, Grant(every_s=40.0)))
+    channel = simulation.get_protocol(host).channel
+    peer = member.identity.peer
+    # The reply of an abandoned step has left, but no update.
+    assert channel.release(peer, "reply", "abandoned", b"data", START + 50)
+    channel.admit_round([peer], START + 55)
+    assert channel.release(peer, "update", "next", b"data", START + 55)
+    assert channel.release(peer, part, "next", b"data", START + 55) == is_allowed
 
 
 def test_aborted_round_admits_nobody_to_the_next_one():
@@ -117,22 +138,29 @@ def test_rival_roster_is_not_joined_with_an_excluded_member(seed):
     assert excluded.identity.peer not in list_later_recipients(host, ended_at + 0.001)
 
 
-def set_hours(simulation, minutes_left):
-    """Give the last host sharing hours that end some minutes after the start, and return it."""
-    host = simulation.hosts[-1]
+def make_hours(minutes_left):
+    """Return sharing hours that end some minutes after the start."""
     minute = utc_minute(START)
-    grant = Grant(hours=(minute - 60, minute + minutes_left))
+    return Grant(hours=(minute - 60, minute + minutes_left))
+
+
+def restrict_from_start(simulation, grant):
+    """Give the last host terms, and return it."""
+    host = simulation.hosts[-1]
     simulation.queue.at(0.0001, host.feed, (ev.SetGrant(simulation.task_id, grant),))
     return host
 
 
 @pytest.mark.parametrize("seed", range(1, 6))
-def test_end_of_the_hours_costs_no_round_with_noise(seed):
+@pytest.mark.parametrize("term", ["hours", "until"])
+def test_end_of_sharing_costs_no_round_with_noise(term, seed):
     scripts = [make_training_script(1, seconds=0.2)] * 4
     slow_links = NetworkConditions(latency_ms=Latency(500.0, 0.3))
-    options = {"seconds": 380, "seed": seed, "weather": slow_links, "deadline": 30}
+    seconds = 380 if term == "hours" else 140
+    options = {"seconds": seconds, "seed": seed, "weather": slow_links, "deadline": 30}
     simulation = build(scripts, rounds=1000, **options, **NOISE)
-    host = set_hours(simulation, 6)
+    grant = make_hours(6) if term == "hours" else Grant(until=START + 120)
+    host = restrict_from_start(simulation, grant)
     finish(simulation)
     for each in simulation.hosts:
         n_rounds = len(list_times(simulation, each.number, "round.completed"))
@@ -140,7 +168,7 @@ def test_end_of_the_hours_costs_no_round_with_noise(seed):
         is_in_round = bool(getattr(simulation.get_protocol(each)._attempt, "is_spent", False))
         assert simulation.get_protocol(each).run.releases == n_rounds + is_in_round
     assert 50 < max(list_times(simulation, host.number, "round.completed")) < 70
-    assert max(list_times(simulation, 0, "round.completed")) > 370
+    assert max(list_times(simulation, 0, "round.completed")) > seconds - 10
 
 
 @pytest.mark.parametrize(
@@ -149,7 +177,7 @@ def test_end_of_the_hours_costs_no_round_with_noise(seed):
 )
 def test_only_rounds_with_noise_stop_before_the_hours_end(minutes_left, settings, denial):
     simulation = build([make_training_script(1)] * 4, seconds=20, rounds=100, **settings)
-    host = set_hours(simulation, minutes_left)
+    host = restrict_from_start(simulation, make_hours(minutes_left))
     finish(simulation)
     assert simulation.get_protocol(host).run.denial is denial
     assert bool(host.disk.sent) == (denial is None)
