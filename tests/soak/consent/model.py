@@ -196,5 +196,11 @@ class Owner:
 
     def must_share(self, work, now):
         """Return True if new rows must reach the others."""
+        if "noise" in work.needs and self._ends_soon(work, now):
+            return False
         is_due = now >= work.counts_from + work.terms.every_s
         return is_due and self.find_session_ban(work, now, self.others) is None
+
+    def _ends_soon(self, work, now):
+        """Return True in a grant's last minute, and in the last five minutes of its hours."""
+        return work.end <= now + 60 or self.find_ban(work, now + 300) == "other hours"
