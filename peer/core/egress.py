@@ -57,10 +57,13 @@ class Consent(NamedTuple):
 
 
 class _Admission(NamedTuple):
-    """The members of an aggregation session that has begun, and the interval that holds in it."""
+    """The members of an aggregation session that has begun, the interval that holds in it, and the
+    name of the grant that allowed it.
+    """
 
     members: Collection[PeerId]
     every_s: float
+    grant_name: str
 
 
 GrantedTask = Participation | CustomRun
@@ -307,14 +310,17 @@ class EgressGate:
 
         `every_s` is the interval that still applies within the session.
         """
-        self._admissions[task] = _Admission(others, every_s)
+        record = self._records.get(task)
+        self._admissions[task] = _Admission(others, every_s, record.name if record else "")
 
     def apply_admission(self, consent: Consent, to: PeerId) -> Consent:
         """Return the consent that holds within the admitted session, if `to` is a member of it."""
         admission = self._admissions.get(consent.id)
         if consent.grant is None or admission is None or to not in admission.members:
             return consent
-        return consent._replace(grant=replace(consent.grant, only=None, every_s=admission.every_s))
+        grant = replace(consent.grant, only=None, every_s=admission.every_s)
+        # The audit log must not cite a newer grant, which may forbid this recipient.
+        return consent._replace(grant=grant, grant_name=admission.grant_name)
 
     def release_masked_input(
         self,

@@ -82,6 +82,17 @@ def test_masked_step_of_an_app_finishes(term, stage):
         assert [len(record.members) for record, _ in simulation.read_log(host.number)] == [4, 4]
 
 
+def test_audit_log_cites_the_grant_under_which_the_round_began():
+    simulation = build([make_training_script(1)] * 4, weather=SLOW_LINKS)
+    changed_at = restrict_during_round(simulation, "only", "keys")
+    finish(simulation)
+    excluded, *_, host = simulation.hosts
+    entries = [entry for entry in host.disk.sent if entry.to == excluded.identity.peer]
+    assert entries[0].at < START + changed_at[0] < entries[-1].at
+    assert entries[0].grant
+    assert {entry.grant for entry in entries} == {entries[0].grant}
+
+
 def test_unmasked_step_sends_nothing_to_a_newly_excluded_device():
     simulation = AppSimulation(
         APP_SCRIPTS, is_masked=False, steps=2, weather=SLOW_LINKS, seconds=30
