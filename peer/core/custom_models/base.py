@@ -167,8 +167,8 @@ class RoundProtocol(ABC):
         return None
 
     @property
-    def _awaits_noisy_session(self) -> bool:
-        """True between the secure rounds of a task with noise."""
+    def _is_between_noisy_rounds(self) -> bool:
+        """True if this device's next step would begin a round that costs privacy budget."""
         return False
 
     @property
@@ -431,7 +431,7 @@ class RoundProtocol(ABC):
         grant = gate.grant(run)
         denial = None
         if run.decision == OwnerDecision.ACCEPTED:
-            is_noisy = self._awaits_noisy_session
+            is_noisy = self._is_between_noisy_rounds
             denial = gate.find_task_denial(run, now, begins_noisy_session=is_noisy)
         permissions = grant, denial, run.task_id in self.channel.context.table.closed
         if now < self.due and permissions == (self._grant, run.denial, run.is_closed):

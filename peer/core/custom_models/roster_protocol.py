@@ -58,7 +58,7 @@ class RosterProtocol(RoundProtocol):
         return self._attempt.roster if self._attempt else None
 
     @property
-    def _awaits_noisy_session(self) -> bool:
+    def _is_between_noisy_rounds(self) -> bool:
         return self.settings.is_private and self._attempt is None and not self._is_finished
 
     def on_chunk(self, peer: PeerId, xid: bytes, data: bytes, now: Seconds) -> list[Action] | None:
@@ -88,8 +88,8 @@ class RosterProtocol(RoundProtocol):
             return actions
         self._attempt = self._create_attempt(roster, now)
         self._agreement.cancel_proposal()
+        # New terms stop an unmasked step at once, because its replies can hold raw rows.
         if self._attempt.is_masked:
-            # New terms stop an unmasked step at once, because its replies can hold raw rows.
             self.channel.admit_round(self._attempt.members, now)
         # The first input leaves as soon as all keys have come, and so before the attempt expires.
         actions += self.channel.store_sending_time(self._attempt.expires_at)
