@@ -215,11 +215,13 @@ class DataFileWatcher:
         paced logs are not examined, because the event loop calls this.
         """
         read = self._read_states.get(task)
-        if read is None or task in self._has_unread_rows:
+        # A poll that finds the source removed empties the stamps before the next read begins.
+        stamps = self._read.get(task)
+        if read is None or not stamps or task in self._has_unread_rows:
             return False
         source = Source.parse(read.source)
         has_many_files = os.path.isdir(source.path) or glob.has_magic(source.location)
-        return not has_many_files and source.stat() != self._read[task][0]
+        return not has_many_files and source.stat() != stamps[0]
 
     def skip_pacing(self, task: TaskId) -> None:
         """Have a task's appended rows read promptly once, because the rows of its last read can no
