@@ -29,8 +29,8 @@ from peer.learning.fitted_models import Classifier, Model
 from peer.learning.metrics import Predictions
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.learning.variants.model_selection import ModelVariants
-from peer.local_api.api_client import ControlError
 from peer.tabular.loader import read_rows
+from peer.text.errors import ControlError
 from peer.worker.jobs import fit_local_model
 from protocol.cards.task_drafts import draft_task, replace_task
 from protocol.cards.tasks import Column, Settings, Target, Task

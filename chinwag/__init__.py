@@ -16,7 +16,7 @@ from peer import __version__
 
 if TYPE_CHECKING:
     from peer.client.model_adapters import ModelError
-    from peer.local_api.api_client import ControlError
+    from peer.text.errors import ControlError
     from scenarios.algorithms.messages import Message
     from scenarios.algorithms.user_peer import Peer
     from scenarios.notebook import Run, Scenario

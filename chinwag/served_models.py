@@ -21,9 +21,9 @@ from peer.learning.errors import DataError
 from peer.learning.export.formats import EXPORT_FORMATS
 from peer.learning.fitted_models import Model
 from peer.learning.models.forecast import ForecastModel
-from peer.local_api.api_client import ControlError
 from peer.tabular.encoding.encoders import add_conventions
 from peer.text.cell_text import parse_float
+from peer.text.errors import ControlError
 from peer.text.shell_quoting import append_next_step
 
 from .caller_warnings import warn_caller

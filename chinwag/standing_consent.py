@@ -19,9 +19,10 @@ from peer.client.standing_grants import (
 )
 from peer.home.config import Home
 from peer.home.datasets import DatasetRegistry
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
 from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.terminal.short_form import format_request
+from peer.text.errors import ControlError
 from peer.text.formatting import escape_unprintable
 
 __all__ = ["allow", "disallow"]

@@ -26,9 +26,10 @@ from peer.analytics.validation_report import (
 from peer.client.validation import DEFAULT_TIMEOUT_S, validate_task
 from peer.home.config import Home
 from peer.learning.validation import validate_risks
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
 from peer.reports.plots import render_svg
 from peer.terminal.output import CommandOutput, GlobalOptions, align_columns
+from peer.text.errors import ControlError
 from peer.text.shell_quoting import append_next_step
 
 __all__ = ["POOLED", "SiteValidation", "validate", "validate_by_site"]

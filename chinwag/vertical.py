@@ -25,9 +25,10 @@ from peer.client.vertical import (
 )
 from peer.home.config import Home
 from peer.home.uploads import PendingUpload
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
 from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.terminal.vertical_tasks import format_offer, format_vertical_card, format_vertical_task
+from peer.text.errors import ControlError, Exit
 from peer.text.formatting import escape_unprintable
 from peer.text.shell_quoting import adapt_commands, append_next_step
 

@@ -193,7 +193,7 @@ def compare(folders: Sequence[Path], against: str | None, target: Path | None) -
     first. An asterisk marks a difference whose interval excludes zero.
     """
     from peer.home.toml import suggest_spelling
-    from peer.local_api.api_client import ControlError, Exit
+    from peer.text.errors import ControlError, Exit
 
     from . import results
 
@@ -239,7 +239,7 @@ def report(folder: Path, target: Path | None) -> None:
 )
 def new(name: str, source: str, churn: str | None) -> None:
     """Create NAME.toml as an editable copy of a built-in scenario."""
-    from peer.local_api.api_client import ControlError, Exit
+    from peer.text.errors import ControlError, Exit
 
     from . import templates
     from .scenario import load

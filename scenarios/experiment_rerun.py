@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from peer.local_api.api_client import ControlError, Exit
+from peer.text.errors import ControlError, Exit
 
 from . import results, runner
 from .results import CellResult

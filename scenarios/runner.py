@@ -24,7 +24,7 @@ from peer.client.file_replacement import replace_files
 from peer.client.output_files import OutputWriter
 from peer.core.overlay.partial_view import MAX_NEIGHBOURS
 from peer.home.atomic_files import make_folder
-from peer.local_api.api_client import ControlError, Exit
+from peer.text.errors import ControlError, Exit
 from protocol.cards.forecasts import FORECAST_MODEL
 
 from . import results, sweep_executors, tidy_results, user_code

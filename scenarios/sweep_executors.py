@@ -22,7 +22,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from peer.daemon.trainer import ONE_THREAD
-from peer.local_api.api_client import ControlError, Exit
+from peer.text.errors import ControlError, Exit
 from peer.text.install_advice import format_install_command
 
 Job = tuple[Any, ...]

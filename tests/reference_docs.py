@@ -19,8 +19,8 @@ import msgspec
 from chinwag import _COMMANDS
 from peer.cli.root_command import chinwag
 from peer.home.config import TABLES, ControlTable, PeerTable, RowsTable, TaskTable
-from peer.local_api.api_client import Exit
 from peer.terminal.output import GlobalOptions
+from peer.text.errors import Exit
 
 FOLDER = Path(__file__).parents[1] / "docs/reference"
 

@@ -20,8 +20,9 @@ from peer.learning.errors import DataError
 from peer.learning.export.formats import load, serialize_model
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit, kind_of
-from peer.local_api.api_client import ControlError, check_task_supported
+from peer.local_api.api_client import check_task_supported
 from peer.status.task_records import Served
+from peer.text.errors import ControlError
 from protocol.backward_compat import LATER_CARDS, is_legacy_compatible, is_offence
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Task, Thresholds, UnsupportedTask, open_task

@@ -16,9 +16,10 @@ from numpy.typing import NDArray
 from peer.client.model_adapters import ModelError
 from peer.home.app_steps import locate_step
 from peer.learning.custom_models.weight_updates import Delta
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
 from peer.local_api.script_instructions import Instruction
 from peer.local_api.training_script_client import ScriptClient
+from peer.text.errors import ControlError, Exit
 from protocol.custom_models.app_steps import StepRecord, unpack_step
 from protocol.custom_models.messages import MAX_HISTORY
 from protocol.custom_models.task_definition import open_custom_task

@@ -14,8 +14,9 @@ import click
 from peer.cli.root_command import Command, combine_options, is_given
 from peer.cli.tasks.custom_models import format_custom_status
 from peer.client.responses import view_response
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
 from peer.terminal.output import get_output
+from peer.text.errors import ControlError, Exit
 from peer.text.install_advice import format_install_command
 
 from .flower_versions import FLOWER_REQUIREMENT, explain_unsupported_version

@@ -30,7 +30,7 @@ from flwr.compat.common import recorddict_compat as legacy
 from numpy.typing import NDArray
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 from protocol.custom_models.messages import MAX_METRICS, MAX_ROSTER
 from protocol.custom_models.task_builder import TaskSettings
 

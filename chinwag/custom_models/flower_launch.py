@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Exit
 from peer.local_api.training_script_client import RETRY_S
+from peer.text.errors import Exit
 from protocol.custom_models.task_definition import APP
 
 from .flower import FlowerNode, check_replacement, run_flower

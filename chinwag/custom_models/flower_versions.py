@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from peer.local_api.api_client import ControlError, Exit
+from peer.text.errors import ControlError, Exit
 from peer.text.install_advice import format_install_command
 
 FLOWER_VERSION: Final = "1.42"

@@ -22,7 +22,8 @@ from peer.core.tasks.activity_kinds import group_tasks
 from peer.core.tasks.owner_decision import OwnerDecision
 from peer.demo.peer_processes import READY_TIMEOUT_S, DemoNetwork, DemoPeer
 from peer.home.config import Config, Home, load_config, save_config
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
+from peer.text.errors import ControlError, Exit
 from protocol.custom_models.task_builder import TaskSettings
 
 from .folder_copies import copy_folder

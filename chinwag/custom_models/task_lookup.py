@@ -14,8 +14,9 @@ from typing import Any, Final
 from peer.client.model_adapters import ModelError
 from peer.core.tasks.activity_kinds import group_tasks
 from peer.core.tasks.owner_decision import OwnerDecision
-from peer.local_api.api_client import Control, ControlError, Exit, check_task_supported
+from peer.local_api.api_client import Control, check_task_supported
 from peer.local_api.script_instructions import Instruction
+from peer.text.errors import ControlError, Exit
 from peer.text.formatting import escape_unprintable
 from peer.text.shell_quoting import adapt_commands
 from protocol.custom_models.task_builder import TaskSettings, check_settings

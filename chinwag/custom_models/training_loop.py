@@ -22,10 +22,11 @@ from peer.core.tasks.activity_kinds import group_tasks
 from peer.home.config import Home
 from peer.home.model_checkpoints import describe_missing_best, read_checkpoint
 from peer.learning.custom_models.weight_updates import Layout
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
 from peer.local_api.script_instructions import Instruction
 from peer.local_api.training_script_client import RETRY_S, ScriptClient, request_checkpoint
 from peer.privacy.accounting import DELTA
+from peer.text.errors import ControlError, Exit
 from protocol.custom_models import tensor_groups
 from protocol.custom_models.messages import MAX_EXAMPLES, MAX_MAGNITUDE, MAX_METRICS, MAX_ROUNDS
 from protocol.custom_models.task_builder import (

@@ -45,10 +45,11 @@ from peer.learning.errors import DataError
 from peer.learning.models import kind_of
 from peer.learning.multi_model_tasks.cluster_criteria import get_labels
 from peer.learning.training.model_adapters import Adapter
-from peer.local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from peer.local_api.api_client import READ_TIMEOUT_S, Control
 from peer.tabular.io.file_validation import MAX_FILE_BYTES
 from peer.tabular.loader import read_rows
 from peer.tabular.series.readings import years_to_seconds
+from peer.text.errors import ControlError, Exit
 from peer.text.shell_quoting import append_next_step
 from peer.web.served_records import read_served
 from protocol.cards.task_revisions import list_categories

@@ -30,8 +30,9 @@ from peer.expressions.errors import StudyError
 from peer.expressions.query_text import format_query
 from peer.home.config import Home
 from peer.learning.errors import DataError
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
 from peer.reports.study_report import render_report
+from peer.text.errors import ControlError, Exit
 from peer.text.formatting import escape_unprintable
 from peer.text.shell_quoting import adapt_commands, append_next_step
 from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES

@@ -10,7 +10,8 @@ from typing import Any, Final
 
 import msgspec
 
-from ..local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit, quote_segment
+from ..local_api.api_client import READ_TIMEOUT_S, Control, quote_segment
+from ..text.errors import ControlError, Exit
 from .queries.request_schemas import QuestionRequest
 
 POLL_S: Final = 1.0

@@ -18,14 +18,7 @@ from ..client import routes
 from ..client.responses import unwrap_response, view_response
 from ..core.tasks.activity import Activity, ActivityKind
 from ..core.tasks.owner_decision import OwnerDecision
-from ..local_api.api_client import (
-    CALL_TIMEOUT_S,
-    Control,
-    ControlError,
-    Exit,
-    check_task_supported,
-    lacks_package,
-)
+from ..local_api.api_client import CALL_TIMEOUT_S, Control, check_task_supported, lacks_package
 from ..status.references import format_reference
 from ..terminal.output import CommandOutput, UserText
 from ..terminal.status_blocks import StatusBlock, format_block, format_commands
@@ -35,6 +28,7 @@ from ..terminal.vertical_tasks import (
     format_vertical_grant,
     format_vertical_task,
 )
+from ..text.errors import ControlError, Exit
 from .consent.grant_display import format_study_grant
 from .consent.own_columns import fetch_mappings
 from .studies.display import format_budget

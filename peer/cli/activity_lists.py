@@ -11,7 +11,8 @@ from typing import Final
 import click
 
 from ..core.tasks.activity import Activity, ActivityKind, OpenRequest, list_sharing
-from ..local_api.api_client import Control, ControlError, match_tasks
+from ..local_api.api_client import Control, match_tasks
+from ..text.errors import ControlError
 from .tasks.resolve import fetch_activities
 
 KIND_NAMES: Final[dict[ActivityKind, str]] = {

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import get_output
+from ..text.errors import ControlError, Exit
 from ..text.formatting import plural
 from .conformance_check import check
 from .conformance_options import (

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import CommandOutput, get_output
+from ..text.errors import ControlError, Exit
 from ..text.formatting import plural
 from .conformance_options import (
     SharedOptions,

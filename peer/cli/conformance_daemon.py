@@ -40,7 +40,8 @@ from ..home.config import (
 )
 from ..home.store import Store
 from ..learning.fitted_models import Classifier
-from ..local_api.api_client import Control, ControlError, Exit
+from ..local_api.api_client import Control
+from ..text.errors import ControlError, Exit
 
 READY_S: Final = 120.0
 """Time allowed for starting and for each command. It is generous, because the computer may be

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import CommandOutput, get_output
+from ..text.errors import ControlError, Exit
 from .output_option import OUTPUT_FILE
 from .root_command import combine_options
 

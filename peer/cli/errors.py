@@ -14,7 +14,7 @@ from typing import Final
 
 import click
 
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 from ..text.formatting import format_sentence
 
 RETRY_HINT: Final = "check the command's arguments and the file, then run the command again"

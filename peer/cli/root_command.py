@@ -15,9 +15,9 @@ import click
 
 from .. import __version__
 from ..daemon.startup import permanent_imports
-from ..local_api.api_client import ControlError, Exit
 from ..software_updates.command_forwarding import redirect_command
 from ..terminal.output import GlobalOptions
+from ..text.errors import ControlError, Exit
 from ..text.formatting import escape_unprintable
 from ..text.password_redaction import redact_arguments
 from ..text.shell_quoting import adapt_commands

@@ -18,7 +18,7 @@ import click
 from ..client import routes
 from ..client.responses import unwrap_response, view_response
 from ..core.tasks.activity_kinds import group_tasks
-from ..local_api.api_client import Control, ControlError, Exit, ServerEvent
+from ..local_api.api_client import Control, ServerEvent
 from ..terminal.output import (
     CommandOutput,
     get_output,
@@ -26,6 +26,7 @@ from ..terminal.output import (
     sparkline,
     truncate_text,
 )
+from ..text.errors import ControlError, Exit
 from ..text.formatting import escape_unprintable, format_bytes, format_duration, plural
 from ..text.shell_quoting import adapt_commands
 from ..web.task_headline import build_headline, is_training, serves_shared_model

@@ -14,7 +14,7 @@ from ..core.events import TaskId
 from ..core.tasks.owner_decision import OwnerDecision
 from ..home.config import Home, TaskTable, load_config
 from ..home.store import read_saved
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 from .task_lookup import (
     decode_built_in_tasks,
     describe_model_caveat,

@@ -11,7 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from ..local_api.api_client import Control, ControlError, Exit
+from ..local_api.api_client import Control
+from ..text.errors import ControlError, Exit
 from ..text.formatting import format_count
 from . import routes
 

@@ -12,7 +12,8 @@ from contextlib import contextmanager, suppress
 from protocol.versions import parse_version
 
 from .. import __version__
-from ..local_api.api_client import RESTART_COMMAND, Control, ControlError, Exit
+from ..local_api.api_client import RESTART_COMMAND, Control
+from ..text.errors import ControlError, Exit
 
 
 def describe_outdated_daemon(version: str | None) -> str | None:

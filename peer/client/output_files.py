@@ -17,10 +17,10 @@ from typing import IO, Final
 
 from ..home.datasets import DatasetRegistry
 from ..home.layout import ConfigError, Home, find_entry
-from ..local_api.api_client import ControlError, Exit
 from ..media.examples import get_medium
 from ..tabular.io.file_listing import list_files
 from ..tabular.io.source_spec import Source, SourceLike
+from ..text.errors import ControlError, Exit
 from .file_replacement import open_replacement, replace_files
 from .training_files import is_training_path
 

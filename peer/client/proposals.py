@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from ..local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ..local_api.api_client import READ_TIMEOUT_S, Control
+from ..text.errors import ControlError, Exit
 from . import routes
 from .responses import decode_response
 

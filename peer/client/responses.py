@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 from typing import Any, TypeVar
 
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 
 Response = TypeVar("Response")
 

@@ -13,10 +13,9 @@ from ..local_api.api_client import (
     JOIN_TIMEOUT_S,
     READ_TIMEOUT_S,
     Control,
-    ControlError,
-    Exit,
     quote_segment,
 )
+from ..text.errors import ControlError, Exit
 from .outdated_daemon import advise_restart
 from .responses import view_response
 

@@ -21,7 +21,8 @@ from ..daemon.data_sources import build_open_settings
 from ..home.config import Home, TaskTable, load_identity
 from ..home.served_files import Basis, RowsVersion, ServedFile, ServedIndex, hash_shared_model
 from ..learning.embeddings import find_embedding
-from ..local_api.api_client import Control, ControlError
+from ..local_api.api_client import Control
+from ..text.errors import ControlError
 from ..worker.requests import RenewModel
 from ..worker.served_model import ServedModel, read_served_model
 from . import routes

@@ -29,7 +29,7 @@ def resolve_dataset_name(reference: str, home: Path | None = None) -> str:
     """
     from ..home.config import Home
     from ..home.datasets import DatasetRegistry
-    from ..local_api.api_client import ControlError, Exit
+    from ..text.errors import ControlError, Exit
 
     if FEED_URL.match(reference):
         # The message must not repeat the address, which may hold a password.
@@ -83,7 +83,7 @@ def resolve_storable_source(source: str, home: Path | None = None) -> str:
     Raise ControlError if the path is not valid UTF-8, so that the command fails before it changes
     anything.
     """
-    from ..local_api.api_client import ControlError, Exit
+    from ..text.errors import ControlError, Exit
 
     path = resolve_source(source, home)
     try:

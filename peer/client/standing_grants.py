@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ..local_api.api_client import Control, ControlError, Exit
+from ..local_api.api_client import Control
+from ..text.errors import ControlError, Exit
 from . import routes
 
 if TYPE_CHECKING:

@@ -7,7 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-from ..local_api.api_client import Control, ControlError, Exit, match_tasks
+from ..local_api.api_client import Control, match_tasks
+from ..text.errors import ControlError, Exit
 from . import routes
 from .responses import unwrap_response, view_response
 

@@ -24,9 +24,9 @@ from ..learning.holdout import Hashes, hash_columns
 from ..learning.metrics import get_positive_class
 from ..learning.stats.sufficient_statistics import Floats, get_clipping_bounds
 from ..learning.validation import list_odds_ratios, validate_risks
-from ..local_api.api_client import ControlError
 from ..tabular.dates.date_coverage import DateRange
 from ..tabular.encoding.encoders import add_conventions
+from ..text.errors import ControlError
 from ..worker.remembered_headers import restore_header
 from .models import ExportedModel, StoredModel, load_own_split, load_stored_model
 

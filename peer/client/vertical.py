@@ -33,7 +33,7 @@ def read_predictions(response: object, *, require_all: bool) -> JointPredictions
     """Decode the predictions of a vertical task. With `require_all`, raise ControlError if the
     local model predicted any row.
     """
-    from ..local_api.api_client import ControlError, Exit
+    from ..text.errors import ControlError, Exit
     from ..web.responses.vertical import JointPredictions
     from .responses import decode_response
 
@@ -77,7 +77,7 @@ def select_vertical_task(
 
     `find_vertical_task` describes how several matches are resolved.
     """
-    from ..local_api.api_client import ControlError, Exit
+    from ..text.errors import ControlError, Exit
 
     matches = status.vertical.tasks if status.vertical else []
     if name is not None:

@@ -25,8 +25,8 @@ from ..home.config import Home
 from ..home.datasets import FEEDS_FOLDER
 from ..home.mqtt_settings import RETAINED_FILE, BrokerSettings, load_brokers
 from ..links.transport import Transport
-from ..local_api.api_client import ControlError
 from ..tabular.io.source_spec import stat_source
+from ..text.errors import ControlError
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources
 from .trainer_jobs import TrainerJobs

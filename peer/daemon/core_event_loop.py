@@ -62,7 +62,7 @@ from ..core.events import (
     Trained,
 )
 from ..home.store import StoreError
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 from .device_warnings import explain_internal_error
 from .fair_event_queue import TIME_SLICE_S, Inbox
 

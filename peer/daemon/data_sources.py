@@ -31,8 +31,8 @@ from ..home.config import (
 from ..home.served_files import delete_served_files
 from ..home.threshold_classes import load_threshold_classes, save_threshold_class
 from ..learning.trees.privacy_limits import TreeLimits
-from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
+from ..text.errors import ControlError, Exit
 from ..worker.requests import ReadSettings
 
 ID_PREFIX_LENGTH: Final = 16

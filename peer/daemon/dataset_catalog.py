@@ -42,9 +42,9 @@ from ..home.datasets import (
 )
 from ..home.uploads import is_upload
 from ..learning.measurement_units import find_column_unit, unit_key
-from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
 from ..tabular.mapping.column_names import match_ignoring_case
+from ..text.errors import ControlError, Exit
 from ..worker.requests import AddDataset, RegisterSources
 from .data_sources import DataSources
 

@@ -20,8 +20,8 @@ from ..core.events import TaskId
 from ..home.config import Home
 from ..home.datasets import Dataset
 from ..home.uploads import PendingUpload, delete_unused_uploads, is_upload
-from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source, stat_source
+from ..text.errors import ControlError, Exit
 from ..worker.requests import FileProfiled, FormatOverrides, MappedTask, ProfileFile
 from .data_sources import DataSources, reads_file
 from .data_watcher import MAX_READ_TIME_FRACTION, FileStamp

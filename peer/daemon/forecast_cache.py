@@ -24,8 +24,8 @@ from protocol.tensors import Arrays
 from ..core.events import TaskId, Train, Trained
 from ..core.jobs import JobFailed
 from ..learning.forecasting.report import EncodedReport
-from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import stat_source
+from ..text.errors import ControlError, Exit
 from ..worker.requests import ComputeForecast, ForecastComputed
 from .append_tracker import LogState
 from .log_follower import Continuation, LogFollower, hash_model

@@ -10,7 +10,7 @@ from typing import Final
 
 from ..home.config import DEFAULT_PAGE_PORT, DEFAULT_PORT, Home
 from ..links.transport import Transport
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 
 log = logging.getLogger(__name__)
 

@@ -46,12 +46,12 @@ from ..home.dismissed_doubts import DismissedDoubts
 from ..home.mqtt_settings import load_brokers
 from ..home.static_addresses import save_static_addresses
 from ..links.join_client import join, parse_inviter_addresses, parse_link, rejoin
-from ..local_api.api_client import ControlError, Exit
 from ..local_api.response_model import expand_records
 from ..relay.inviter_connection import connect_to_inviter
 from ..status.task_messages import hide_doubts
 from ..status.waits import Wait, WaitCause
 from ..status.wording import Subject, describe_wait
+from ..text.errors import ControlError, Exit
 from ..worker.requests import PreviewRows
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources, short_id

@@ -66,8 +66,8 @@ from ..links.forwarded_streams import ForwardedCarrier
 from ..links.transport import Transport
 from ..links.transport_backends import read_address
 from ..links.verification_words import derive_verification_words
-from ..local_api.api_client import ControlError, Exit
 from ..relay.running_clients import reconnect_from
+from ..text.errors import ControlError, Exit
 from ..worker.free_memory import release_free_memory
 from .broker_connections import BrokerConnections
 from .core_event_loop import Driver, MonotonicWallClock

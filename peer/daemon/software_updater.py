@@ -32,7 +32,6 @@ from ..core.software_distribution import (
     WheelPartRead,
     WheelPartWritten,
 )
-from ..local_api.api_client import ControlError
 from ..software_updates.cache import ReleaseCache, select_wheels
 from ..software_updates.installation import (
     LAUNCHED_VARIABLE,
@@ -43,6 +42,7 @@ from ..software_updates.installation import (
 )
 from ..software_updates.status import describe_disabled, describe_updates
 from ..status.controls import describe_step
+from ..text.errors import ControlError
 from .device_conditions import DeviceConditionMonitor
 
 log = logging.getLogger(__name__)

@@ -47,7 +47,7 @@ from ..core.jobs import (
 )
 from ..core.model_jobs import DescribeForm, UseModel
 from ..core.vertical.jobs import VerticalJob
-from ..local_api.api_client import Exit
+from ..text.errors import Exit
 from ..worker.free_memory import release_free_memory
 from ..worker.requests import EarlierRead, OpenRows, RenewModel
 from .device_warnings import explain_internal_error

@@ -42,10 +42,10 @@ from ..home.uploads import is_upload
 from ..learning.embeddings import find_embedding
 from ..learning.score_fields import choose_positive_class
 from ..learning.variants.unsent_statistics import only_adds_classes
-from ..local_api.api_client import ControlError
 from ..status.status_fields import OtherWait
 from ..status.waits import Wait, WaitCause
 from ..status.wording import Subject, explain_wait
+from ..text.errors import ControlError
 from ..worker.requests import ComputeForecast, OpenRows, ReadSettings, ReviewModel
 from .core_event_loop import MonotonicWallClock
 from .data_sources import DataSources, build_open_settings

@@ -20,8 +20,9 @@ from ..cli.studies.display import format_terms, print_answer
 from ..cli.system.open_web_page import has_display, open_browser
 from ..client import routes
 from ..client.responses import view_response
-from ..local_api.api_client import Control, ControlError, Exit
+from ..local_api.api_client import Control
 from ..terminal.output import CommandOutput
+from ..text.errors import ControlError, Exit
 from .peer_processes import NAMES, READY_TIMEOUT_S, DemoNetwork
 
 COLUMNS: Final = {"age": "age", "sex": "sex", "bmi": "bmi", "bp": "bp", "glucose": "s6"}

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from ..cli.root_command import Command
-from ..local_api.api_client import ControlError, Exit
 from ..terminal.output import CommandOutput, get_output
+from ..text.errors import ControlError, Exit
 from ..text.formatting import format_score, plural
 
 if TYPE_CHECKING:

@@ -23,7 +23,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from ..client import routes, subprocesses
-from ..local_api.api_client import LAUNCH_ID_VARIABLE, READ_TIMEOUT_S, Control, ControlError, Exit
+from ..local_api.api_client import LAUNCH_ID_VARIABLE, READ_TIMEOUT_S, Control
+from ..text.errors import ControlError, Exit
 from ..text.install_advice import format_install_command
 from ..web.task_headline import describe_state
 from .digits import CLASSES, COLUMNS, TARGET

@@ -19,7 +19,8 @@ from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from ..client import routes
-from ..local_api.api_client import Control, ControlError, Exit
+from ..local_api.api_client import Control
+from ..text.errors import ControlError, Exit
 from ..web import static
 from ..web.auth import AuthMiddleware, JsonResponse, NotFound, RequestRefused, build_error_response
 from ..web.requests import Entry, RequestModel

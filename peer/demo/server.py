@@ -8,7 +8,7 @@ import asyncio
 import threading
 from typing import TYPE_CHECKING, Final
 
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 
 if TYPE_CHECKING:
     from ..web.server import WebServer

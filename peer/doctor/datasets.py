@@ -9,8 +9,9 @@ from ..home.config import Home, load_config
 from ..home.datasets import DatasetRegistry
 from ..home.moved_files import suggest_relocation
 from ..home.uploads import is_upload
-from ..local_api.api_client import Control, ControlError
+from ..local_api.api_client import Control
 from ..status.waits import WaitCause
+from ..text.errors import ControlError
 from .check_result import WARNING, Check
 
 

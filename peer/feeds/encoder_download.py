@@ -19,8 +19,8 @@ import msgspec
 
 from ..learning.embeddings import Medium
 from ..learning.errors import DataError
-from ..local_api.api_client import ControlError, Exit
 from ..media.encoder_files import download_encoder, plan_download
+from ..text.errors import ControlError, Exit
 
 REPORT_INTERVAL_S: Final = 0.5
 

@@ -15,7 +15,7 @@ import msgspec
 
 from ..background_loops import start_loop
 from ..learning.embeddings import VECTOR_UNITS
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 from .encoder_requests import Answer, Encode, EncodedContent, Request, Update
 from .storage import Feed, FeedState, MediaSettings
 

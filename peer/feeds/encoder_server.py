@@ -16,10 +16,10 @@ import msgspec
 
 from ..learning.embeddings import Embedding
 from ..learning.errors import DataError
-from ..local_api.api_client import ControlError
 from ..media.encoder_files import DEFAULT_ENCODERS, find_cached, find_encoder, require_media_extra
 from ..media.examples import Example, describe_skipped
 from ..media.limits import UnreadableError
+from ..text.errors import ControlError
 from .encoder_requests import (
     Answer,
     Encode,

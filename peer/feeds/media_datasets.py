@@ -18,9 +18,9 @@ from ..drafting.network_view import Member
 from ..home.datasets import DatasetRegistry, find_by_source, merge_budgets
 from ..learning.embeddings import Embedding, Medium
 from ..learning.errors import describe_os_error
-from ..local_api.api_client import ControlError, Exit
 from ..media.encoder_files import compute_digest
 from ..tabular.io.file_validation import source_id
+from ..text.errors import ControlError, Exit
 from ..text.formatting import format_list
 from .media_sources import name_dataset
 from .media_table import MediaUpdate

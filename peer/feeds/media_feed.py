@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from ..learning.errors import DataError
-from ..local_api.api_client import ControlError
+from ..text.errors import ControlError
 from .encoder_process import get_encoder_process
 from .media_sources import compute_stamp
 from .storage import Feed, MediaSettings

@@ -15,12 +15,12 @@ import msgspec
 from ..home.datasets import FEEDS_FOLDER
 from ..learning.embeddings import Embedding
 from ..learning.errors import DataError
-from ..local_api.api_client import ControlError
 from ..media.encoder_files import check_digest, find_encoder, require_media_extra
 from ..media.examples import Listing, list_folder, list_texts, walk_files
 from ..media.label_tables import find_label_table, find_root, list_labelled_files
 from ..media.limits import stamp_file
 from ..tabular.io.source_spec import Source
+from ..text.errors import ControlError
 from .storage import Feed, MediaSettings, find_feed, list_feeds
 
 CURRENT_LAYOUT: Final = 2

@@ -9,8 +9,8 @@ from contextlib import suppress
 from typing import Final
 
 from ..background_loops import start_loop
-from ..local_api.api_client import ControlError, Exit
 from ..relay.mqtt_client import CERTIFICATE_REMEDIES, MqttClient
+from ..text.errors import ControlError, Exit
 from ..text.user_messages import UserMessage, get_cause
 from .mqtt_rows import RowAssembler
 from .own_topics import OwnTopics

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlencode
 
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 from .storage import SqlSettings
 
 URL: Final = re.compile(

@@ -22,7 +22,7 @@ from typing import Final
 import msgspec
 
 from ..home.atomic_files import TEMPORARY_SUFFIX
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 from ..text.install_advice import format_install_command
 from .storage import Feed, FeedState, SqlSettings
 

@@ -21,7 +21,7 @@ from ..home.atomic_files import make_private_folder, write_atomic
 from ..home.datasets import FEEDS_FOLDER
 from ..home.mqtt_settings import BrokerSettings
 from ..learning.embeddings import Embedding
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 
 SETTINGS_FILE: Final = "feed.json"
 STATE_FILE: Final = "state.json"

@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 
 from ..background_loops import start_loop
 from ..home.datasets import Dataset, DatasetRegistry, find_by_source, find_successor
-from ..local_api.api_client import ControlError
+from ..text.errors import ControlError
 from .storage import (
     Feed,
     FeedState,

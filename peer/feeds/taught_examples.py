@@ -27,9 +27,9 @@ import msgspec
 from ..home.atomic_files import make_private_folder, replace_file, sync_folder, write_atomic
 from ..home.datasets import FEEDS_FOLDER
 from ..learning.errors import DataError, describe_os_error
-from ..local_api.api_client import ControlError
 from ..media.examples import Example, Listing, Skipped
 from ..tabular.io.label_text import fold_separators
+from ..text.errors import ControlError
 from .storage import Feed, MediaSettings, list_feeds
 
 FOLDER: Final = "examples"

@@ -18,9 +18,9 @@ from typing import Final
 
 import msgspec
 
-from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
 from ..tabular.mapping.column_names import ABSENT
+from ..text.errors import ControlError, Exit
 from .atomic_files import make_private_file, make_private_folder, write_atomic
 from .dataset_mappings import SavedMapping
 

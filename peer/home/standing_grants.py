@@ -21,7 +21,7 @@ from ..consent.consent_changes import StandingLink
 from ..consent.short_forms import ShortForm
 from ..consent.signed_grant import NAME_DIGITS
 from ..consent.standing_consent import StandingTerms
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 from .atomic_files import write_atomic
 
 FILE: Final = "standing-grants.json"

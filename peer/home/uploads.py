@@ -18,8 +18,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from ..local_api.api_client import ControlError, Exit
 from ..tabular.io.source_spec import Source
+from ..text.errors import ControlError, Exit
 from .atomic_files import (
     TEMPORARY_SUFFIX,
     inherit_owner,

@@ -26,8 +26,8 @@ from protocol.messages import CloseCode
 
 from ..core.events import Address
 from ..home.mqtt_settings import BrokerSettings, brokers_from_invite
-from ..local_api.api_client import ControlError, Exit
 from ..text.clock_sync_advice import clock_sync_command
+from ..text.errors import ControlError, Exit
 from ..text.formatting import format_sentence
 from ..text.user_messages import UserMessage
 from .concurrent_dials import dial_concurrently

@@ -14,14 +14,13 @@ import json
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from enum import IntEnum
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 from urllib.parse import quote, urlsplit
 
 from protocol.light_dataclasses import dataclass
 
-from ..text.password_redaction import redact_passwords
+from ..text.errors import ControlError, Exit
 from ..text.user_messages import NO_PEER, restore_message
 from .loopback_http import MalformedMessage, encode_request, read_response
 
@@ -66,37 +65,6 @@ parent can recognize it.
 The process id is not sufficient: in a virtual environment on Windows, the parent sees only the id
 of a launcher process.
 """
-
-
-class Exit(IntEnum):
-    """Exit codes shared by all commands and by the daemon's error responses."""
-
-    OK = 0
-    FAILED = 1
-    USAGE = 2
-    NOT_RUNNING = 3
-    REFUSED = 4
-    UNREACHABLE = 5
-    SCHEMA = 6
-    VERSION = 7
-    TIMEOUT = 8
-    INTERRUPTED = 130
-
-
-class ControlError(Exception):
-    """A command failure with a one-sentence message, a suggested next command (None if there is
-    none) and an exit code.
-    """
-
-    def __init__(self, sentence: str, next: str | None, exit: int) -> None:
-        self.sentence = redact_passwords(sentence)
-        self.next = next and redact_passwords(next)
-        super().__init__(self.sentence)
-        self.exit = int(exit)
-
-    def __reduce__(self) -> tuple[type[ControlError], tuple[str, str | None, int]]:
-        """Preserve all fields when the error is pickled for another process."""
-        return type(self), (self.sentence, self.next, self.exit)
 
 
 @dataclass(frozen=True, slots=True)

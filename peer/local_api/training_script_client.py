@@ -14,7 +14,8 @@ from typing import Any, Final
 
 import msgspec
 
-from .api_client import API, MAX_RESPONSE_BYTES, Control, ControlError, Exit, parse_error_response
+from ..text.errors import ControlError, Exit
+from .api_client import API, MAX_RESPONSE_BYTES, Control, parse_error_response
 from .script_buffer import ScriptBuffer, open_buffer
 from .script_instructions import Instruction
 

@@ -22,7 +22,7 @@ from ..home.mqtt_settings import (
     load_brokers,
     save_brokers,
 )
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 from ..text.user_messages import UserMessage, get_cause
 from .mqtt_client import CERTIFICATE_REMEDIES, MqttClient
 from .web_proxy import remember_proxy

@@ -31,7 +31,7 @@ from cryptography.x509.oid import NameOID
 
 from ..home.atomic_files import make_private_folder, write_atomic
 from ..home.mqtt_settings import BrokerSettings
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 
 log = logging.getLogger(__name__)
 

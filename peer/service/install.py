@@ -12,8 +12,8 @@ import sys
 from pathlib import Path
 
 from ..home.atomic_files import write_atomic
-from ..local_api.api_client import ControlError, Exit
 from ..software_updates.installation import Installation
+from ..text.errors import ControlError, Exit
 from . import launchd, systemd, windows
 from .service_definition import Argv, ServicePlan, ServiceTarget
 

@@ -44,7 +44,8 @@ from ..core.tasks.summary import check_size
 from ..daemon.device_warnings import explain_internal_error
 from ..home.audit_log import AuditReport, read_audit_log
 from ..home.database import StoreError
-from ..local_api.api_client import ControlError, Exit, check_task_supported
+from ..local_api.api_client import check_task_supported
+from ..text.errors import ControlError, Exit
 from . import static
 from .auth import AuthMiddleware, JsonResponse, RequestRefused, build_error_response
 from .browser_sessions import LOGIN_TOKEN_TTL_S, Sessions

@@ -18,10 +18,11 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from ..local_api.api_client import API, ControlError, Exit
+from ..local_api.api_client import API
 from ..local_api.response_model import order_keys
 from ..status.controls import describe_step
 from ..status.status_fields import WaitAction
+from ..text.errors import ControlError, Exit
 from ..text.shell_quoting import adapt_message_fields
 from ..text.user_messages import UserMessage, describe_message, get_plain_text
 from .browser_sessions import CSRF_HEADER, KEY_PARAMETER, Sessions, is_same_origin

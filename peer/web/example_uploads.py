@@ -14,11 +14,11 @@ from ..feeds.storage import find_feed
 from ..feeds.taught_examples import MAX_EXAMPLE_BYTES, TaughtExamples, find_taught_examples
 from ..learning.embeddings import Medium
 from ..learning.errors import DataError
-from ..local_api.api_client import ControlError, Exit
 from ..media.examples import get_medium
 from ..tabular.mapping.class_label_mapping import class_key
 from ..tabular.profiling.column_types import is_valid_category
 from ..text.cell_text import MISSING, parse_float
+from ..text.errors import ControlError, Exit
 from .auth import RequestRefused
 from .routes.models import receive_named_file
 

@@ -14,8 +14,8 @@ from starlette.requests import Request
 
 from ..home.config import Home, load_config
 from ..home.datasets import DatasetRegistry
-from ..local_api.api_client import Exit
 from ..tabular.io.source_spec import Source
+from ..text.errors import Exit
 from .auth import PASSWORD_SESSION, PHONE_SESSION, RequestRefused
 
 PATH_FIELDS: Final = ("source", "test")

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from ..home.atomic_files import write_atomic
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 
 FILE: Final = "metrics-token"
 

@@ -25,7 +25,7 @@ from starlette.requests import cookie_parser
 from ..home.atomic_files import write_atomic
 from ..home.config import DEFAULT_PAGE_PORT
 from ..home.phone_files import CERTIFICATE_FILE, delete_phone_files
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 from .remote_access import GuessLimit
 
 log = logging.getLogger(__name__)

@@ -22,7 +22,7 @@ from protocol.membership.peer_records import format_address, parse_address
 
 from ..home.atomic_files import restrict_permissions
 from ..home.config import DEFAULT_PAGE_PORT, ControlTable
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 
 MIN_PASSWORD_LENGTH: Final = 8
 """Minimum password length in characters, chosen together with the rate limit below."""

@@ -16,8 +16,8 @@ from msgspec import Meta
 from ..drafting.task_request import NewColumn, NewSettings, NewTarget, NewThresholds
 from ..drafting.task_request import NewTask as NewTask
 from ..home.config import TaskTable
-from ..local_api.api_client import ControlError, Exit
 from ..local_api.request_model import RequestModel as RequestModel
+from ..text.errors import ControlError, Exit
 
 MIN_INVITE_S = 60
 """Minimum lifetime of an invite in seconds, which leaves time to type it on another device."""

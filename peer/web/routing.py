@@ -17,7 +17,8 @@ from starlette.types import Scope
 
 from ..core.events import Event, TaskId
 from ..core.notifications import CommandRejected
-from ..local_api.api_client import API, ControlError, Exit, match_tasks
+from ..local_api.api_client import API, match_tasks
+from ..text.errors import ControlError, Exit
 from ..text.formatting import format_sentence
 from ..text.user_messages import UserMessage, get_plain_text
 from .auth import PASSWORD_SESSION, JsonResponse, NotFound, read_bounded_body

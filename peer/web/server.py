@@ -25,7 +25,8 @@ import uvicorn
 from ..background_loops import start_loop
 from ..home.atomic_files import write_atomic
 from ..home.config import DEFAULT_PAGE_PORT
-from ..local_api.api_client import LAUNCH_ID_VARIABLE, ControlError, Exit
+from ..local_api.api_client import LAUNCH_ID_VARIABLE
+from ..text.errors import ControlError, Exit
 from .browser_sessions import Sessions
 from .remote_access import LimitedListener, RemoteAccessConfig, make_config_error
 

@@ -23,7 +23,7 @@ from ..home.standing_grants import (
     load_standing_grants,
     save_standing_grants,
 )
-from ..local_api.api_client import ControlError
+from ..text.errors import ControlError
 from .routing import submit_command
 from .standing_requests import (
     OwnerRequest,

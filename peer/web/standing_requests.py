@@ -26,7 +26,7 @@ from ..core.studies.stored_state import TAKING_PART, Enrolment
 from ..core.tasks.owner_decision import OwnerDecision
 from ..daemon.dataset_catalog import list_study_columns
 from ..home.standing_grants import StandingGrant, load_standing_grants
-from ..local_api.api_client import ControlError, Exit
+from ..text.errors import ControlError, Exit
 from ..worker.requests import CategoriesProposed, ProposeCategories
 from .routing import submit_command
 

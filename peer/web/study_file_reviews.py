@@ -24,9 +24,9 @@ from ..core.studies.coordinator import Studies
 from ..core.studies.jobs import NegativeAge, PreviewStudy, StudyFile, StudyPreviewed
 from ..core.studies.stored_state import StudyLog
 from ..home.datasets import DatasetRegistry
-from ..local_api.api_client import ControlError
 from ..tabular.dates.date_formats import LATEST_YEAR_KEY_SUFFIX
 from ..tabular.io.source_spec import stat_source
+from ..text.errors import ControlError
 from ..text.formatting import plural
 from ..text.reading_doubt import ReadingDoubt
 from ..text.user_messages import add_hint

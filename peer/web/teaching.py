@@ -25,9 +25,9 @@ from ..feeds.encoder_process import get_encoder_process
 from ..feeds.storage import Feed, MediaSettings, find_feed, list_feeds
 from ..feeds.taught_examples import TaughtExamples, find_taught_examples
 from ..learning.embeddings import NOUNS
-from ..local_api.api_client import ControlError, Exit
 from ..status.task_records import Served
 from ..tabular.io.label_text import find_spelling, fold_separators
+from ..text.errors import ControlError, Exit
 from ..text.formatting import format_list
 from .example_uploads import discard_upload, list_readers, parse_label, report_data_errors
 from .requests import RequestModel

@@ -32,10 +32,10 @@ from ..home.datasets import (
     split_source,
 )
 from ..learning.errors import DataError
-from ..local_api.api_client import ControlError
 from ..tabular.io.file_validation import source_id, source_label
 from ..tabular.io.source_spec import Source
 from ..tabular.io.table import Table, process_table
+from ..text.errors import ControlError
 from .live_logs import limit_to_newest_part
 from .remembered_headers import restore_header
 from .repeated_rows import RowHashes, hash_rows, load_row_hashes, remember_row_hashes

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from ..home.datasets import DatasetRegistry
 from ..learning.errors import DataError
-from ..local_api.api_client import ControlError
 from ..tabular.io.source_spec import Source
 from ..tabular.io.table import MissingHeader, read_table
+from ..text.errors import ControlError
 
 
 def restore_header(home: Path | str | None, source: str, dataset_name: str | None = None) -> str:

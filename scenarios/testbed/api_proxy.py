@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from peer.client import subprocesses
-from peer.local_api.api_client import CALL_TIMEOUT_S, Control, ControlError, Exit
+from peer.local_api.api_client import CALL_TIMEOUT_S, Control
+from peer.text.errors import ControlError, Exit
 
 from .devices import ProcessHost
 

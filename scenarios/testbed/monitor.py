@@ -14,7 +14,7 @@ from typing import Any, Final
 from peer.core.events import TaskId
 from peer.learning.encoded_dataset import Rows
 from peer.learning.local_statistics import compute_statistics
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 
 from ..results import HOLDS, NOT_OBSERVED, is_failure
 from ..sim.inputs_and_results import World

@@ -30,7 +30,8 @@ from peer.drafting.task_request import NewColumn
 from peer.home.config import Config, Home, PeerTable, TaskTable, save_config, save_identity
 from peer.learning.differential_privacy.feature_scaling import list_declared_ranges
 from peer.learning.encoded_dataset import Rows
-from peer.local_api.api_client import READ_TIMEOUT_S, ControlError, Exit
+from peer.local_api.api_client import READ_TIMEOUT_S
+from peer.text.errors import ControlError, Exit
 from protocol.model_registry import KINDS
 
 from ..lan import Host, Lan

@@ -8,7 +8,8 @@ import pytest
 import safetensors.numpy
 
 from chinwag.custom_models.local_test_network import run_scripts, start_local_peers
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
+from peer.text.errors import ControlError
 from tests.examples.flower_projects import MEAN_STEP, OLDER_API, PRIVATE, STEERING, write_project
 
 pytestmark = pytest.mark.timeout(300)

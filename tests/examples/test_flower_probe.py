@@ -13,7 +13,7 @@ from chinwag.custom_models.flower_apps.masking_rules import Mode
 from chinwag.custom_models.flower_apps.probe_runs import ProbeSettings
 from chinwag.custom_models.flower_apps.project import Project
 from chinwag.custom_models.flower_apps.random_state import import_torch_if_used
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from tests.examples.flower_projects import OLDER_API, PRIVATE, STEERING, write_project
 
 pytestmark = pytest.mark.timeout(300)

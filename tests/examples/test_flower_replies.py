@@ -15,7 +15,7 @@ from chinwag.custom_models.flower_apps.replies import (
     build_mean_replies,
     hash_messages,
 )
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 
 
 @pytest.mark.parametrize(

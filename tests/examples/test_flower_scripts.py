@@ -16,7 +16,7 @@ from chinwag.custom_models.flower_apps.dry_run import make_plan
 from chinwag.custom_models.flower_apps.project import Project
 from chinwag.custom_models.flower_apps.script_commands import ScriptOptions
 from chinwag.custom_models.local_test_network import run_scripts, start_local_peers
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -26,7 +26,8 @@ from peer.learning.encoded_dataset import Rows as LabeledRows
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.models import fit
 from peer.learning.training.local_baseline import fit_local_baseline
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
+from peer.text.errors import ControlError
 from protocol.cards.tasks import Target, Thresholds
 from protocol.conformance.case import Role
 from protocol.conformance.cases import cases

@@ -2,7 +2,7 @@
 
 import pytest
 
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 from protocol.connection import DEAD_S
 from scenarios.testbed.devices import Device, provision_network, until
 

@@ -14,7 +14,7 @@ import pytest
 
 import chinwag
 from peer.cli.models import input_stream
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 
 from .device import until
 from .faults import INPUTS, Reading, judge

@@ -1,6 +1,6 @@
 """Browser test of the map of connections, on a network that isolates two devices."""
 
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 from scenarios.testbed.devices import provision_network, until
 
 from .browsers import audit_page

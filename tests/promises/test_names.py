@@ -21,7 +21,7 @@ import pytest
 
 import chinwag
 from peer.home.config import Home, load_config
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 from protocol.moved import load_moves
 
 from . import notebook, promised

@@ -8,7 +8,7 @@ from sklearn.linear_model import SGDClassifier, SGDRegressor
 
 import chinwag
 from chinwag import Scenario
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from scenarios.scenario import ScenarioError
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")

@@ -15,7 +15,7 @@ import numpy as np
 import pytest
 
 import chinwag
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from scenarios import experiment_rerun, report, results, runner
 from scenarios.runner import ExecutorOptions
 from scenarios.scenario import ScenarioError, ScenarioFile, build_world, expand_cells, load, parse

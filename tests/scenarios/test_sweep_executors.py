@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from scenarios import results, runner, sweep_executors
 from scenarios.runner import ExecutorOptions
 from scenarios.scenario import parse

@@ -23,7 +23,7 @@ from flwr.server.workflow import SecAggPlusWorkflow
 from flwr.server.workflow.default_workflows import default_fit_workflow
 from flwr.serverapp.strategy import Strategy
 
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 
 from ..flower_versions import build_version_error, is_supported
 from .replies import list_arrays

@@ -10,7 +10,7 @@ from flwr.app import Message
 from flwr.serverapp import Grid
 from flwr.supercore.run import Run
 
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 
 from .adaptations import AppStopped
 from .local_node import DEFAULT_RUN_ID

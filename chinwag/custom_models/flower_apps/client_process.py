@@ -15,7 +15,7 @@ from flwr.app import Message
 
 from peer.client import subprocesses
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 
 from ..write_guard import SCRATCH_VARIABLE, start_guarded_program
 from . import script_client

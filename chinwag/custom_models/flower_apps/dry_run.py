@@ -26,7 +26,7 @@ from typing import Any, Final, NoReturn
 from flwr.app import Message
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import ControlError, Exit
+from peer.text.errors import ControlError, Exit
 from protocol.custom_models.messages import MAX_ROSTER
 
 from ..folder_copies import copy_folder

@@ -22,7 +22,7 @@ from typing import Any, Final
 import flwr
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 
 from ..flower_versions import FLOWER_VERSION
 from .adaptations import AppStopped

@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 
 from peer.client.model_adapters import ModelError
 from peer.home.model_checkpoints import locate_checkpoint
-from peer.local_api.api_client import ControlError, Exit
+from peer.text.errors import ControlError, Exit
 from protocol.custom_models.app_steps import INITIAL_WEIGHTS_STEP
 from protocol.custom_models.reply_descriptions import Description, MetricEntry
 

@@ -16,7 +16,7 @@ from flwr.supercore.task_identity import TaskIdentity
 
 from peer.client.model_adapters import ModelError
 from peer.home.atomic_files import make_private_folder, write_atomic
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 
 from .project import Project
 from .replies import decode_content, encode_content

@@ -16,7 +16,7 @@ from flwr.clientapp import ClientApp
 from flwr.common.config import flatten_dict, parse_config_args
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 
 from .adaptations import AppStopped
 from .entry_points import intercept

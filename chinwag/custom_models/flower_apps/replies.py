@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 from numpy.typing import NDArray
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 from protocol.custom_models.messages import MAX_MAGNITUDE
 from protocol.custom_models.reply_descriptions import (
     MAX_OPEN_METRICS_BYTES,

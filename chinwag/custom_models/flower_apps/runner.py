@@ -12,9 +12,10 @@ from typing import Final
 
 from peer.client.model_adapters import ModelError
 from peer.home.model_checkpoints import locate_checkpoint
-from peer.local_api.api_client import Control, Exit
+from peer.local_api.api_client import Control
 from peer.privacy.accounting import DELTA
 from peer.privacy.device_level import compute_stated_epsilon
+from peer.text.errors import Exit
 from protocol.cards.task_record import DEFAULT_COLLUDERS
 from protocol.custom_models.messages import MAX_ROSTER
 from protocol.custom_models.task_builder import TaskSettings

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 
 OPTIONS: Final = {
     "start_server": "--server",

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final, TextIO
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 
 ASSIGNMENT: Final = re.compile(r"[A-Za-z_]\w*=")
 INTERPRETER: Final = re.compile(r"(python[\d.]*|py)(\.exe)?")

@@ -20,7 +20,7 @@ from flwr.clientapp import ClientApp
 from flwr.server.compat import start_grid
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import ControlError, Exit
+from peer.text.errors import ControlError, Exit
 from protocol.custom_models.messages import MAX_ROSTER
 
 from .adaptations import AppStopped

@@ -9,7 +9,7 @@ from typing import Any, Final
 from flwr.serverapp.strategy import Strategy
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 
 from .replies import DEFAULT_WEIGHT_KEY, LEGACY_WEIGHT_KEY
 

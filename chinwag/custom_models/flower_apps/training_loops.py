@@ -20,7 +20,7 @@ from flwr.server.workflow.constant import MAIN_PARAMS_RECORD
 from flwr.serverapp.strategy import Strategy
 
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 
 from .strategies import FIXED_CLIPPING_CLASSES, Clipping, Driver, is_flower_code
 

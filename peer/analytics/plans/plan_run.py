@@ -11,7 +11,8 @@ from typing import Any, Final, NamedTuple, Protocol
 import msgspec
 
 from ...expressions.errors import StudyError
-from ...local_api.api_client import ControlError, Exit, match_tasks
+from ...local_api.api_client import match_tasks
+from ...text.errors import ControlError, Exit
 from ...text.user_messages import (
     UserMessage,
     get_error_message,

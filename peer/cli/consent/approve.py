@@ -13,9 +13,10 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.task_lookup import find_task, match_entries
-from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ...local_api.api_client import READ_TIMEOUT_S, Control
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_request
+from ...text.errors import ControlError, Exit
 from ...text.formatting import join_names
 from ..activity_lists import describe_other_request, list_other_requests, review_other_request
 from ..membership.departures import warn_of_departures

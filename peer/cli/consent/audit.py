@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import format_time, get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ..root_command import Group
 from .audit_log_viewer import sent

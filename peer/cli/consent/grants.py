@@ -16,9 +16,10 @@ from ...client.standing_grants import fetch_standing_grants
 from ...client.task_lookup import match_entries
 from ...consent.grants import SESSION_REASONS
 from ...core.tasks.activity import list_sharing
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...terminal.short_form import format_columns
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_duration
 from ..activity_handlers import create_handler
 from ..root_command import Command

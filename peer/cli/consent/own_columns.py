@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
-from ...local_api.api_client import Control, ControlError
+from ...local_api.api_client import Control
+from ...text.errors import ControlError
 
 if TYPE_CHECKING:
     from ...consent.short_forms import ShortForm

@@ -12,8 +12,9 @@ import click
 
 from ...client import routes
 from ...core.tasks.owner_decision import OwnerDecision
-from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ...local_api.api_client import READ_TIMEOUT_S, Control
 from ...terminal.output import format_time, get_output
+from ...text.errors import ControlError, Exit
 from ..activity_lists import describe_sharing
 from ..membership.commands import unneeded_yes_option
 from ..root_command import Command

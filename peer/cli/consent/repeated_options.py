@@ -13,8 +13,8 @@ from functools import partial
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from ...local_api.api_client import ControlError
 from ...terminal.output import get_output
+from ...text.errors import ControlError
 from ...text.formatting import format_list
 from ...text.password_redaction import redact_passwords
 

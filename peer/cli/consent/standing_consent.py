@@ -23,9 +23,10 @@ from ...client.standing_grants import (
     post_grant,
     revoke_grants,
 )
-from ...local_api.api_client import Control, ControlError
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, format_time, get_output
 from ...terminal.short_form import format_request
+from ...text.errors import ControlError
 from ...text.formatting import escape_unprintable
 from ..root_command import Command, yes_option
 from ..tasks.display import require_consent

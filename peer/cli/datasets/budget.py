@@ -11,9 +11,10 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...privacy.accounting import DELTA, MAX_CAP
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError, Exit
 from ..root_command import Command
 
 if TYPE_CHECKING:

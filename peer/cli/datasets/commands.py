@@ -18,9 +18,10 @@ from ...client.sources import resolve_source
 from ...client.task_lookup import find_task, load_saved_task, match_entries
 from ...core.tasks.activity_kinds import decode_task
 from ...core.tasks.owner_decision import OwnerDecision
-from ...local_api.api_client import Control, ControlError, Exit, check_task_supported
+from ...local_api.api_client import Control, check_task_supported
 from ...tabular.mapping.column_names import ABSENCE_COST, ABSENT, KIND_KEY_SUFFIX
 from ...terminal.output import CommandOutput, align_columns, get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list, plural
 from ..activity_handlers import create_handler
 from ..consent.repeated_options import repeat_typed_options

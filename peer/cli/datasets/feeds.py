@@ -38,10 +38,11 @@ from ...home.atomic_files import make_private_file
 from ...home.config import Home
 from ...home.datasets import Dataset, DatasetRegistry, find_by_source
 from ...home.mqtt_settings import BadUrl, parse_broker_url
-from ...local_api.api_client import ControlError, Exit, reload_daemon
+from ...local_api.api_client import reload_daemon
 from ...relay.web_proxy import remember_proxy
 from ...tabular.io.file_validation import source_id
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_duration, plural
 from ...worker.dataset_registration import MAX_NAME_CHARS, NAME_PATTERN
 

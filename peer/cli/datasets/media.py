@@ -21,11 +21,11 @@ from ...feeds.media_sources import (
 from ...feeds.media_table import MediaTable, MediaUpdate
 from ...feeds.storage import Feed, MediaSettings, describe_feed
 from ...learning.embeddings import NOUNS, Embedding, Medium
-from ...local_api.api_client import ControlError, Exit
 from ...media import encoder_files
 from ...media.examples import describe_skipped
 from ...tabular.io.file_validation import source_label
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError, Exit
 from ...text.formatting import escape_unprintable, format_bytes, plural
 from ..tasks.display import require_consent
 

@@ -16,9 +16,10 @@ import click
 
 from ...client import routes
 from ...client.sources import resolve_dataset_name, resolve_storable_source
-from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ...local_api.api_client import READ_TIMEOUT_S, Control
 from ...tabular.io.source_spec import format_selector
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError, Exit
 from ..output_option import OutputPath
 from ..root_command import combine_options, yes_option
 from ..tasks.evaluation_options import add_evaluation_options, get_evaluation_fields

@@ -14,9 +14,10 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import FEED_URL, resolve_storable_source
-from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError, Exit
+from ...local_api.api_client import READ_TIMEOUT_S, Control
 from ...tabular.mapping.column_names import ABSENT
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ..duration_option import DurationOption
 from ..feed_status import format_feed

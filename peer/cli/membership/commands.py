@@ -13,8 +13,9 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...core.tasks.owner_decision import OwnerDecision
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError, Exit
 from ..root_command import Command, yes_option
 from .departures import offer_takeover
 

@@ -14,8 +14,9 @@ import click
 
 from ...client.sources import resolve_storable_source
 from ...client.task_lookup import load_saved_task
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list, plural
 from ..datasets.commands import format_profile
 from ..datasets.media_options import describe_unread_media

@@ -13,8 +13,9 @@ import click
 
 from ...client import routes
 from ...client.standing_grants import GrantLimits, allow_device
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError, Exit
 from ..consent.standing_consent import print_draft, propose_best_model
 from ..tasks.display import require_consent
 

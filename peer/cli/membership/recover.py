@@ -12,8 +12,9 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.standing_grants import GrantLimits
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, format_time, get_output
+from ...text.errors import ControlError, Exit
 from ..consent.standing_consent import print_draft, use_option
 from ..duration_option import DurationOption
 from ..inbox import inbox

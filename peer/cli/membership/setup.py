@@ -15,8 +15,9 @@ from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.sources import is_empty_feed
 from ...client.standing_grants import GrantLimits
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError, Exit
 from ..consent.standing_consent import use_option
 from ..datasets.options import select_sheet, sheet_option
 from ..duration_option import DurationOption

@@ -10,8 +10,9 @@ from typing import Final
 import click
 
 from ...client import routes
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError, Exit
 from ..system.service import can_start_at_boot
 from ..tasks.display import require_consent
 

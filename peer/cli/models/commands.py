@@ -27,9 +27,9 @@ from ...client.models import (
     store_chosen_model,
 )
 from ...client.task_lookup import has_saved_task, load_saved_task, open_data_sources
-from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import describe_serving
 from ...terminal.output import get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_bytes, plural
 from ..output_option import OUTPUT_FILE
 from ..root_command import Command, Group

@@ -12,7 +12,6 @@ import click
 
 from ...client.responses import view_response
 from ...core.tasks.owner_decision import OwnerDecision
-from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import (
     METRIC_NAMES,
     describe_untested_classes,
@@ -21,6 +20,7 @@ from ...reports.metric_display import (
     list_advice,
 )
 from ...terminal.output import CommandOutput, align_columns, get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ...web.task_headline import Headline, is_training, summarize_report
 from ..root_command import Command

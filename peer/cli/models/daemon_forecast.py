@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Final
 from ...client import routes
 from ...client.responses import has_field
 from ...client.task_lookup import describe_local_model, match_entries
-from ...local_api.api_client import READ_TIMEOUT_S, Control, ControlError
+from ...local_api.api_client import READ_TIMEOUT_S, Control
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError
 from .forecast_answer import MAX_STATUS_SERIES, format_answers
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ import click
 
 from ...client.models import load_model
 from ...client.responses import unwrap_response, view_response
-from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ..datasets.options import out_option, sheet_option
 from ..root_command import FILE_PATH, Command

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from protocol.cards.forecasts import DAY_S, format_span
 
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 
 if TYPE_CHECKING:

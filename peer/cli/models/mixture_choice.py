@@ -14,8 +14,8 @@ import msgspec
 from protocol.cards.tasks import Task
 
 from ...home.config import TaskTable
-from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError, Exit
 
 
 def choose_forecast_method(task: Task, table: TaskTable, use: str | None) -> TaskTable:

@@ -10,8 +10,9 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError, Exit
 from ..publication_status import suggest_move
 from ..root_command import Command
 

@@ -13,7 +13,8 @@ from ...client import routes
 from ...client.models import StoredModel
 from ...core.tasks.owner_decision import OwnerDecision
 from ...home.config import Home, load_config, load_identity
-from ...local_api.api_client import Control, ControlError
+from ...local_api.api_client import Control
+from ...text.errors import ControlError
 
 
 def load_device_names(home: Path, stored: StoredModel) -> dict[bytes, str]:

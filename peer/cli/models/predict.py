@@ -21,7 +21,6 @@ from ...client.models import (
 )
 from ...client.responses import unwrap_response
 from ...learning.errors import DataError
-from ...local_api.api_client import ControlError, Exit
 from ...reports.metric_display import (
     METRIC_NAMES,
     format_estimate,
@@ -30,6 +29,7 @@ from ...reports.metric_display import (
     list_validation_rows,
 )
 from ...terminal.output import CommandOutput, align_columns, get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import escape_unprintable, format_list, format_score, plural
 from ..datasets.media_options import encoder_option, reject_media_options, text_option
 from ..datasets.options import out_option, sheet_option

@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING
 import click
 
 from ...client.validation import DEFAULT_TIMEOUT_S, validate_task
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, align_columns, get_output
+from ...text.errors import ControlError, Exit
 from ..root_command import Command, yes_option
 from ..studies.display import output_option
 from ..tasks.display import require_consent

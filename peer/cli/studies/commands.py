@@ -13,9 +13,10 @@ import click
 
 from ...client import routes
 from ...client.responses import has_field, unwrap_response, view_response
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, align_columns, format_time, get_output
 from ...terminal.short_form import format_request
+from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ...text.unmatched_labels import format_unmatched
 from ..consent.own_columns import name_own_columns

@@ -13,8 +13,8 @@ from click.core import ParameterSource
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
-from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ..output_option import OUTPUT_FILE
 from ..root_command import Command

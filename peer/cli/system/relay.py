@@ -12,8 +12,9 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
-from ...local_api.api_client import Control, ControlError, Exit, reload_daemon
+from ...local_api.api_client import Control, reload_daemon
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ...text.user_messages import get_cause
 from ..publication_status import warn_of_ended_publications

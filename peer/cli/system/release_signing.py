@@ -9,9 +9,9 @@ from typing import Final
 
 import click
 
-from ...local_api.api_client import ControlError, Exit
 from ...software_updates.platforms import EXTRAS, PYTHON, WHEEL_TAGS
 from ...terminal.output import format_time, get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_bytes
 from ..output_option import OUTPUT_FILE
 from ..root_command import Group, is_given

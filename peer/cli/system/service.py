@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 
 from ...client import routes
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError, Exit
 from ...text.user_messages import NO_PEER
 from ..root_command import Group
 from .start import START_TIMEOUT_S, stop_daemon

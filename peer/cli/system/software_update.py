@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from ...client import routes
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...software_updates.installation import (
     Installation,
     Trust,
@@ -21,6 +21,7 @@ from ...software_updates.installation import (
     is_externally_managed,
 )
 from ...terminal.output import CommandOutput, format_time, get_output
+from ...text.errors import ControlError, Exit
 from ..root_command import Group, yes_option
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
-from ...local_api.api_client import LAUNCH_ID_VARIABLE, Control, ControlError, Exit
+from ...local_api.api_client import LAUNCH_ID_VARIABLE, Control
 from ...software_updates.installation import (
     DEVICE_FAULT_EXIT,
     LAUNCHED_VARIABLE,
@@ -21,6 +21,7 @@ from ...software_updates.installation import (
     get_base_python,
 )
 from ...terminal.output import CommandOutput, get_output
+from ...text.errors import ControlError, Exit
 from ..errors import convert_expected_error
 from ..root_command import Command, discard_unwritable_output, report_error
 

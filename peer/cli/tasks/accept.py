@@ -14,8 +14,9 @@ from ...client.proposals import find_proposal, send_proposal
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import resolve_storable_source
 from ...core.tasks.owner_decision import OwnerDecision
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError, Exit
 from ..consent.approve import offer_approval
 from ..consent.own_columns import fetch_task_mapping
 from ..consent.standing_consent import offer_standing_consent

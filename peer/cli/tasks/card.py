@@ -34,10 +34,11 @@ from ...drafting.task_request import NewColumn, NewTarget, NewTask
 from ...home.config import Home, load_default_privacy
 from ...home.default_updates import load_default_updates
 from ...home.own_devices import owns_all_devices
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...tabular.new_task_request import propose_card, warn_of_lost_gaps, with_secure_aggregation
 from ...tabular.profiling.column_types import CATEGORY
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError, Exit
 from ...text.formatting import join_names
 from ..models.forecast_answer import format_kind_advice
 from ..root_command import is_given

@@ -12,9 +12,10 @@ import click
 
 from ...client import routes
 from ...client.responses import unwrap_response
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput, sparkline
 from ...terminal.short_form import format_request
+from ...text.errors import ControlError, Exit
 from ...text.formatting import escape_unprintable, format_bytes, plural
 from .display import format_custom_card, name_requester, require_consent
 

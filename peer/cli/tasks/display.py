@@ -15,7 +15,6 @@ import click
 from protocol.model_registry import KINDS
 
 from ...client.responses import has_field, unwrap_response
-from ...local_api.api_client import ControlError, Exit
 from ...reports.task_descriptions import (
     MAX_NAMES_SHOWN,
     describe_source_columns,
@@ -23,6 +22,7 @@ from ...reports.task_descriptions import (
     get_model_title,
 )
 from ...terminal.output import CommandOutput, UserText
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list, plural
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from ...core.tasks.owner_decision import OwnerDecision
-from ...local_api.api_client import ControlError
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError
 
 if TYPE_CHECKING:
     from ...web.responses import Task

@@ -26,7 +26,7 @@ from ...feeds.storage import MediaSettings
 from ...learning.embeddings import NOUNS, Embedding, Medium, parse_embedding
 from ...learning.errors import DataError
 from ...learning.unfamiliar_inputs import describe_background_advice
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...media.encoder_files import DEFAULT_ENCODERS
 from ...media.examples import Example, detect_medium, find_subfolder, list_folder, list_texts
 from ...media.label_tables import LabelTable, find_label_table, list_labelled_files
@@ -37,6 +37,7 @@ from ...tabular.profiling.column_profile import MAX_INTEGER_CLASSES
 from ...tabular.profiling.column_types import CATEGORY
 from ...terminal.output import CommandOutput
 from ...text.cell_text import parse_float
+from ...text.errors import ControlError, Exit
 from ...text.formatting import escape_unprintable
 from ...worker.media_split import FOLDER_COLUMN
 from ..datasets.media import choose_encoder, encode_dataset, obtain_task_encoder

@@ -18,7 +18,6 @@ from ...expressions.definition_text import format_derived_columns
 from ...expressions.task_definitions import list_leaking_columns
 from ...home.dataset_mappings import describe_saved_mapping, list_recodes
 from ...learning.measurement_units import needs_unit_conversion
-from ...local_api.api_client import ControlError, Exit
 from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
 from ...tabular.profiling.column_inference import infer_definitions
 from ...tabular.profiling.column_profile import MAX_INTEGER_CLASSES
@@ -26,6 +25,7 @@ from ...tabular.profiling.column_types import CATEGORY, DATE, PARTS
 from ...tabular.profiling.dataset_profile import CardFields, DataReport, derive_card_fields
 from ...terminal.output import CommandOutput
 from ...text.cell_text import find_similar_name
+from ...text.errors import ControlError, Exit
 from ...worker.dataset_registration import load_saved_mapping
 from ...worker.remembered_headers import restore_header
 from ..datasets.profile_cache import load_profile

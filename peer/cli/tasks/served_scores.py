@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Final
 
 from ...client import routes
 from ...client.responses import unwrap_response
-from ...local_api.api_client import Control, ControlError
+from ...local_api.api_client import Control
 from ...reports.metric_display import describe_decision_rule, describe_serving
+from ...text.errors import ControlError
 from ...web.served_records import read_served
 from ...web.task_headline import format_metric, is_training, serves_shared_model
 

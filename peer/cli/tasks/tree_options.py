@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from protocol.model_registry import KINDS
 
-from ...local_api.api_client import ControlError, Exit
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError, Exit
 
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task

@@ -11,8 +11,9 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.task_lookup import fetch_task
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import get_output
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_duration, plural
 from ...web.served_records import read_served
 from ..duration_option import DurationOption

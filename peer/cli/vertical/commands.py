@@ -13,10 +13,11 @@ import click
 
 from ...client.responses import unwrap_response
 from ...client.vertical import post_vertical
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
 from ...terminal.output import get_output
 from ...terminal.short_form import format_request
 from ...terminal.vertical_tasks import describe_request, format_offer
+from ...text.errors import ControlError, Exit
 from ..datasets.options import column_type_option, resolve_table, sheet_option
 from ..root_command import Command, yes_option
 from ..tasks.display import require_consent

@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING
 
 from ...client import routes
 from ...client.vertical import select_vertical_task
-from ...local_api.api_client import Control, ControlError
+from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput
+from ...text.errors import ControlError
 
 if TYPE_CHECKING:
     from ...web.responses import VerticalTaskStatus

@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Final, Literal
 
 from numpy.typing import NDArray
 
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list
 
 Array = NDArray[Any]

@@ -29,7 +29,7 @@ from protocol.custom_models.task_definition import SharedTensor
 from protocol.wire import WireError
 
 from ...core.tasks.owner_decision import OwnerDecision
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ..requests import RequestModel, parse_body
 from ..responses import TaskNamed
 from ..routing import ApiRoute, json_route, parse_query, read_json_body

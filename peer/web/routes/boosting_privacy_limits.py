@@ -12,7 +12,7 @@ from protocol.cards.tasks import Task
 
 from ...learning.errors import DataError
 from ...learning.trees.privacy_limits import check_tree_limits
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import json_route

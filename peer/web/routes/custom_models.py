@@ -43,8 +43,8 @@ from ...core.custom_models.training_coordinator import CustomModels
 from ...core.events import AddTask, ExtensionCommand, TaskId
 from ...core.tasks.lifecycle import TaskLifecycle
 from ...core.tasks.owner_decision import OwnerDecision
-from ...local_api.api_client import ControlError, Exit
 from ...local_api.script_buffer import ScriptBuffer, create_buffer
+from ...text.errors import ControlError, Exit
 from ..auth import MAX_BODY_BYTES
 from ..requests import RequestModel, parse_body
 from ..responses import TaskNamed

@@ -15,8 +15,9 @@ from protocol.cards.task_definitions import TaskDefinitions
 
 from ...core.events import TaskId
 from ...core.tasks.owner_decision import OwnerDecision
-from ...local_api.api_client import ControlError, Exit, check_task_supported
+from ...local_api.api_client import check_task_supported
 from ...tabular.encoding.row_display import EMPTY_PREVIEW
+from ...text.errors import ControlError, Exit
 from ..noise_forecast import NoiseForecast, forecast_noise
 from ..requests import Acceptance, RequestModel
 from ..responses import Number, ResponseModel

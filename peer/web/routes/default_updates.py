@@ -17,7 +17,7 @@ from ...home.default_updates import (
     load_default_updates,
     with_default_updates,
 )
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route

@@ -21,7 +21,7 @@ from protocol.membership.revocations import MayNotRevoke
 from ...core.events import ConfirmMember, ExtensionCommand, NamePeer, RevokePeer
 from ...doctor.unreachable_peers import explain_unreachable
 from ...links.verification_words import derive_verification_words
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list
 from ..auth import NotFound, RequestRefused
 from ..connection_reports import ConnectionReporter, MissingLinkReport, PeerConnection

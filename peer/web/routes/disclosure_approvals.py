@@ -23,7 +23,8 @@ from ...core.release_rule.blocking_reasons import LedgerReporter
 from ...core.release_rule.scope_state import SETTLE_S
 from ...core.studies.coordinator import Studies
 from ...core.tasks.owner_decision import OwnerDecision
-from ...local_api.api_client import ControlError, Exit, match_tasks
+from ...local_api.api_client import match_tasks
+from ...text.errors import ControlError, Exit
 from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import PendingApproval, ResponseModel, TaskNamed

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from starlette.requests import Request
 from starlette.routing import Route
 
-from ...local_api.api_client import ControlError, Exit
 from ...status.doubt_kinds import DoubtKind
 from ...status.task_messages import Doubt
+from ...text.errors import ControlError, Exit
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import json_route, resolve_task

@@ -15,8 +15,8 @@ from ...core.events import RowsChanged
 from ...core.tasks.owner_decision import OwnerDecision
 from ...home.config import load_config
 from ...learning.forecasting.report import ForecastReport, SeriesKind
-from ...local_api.api_client import ControlError, Exit
 from ...tabular.mapping.column_names import KIND_KEY_SUFFIX
+from ...text.errors import ControlError, Exit
 from ...worker.requests import ProposeForecast
 from ..auth import NotFound, RequestRefused
 from ..requests import RequestModel

@@ -14,7 +14,7 @@ from msgspec import UNSET, UnsetType
 
 from ...consent.consent_changes import ConsentChange, ConsentRecord, change_consent
 from ...consent.grants import Grant, PublishTarget, format_time_of_day, parse_time_of_day
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ..requests import Acceptance, RequestModel
 from ..responses import GrantTold, Partner, PlainGrant
 

@@ -16,7 +16,7 @@ from protocol.membership.membership_messages import MEMBERSHIP
 from ...core.events import ExtensionCommand, OpenInvite, Seconds
 from ...core.overlay.invites import get_invite_id, get_token_prefix, hash_token
 from ...home.mqtt_settings import broker_for_invite, load_brokers
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ..auth import NotFound
 from ..requests import DEFAULT_INVITE_S, MAX_INVITE_S, MIN_INVITE_S, RequestModel
 from ..responses import ResponseModel

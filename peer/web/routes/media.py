@@ -15,7 +15,7 @@ from starlette.routing import Route
 
 from ...core.model_jobs import PredictRow
 from ...learning.embeddings import Embedding, Medium, parse_embedding
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ...worker.requests import ReviewModel
 from ..auth import NotFound
 from ..byte_ranges import build_range_response

@@ -24,11 +24,12 @@ from ...feeds.storage import MediaSettings
 from ...feeds.taught_examples import UPLOAD_ID, TaughtExamples, delete_abandoned_uploads
 from ...learning.embeddings import Embedding, Medium
 from ...learning.unfamiliar_inputs import describe_background_advice
-from ...local_api.api_client import ControlError, Exit, match_tasks
+from ...local_api.api_client import match_tasks
 from ...media.encoder_files import DEFAULT_ENCODERS
 from ...media.examples import detect_medium
 from ...tabular.io.label_text import find_spelling
 from ...text.cell_text import MISSING
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_bytes
 from ..example_uploads import (
     choose_suffix,

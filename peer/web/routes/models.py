@@ -21,7 +21,8 @@ from starlette.routing import Route
 from ...core.model_jobs import ExportModel, PredictFile
 from ...home.uploads import PendingUpload
 from ...learning.model_plugins import list_all_kinds
-from ...local_api.api_client import ControlError, Exit, check_task_supported
+from ...local_api.api_client import check_task_supported
+from ...text.errors import ControlError, Exit
 from ...text.user_messages import get_plain_text
 from ..model_reports import ModelReports
 from ..requests import RequestModel, ServingChoice

@@ -10,7 +10,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from ...discovery.interfaces import Interface, read_interfaces
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ..auth import NotFound
 from ..file_access import require_owner
 from ..phone_sessions import CODE_TTL_S, PhoneSession, PhoneSessions

@@ -14,7 +14,7 @@ from starlette.routing import Route
 from ...core.jobs import R_co
 from ...core.model_jobs import DescribeForm, ModelQuery, PredictRow
 from ...learning.embeddings import parse_embedding
-from ...local_api.api_client import Exit
+from ...text.errors import Exit
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..responses import Number, ResponseModel

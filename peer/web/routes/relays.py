@@ -8,7 +8,7 @@ import msgspec
 from starlette.requests import Request
 
 from ...home.mqtt_settings import BadUrl, BrokerSettings, parse_broker_url
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ..requests import RequestModel
 from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route

@@ -17,7 +17,8 @@ from starlette.routing import Route
 from ...core.tasks.owner_decision import OwnerDecision
 from ...home.daily_audit_totals import DEFAULT_REPORT_DAYS, DailyAuditTotals, format_daily_totals
 from ...home.database import StoreError
-from ...local_api.api_client import ControlError, Exit, match_tasks
+from ...local_api.api_client import match_tasks
+from ...text.errors import ControlError, Exit
 from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import ResponseModel

@@ -24,7 +24,7 @@ from ...core.tasks.owner_decision import OwnerDecision
 from ...home.config import load_config
 from ...home.datasets import Dataset
 from ...home.standing_grants import StandingGrant, Statement
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import ResponseModel

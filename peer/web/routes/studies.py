@@ -47,8 +47,9 @@ from ...daemon.dataset_catalog import list_study_columns
 from ...expressions.errors import StudyError, require_per_site
 from ...home.config import UpdatePolicy, load_config
 from ...home.dataset_mappings import describe_kept_columns, describe_saved_mapping
-from ...local_api.api_client import ControlError, Exit, match_tasks
+from ...local_api.api_client import match_tasks
 from ...reports.plots import render_svg
+from ...text.errors import ControlError, Exit
 from ...text.reading_doubt import ReadingDoubt
 from ...text.user_messages import UserMessage, add_hint, describe_message, get_error_message
 from ..auth import NotFound

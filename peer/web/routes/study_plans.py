@@ -21,7 +21,8 @@ from protocol.studies.study_definition import MAX_PLAN_BYTES
 
 from ...analytics.study_api_client import StudyClient
 from ...expressions.errors import StudyError
-from ...local_api.api_client import Control, ControlError, Exit
+from ...local_api.api_client import Control
+from ...text.errors import ControlError, Exit
 from ..auth import NotFound
 from ..requests import RequestModel
 from ..responses import ResponseModel

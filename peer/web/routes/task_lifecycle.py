@@ -33,8 +33,9 @@ from ...drafting.network_view import Member, is_abandoned_by
 from ...drafting.planning import warn_of_fixed_settings
 from ...drafting.revision import Revision, warn_of_older_members
 from ...learning.local_statistics import uses_stored_statistics
-from ...local_api.api_client import ControlError, Exit, check_task_supported
+from ...local_api.api_client import check_task_supported
 from ...status.waits import WaitCause
+from ...text.errors import ControlError, Exit
 from ...text.formatting import join_names
 from ...worker.requests import ProposeCategories
 from ..requests import RequestModel

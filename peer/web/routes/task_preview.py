@@ -31,7 +31,7 @@ from ...home.default_updates import load_default_updates
 from ...home.own_devices import owns_all_devices
 from ...learning.multi_model_tasks.consent_text import describe_structure
 from ...learning.trees.privacy_limits import TREE_ADVICE, suggest_tree_model
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ...text.user_messages import get_error_message
 from ...worker.requests import ExamineFile, FileExamined
 from ..noise_forecast import NoiseForecast, forecast_noise

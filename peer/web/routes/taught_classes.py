@@ -14,7 +14,7 @@ from starlette.routing import Route
 
 from ...core.tasks.class_coverage import ClassSummary
 from ...feeds.media_sources import list_source
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list
 from ..auth import NotFound
 from ..example_uploads import report_data_errors

@@ -16,8 +16,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from ...feeds.encoder_requests import Encode
-from ...local_api.api_client import ControlError, Exit
 from ...media.examples import MAX_EXCERPT_CHARACTERS
+from ...text.errors import ControlError, Exit
 from ..auth import NotFound
 from ..example_uploads import choose_suffix, receive_example, report_data_errors
 from ..responses import ResponseModel

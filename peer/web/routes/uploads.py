@@ -8,8 +8,8 @@ from typing import TypeVar
 from starlette.requests import ClientDisconnect, Request
 
 from ...home.uploads import MAX_BYTES, TooLarge
-from ...local_api.api_client import ControlError, Exit
 from ...tabular.io.source_spec import format_selector
+from ...text.errors import ControlError, Exit
 from ..auth import RequestRefused
 from ..requests import RequestModel
 from ..routing import parse_query

@@ -32,7 +32,7 @@ from ...core.vertical.stored_state import TableSettings, VerticalTask, VerticalT
 from ...core.vertical.task_builder import TableInspection, build_offer, build_task
 from ...core.vertical.task_summary import OFFER_DISCLOSURE
 from ...learning.errors import DataError, describe_os_error
-from ...local_api.api_client import ControlError, Exit
+from ...text.errors import ControlError, Exit
 from ...text.user_messages import UserMessage, add_hint, get_plain_text, suggest_options
 from ...vertical.protocol_generators import CURRENT_DAY
 from ...vertical.table_copies import copy_if_uploaded, delete_unused_copies

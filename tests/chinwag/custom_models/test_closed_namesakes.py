@@ -8,7 +8,8 @@ import safetensors.numpy
 
 import chinwag
 from chinwag.custom_models.local_test_network import start_local_peers
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
+from peer.text.errors import ControlError
 from tests.chinwag.custom_models.harness import train_together
 
 pytestmark = pytest.mark.slow

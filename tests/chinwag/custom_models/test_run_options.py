@@ -15,7 +15,8 @@ from chinwag.custom_models.app_session import AppSession, StepInput
 from chinwag.custom_models.local_test_network import accept_offers, start_local_peers
 from chinwag.custom_models.task_lookup import Reporter, create_task
 from peer.client.model_adapters import ModelError
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
+from peer.text.errors import ControlError
 from protocol.custom_models.reply_descriptions import Description
 from tests.chinwag.custom_models.harness import train_together
 

@@ -22,9 +22,10 @@ from peer.cli.training_dashboard import render_dashboard
 from peer.client import routes
 from peer.core.custom_models.checkpoints import Checkpoint, StoreCheckpoint
 from peer.home.model_checkpoints import read_checkpoint, write_checkpoint
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
 from peer.local_api.script_buffer import open_buffer
 from peer.local_api.training_script_client import ScriptClient
+from peer.text.errors import ControlError
 from peer.web import responses
 from protocol.custom_models.messages import Progress
 from scenarios.testbed.devices import until

@@ -7,8 +7,9 @@ import numpy as np
 import pytest
 
 from chinwag.custom_models.local_test_network import start_local_peers
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
 from peer.local_api.training_script_client import ScriptClient
+from peer.text.errors import ControlError, Exit
 from tests.chinwag.custom_models.harness import train_together
 
 pytestmark = pytest.mark.slow

@@ -14,7 +14,7 @@ import numpy as np
 import pandas as pd
 from sklearn.metrics import accuracy_score, r2_score
 
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from tests.lan.advice.__main__ import import_commands
 from tests.lan.any_author.sites import TARGET, TASK, Site, start_sites, wait_until
 from tests.lan.any_author.worlds import N_ROWS, RARE_CLASS, World, draw_world

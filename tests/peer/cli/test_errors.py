@@ -9,8 +9,8 @@ from peer.home.config import ConfigError, NoPeerHere
 from peer.home.store import StoreBusy, StoreTooNew
 from peer.learning.errors import DataError
 from peer.learning.stats.pooled_moments import NothingLearned
-from peer.local_api.api_client import ControlError, Exit
 from peer.tabular.mapping.column_mapping import ColumnMismatch
+from peer.text.errors import ControlError, Exit
 from protocol.membership.identity import BadCertificate
 from protocol.membership.joining import BadLink
 

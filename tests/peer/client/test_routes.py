@@ -8,7 +8,8 @@ import pytest
 
 from peer.client import routes
 from peer.client.responses import has_field, unwrap_response, view_response
-from peer.local_api.api_client import API, ControlError, Exit
+from peer.local_api.api_client import API
+from peer.text.errors import ControlError, Exit
 from peer.web.api import Api
 from peer.web.lazy_routes import LazyRoutes
 from peer.web.routing import ApiRoute

@@ -22,8 +22,9 @@ from peer.home.config import (
     save_config,
     save_identity,
 )
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
 from peer.peer_process import create_daemon
+from peer.text.errors import ControlError
 from protocol.membership.identity import Identity, found_network, issue_leaf, key_from_seed
 
 ROOT = Path(__file__).parents[3]

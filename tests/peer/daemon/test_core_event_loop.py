@@ -34,7 +34,7 @@ from peer.core.notifications import SharingPaused, TaskAccepted
 from peer.core.persisted_records import KeepSequence
 from peer.daemon.core_event_loop import Driver, MonotonicWallClock
 from peer.home.store import StoreFull
-from peer.local_api.api_client import ControlError, Exit
+from peer.text.errors import ControlError, Exit
 
 TASK = TaskId(b"t" * 32)
 

@@ -11,7 +11,7 @@ from peer.core.events import RowsChanged, TaskId
 from peer.daemon.data_sources import DataSources, build_open_settings
 from peer.daemon.data_watcher import DataFileWatcher
 from peer.home.config import Config, Home, PeerTable, RowsTable, TaskTable, load_config, save_config
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from protocol.membership.identity import PeerId
 
 TASK, OTHER = TaskId(b"\x01" * 32), TaskId(b"\x02" * 32)

@@ -21,11 +21,11 @@ from peer.core.jobs import JobFailed
 from peer.daemon.data_watcher import DataFileWatcher
 from peer.daemon.forecast_cache import ForecastCache, ForecastInputs
 from peer.learning.errors import DataError
-from peer.local_api.api_client import ControlError
 from peer.tabular.io import conversion_to_csv, file_validation
 from peer.tabular.series import recent_readings
 from peer.tabular.series.forecast_proposal import build_columns
 from peer.tabular.series.readings import read_readings
+from peer.text.errors import ControlError
 from peer.worker import forecast_jobs, forecast_reports, live_logs
 from peer.worker.dataset_registration import register_source
 from peer.worker.remembered_headers import restore_header

@@ -19,7 +19,7 @@ from peer.daemon.process_lifecycle import Daemon
 from peer.daemon.runtime import PeerRuntime
 from peer.daemon.software_updater import UpdateAgent
 from peer.feeds.encoder_process import EncoderProcess
-from peer.local_api.api_client import ControlError, Exit
+from peer.text.errors import ControlError, Exit
 from peer.web.remote_access import Password, RemoteAccessConfig
 from peer.web.standing_acceptance import StandingAcceptor
 from protocol.membership.certificates import DAY_S

@@ -32,8 +32,9 @@ from peer.home.config import (
 from peer.home.store import Store, StoreFull, read_saved
 from peer.learning.fitted_models import Model
 from peer.learning.models import fit
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
 from peer.peer_process import create_daemon
+from peer.text.errors import ControlError, Exit
 from peer.worker.requests import OpenRows
 from protocol.cards.tasks import Task
 from protocol.signed_envelopes import open_card

@@ -20,7 +20,8 @@ import pytest
 from peer.daemon.process_lifecycle import Daemon
 from peer.daemon.sd_notify import SystemdNotifier
 from peer.home.config import Home
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
+from peer.text.errors import ControlError
 from protocol.membership.identity import Identity
 
 from .local_daemons import ONE, OTHER, PATIENCE_S, ROOT, get, make_home, start_in_process

@@ -15,7 +15,8 @@ import pytest
 from peer.demo.digits import COLUMNS
 from peer.demo.peer_processes import DemoPeer, TaskProgress
 from peer.demo.server import DemoPage
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
+from peer.text.errors import ControlError, Exit
 
 
 class Peer(DemoPeer):

@@ -17,7 +17,8 @@ from paho.mqtt.publish import single as publish
 from peer.cli import main
 from peer.client.sources import is_empty_feed
 from peer.demo.peer_processes import READY_TIMEOUT_S, DemoNetwork
-from peer.local_api.api_client import API, Exit
+from peer.local_api.api_client import API
+from peer.text.errors import Exit
 from tests.peer.relay.mosquitto import Mosquitto
 
 PASSWORD = "n0t-in-any-message"

@@ -14,8 +14,8 @@ from peer.feeds import sql_feed
 from peer.feeds.sql_addresses import resolve_tls_files, split_database_url
 from peer.feeds.sql_feed import SqlFeed, UpdateFailed, normalize_query, update_table
 from peer.feeds.storage import FeedState, SqlSettings, choose_folder
-from peer.local_api.api_client import ControlError
 from peer.tabular.profiling.dataset_profile import profile_source
+from peer.text.errors import ControlError
 from tests.peer.tabular.device_logs import (
     TRANSPORTED_LOGS,
     list_wrong_days,

@@ -17,8 +17,8 @@ from peer.home.mqtt_settings import parse_broker_url
 from peer.links.join_client import join, parse_inviter_addresses
 from peer.links.transport import Transport
 from peer.links.transport_backends import connect
-from peer.local_api.api_client import ControlError, Exit
 from peer.text.clock_sync_advice import clock_sync_command
+from peer.text.errors import ControlError, Exit
 from protocol.connection import Connection, MessageReceived
 from protocol.membership.identity import Identity, found_network
 from protocol.membership.joining import Invite, JoinRefused, admit, invite_link, read_link

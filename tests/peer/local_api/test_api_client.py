@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from peer.local_api.api_client import Control, ControlError, Exit, read_events
+from peer.local_api.api_client import Control, read_events
+from peer.text.errors import ControlError, Exit
 
 
 def write(home: Path, **changed: Any) -> None:

@@ -19,11 +19,11 @@ from peer.cli.system import start
 from peer.client.subprocesses import command_line, environment
 from peer.daemon import stop_signals
 from peer.home.database import StoreDamaged, StoreFull, StoreTooNew
-from peer.local_api.api_client import ControlError, Exit
 from peer.service.service_definition import RESTART_DELAY_S
 from peer.software_updates import device_faults, launcher, version_switching
 from peer.software_updates.device_faults import is_device_fault
 from peer.software_updates.installation import LAUNCHED_VARIABLE, LAUNCHER_REVISION, Selection
+from peer.text.errors import ControlError, Exit
 from tests.peer.software_updates.releases import pin_root
 
 OLD, NEW = "80.0.0", "90.0.0"

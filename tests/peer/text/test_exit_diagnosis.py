@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
+from peer.text.errors import ControlError
 from peer.text.exit_diagnosis import STALE_LOG_S, diagnose_exit
 
 

@@ -4,8 +4,8 @@ import pytest
 
 from chinwag import main
 from peer.learning.errors import DataError
-from peer.local_api.api_client import ControlError
 from peer.relay.web_proxy import ProxyError, open_tunnel
+from peer.text.errors import ControlError
 from peer.text.password_redaction import redact_passwords
 
 # No command can connect to any of these, because none has a usable scheme and port.

@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 import chinwag
 from peer.cli import root_command
 from peer.daemon.logs import TextFormatter
-from peer.local_api.api_client import ControlError, Exit
 from peer.terminal.output import CommandOutput, GlobalOptions
+from peer.text.errors import ControlError, Exit
 from peer.text.shell_quoting import (
     adapt_commands,
     adapt_message_fields,

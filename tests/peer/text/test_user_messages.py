@@ -9,9 +9,10 @@ import pytest
 
 import peer.web
 from peer.daemon.trainer_pipe import LENGTHS, pack, unpack
-from peer.local_api.api_client import ControlError, Exit, parse_error_response
+from peer.local_api.api_client import parse_error_response
 from peer.status.controls import describe_step
 from peer.tabular.preview import inspect_source
+from peer.text.errors import ControlError, Exit
 from peer.text.user_messages import UserMessage, add_hint, suggest_options
 from peer.web.auth import build_error_response
 

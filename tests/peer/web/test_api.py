@@ -40,8 +40,9 @@ from peer.home.audit_log import read_audit_log
 from peer.home.config import Home, TaskTable
 from peer.home.dismissed_doubts import DismissedDoubts
 from peer.home.store import Store
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
 from peer.status.wording import NEEDS_UPDATE
+from peer.text.errors import ControlError, Exit
 from peer.web.api import Api
 from peer.web.auth import MAX_BODY_BYTES
 from peer.web.server import WebServer

@@ -5,7 +5,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from peer.local_api.api_client import API, ControlError
+from peer.local_api.api_client import API
+from peer.text.errors import ControlError
 from peer.web.auth import AuthMiddleware
 from peer.web.browser_sessions import Sessions
 from peer.web.metrics_token import FILE, load_metrics_token

@@ -19,7 +19,7 @@ from peer.doctor.checks import check_phones
 from peer.doctor.firewall import inspect_ufw
 from peer.home.database import acquire_writer_lock
 from peer.home.phone_files import read_phone_port
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from peer.web.file_access import PROGRAM_PATHS
 from peer.web.phone_certificate import names_address
 from peer.web.phone_sessions import CODE_TTL_S, SESSION_TTL_S, PhoneSessions

@@ -22,7 +22,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from peer.cli.membership.init import ensure_peer, update_config
 from peer.home.config import ConfigError, ControlTable, Home, load_config
-from peer.local_api.api_client import Control, ControlError, Exit
+from peer.local_api.api_client import Control
+from peer.text.errors import ControlError, Exit
 from peer.web.api import Api
 from peer.web.remote_access import (
     FAILED_LOGIN_WINDOW_S,

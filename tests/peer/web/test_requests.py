@@ -11,7 +11,7 @@ import pytest
 from peer.cli.datasets.row_preview import draft_from_card
 from peer.client.responses import view_response
 from peer.core.tasks.summary import describe
-from peer.local_api.api_client import ControlError, Exit
+from peer.text.errors import ControlError, Exit
 from peer.web.requests import Acceptance, Departure, NewTask, parse_body
 from peer.web.responses import Task as TaskResponse
 from peer.web.responses import Thresholds

@@ -8,7 +8,7 @@ from unittest.mock import MagicMock, Mock, call
 
 import pytest
 
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from scenarios import results, runner
 from scenarios.scenario import build_world, expand_cells, parse
 from scenarios.sim.inputs_and_results import Fault

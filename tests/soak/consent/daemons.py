@@ -24,7 +24,8 @@ from peer.daemon.trainer import Trainer
 from peer.daemon.trainer_jobs import TrainerJobs
 from peer.home.config import Home, load_config, save_identity
 from peer.learning.errors import DataError
-from peer.local_api.api_client import Control, Exit
+from peer.local_api.api_client import Control
+from peer.text.errors import Exit
 from peer.web.api import Api
 from peer.web.browser_sessions import Sessions
 from peer.worker import dataset_snapshots, last_reads

@@ -16,9 +16,9 @@ from peer.consent.grants import Grant
 from peer.core import events as ev
 from peer.core.custom_models.training_coordinator import CustomModels
 from peer.core.events import TaskId
-from peer.local_api.api_client import Exit
 from peer.relay.published_tasks import PublishedTask
 from peer.terminal.output import CommandOutput
+from peer.text.errors import Exit
 from protocol.exchange import Subject
 
 from .daemons import simulate_daemons

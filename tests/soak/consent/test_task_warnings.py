@@ -2,7 +2,7 @@
 
 import pytest
 
-from peer.local_api.api_client import Exit
+from peer.text.errors import Exit
 from protocol.membership.peer_records import MAX_TASKS
 
 from .daemons import simulate_daemons

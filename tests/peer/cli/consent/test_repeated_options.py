@@ -10,7 +10,7 @@ from peer.cli.datasets.commands import map_columns
 from peer.cli.datasets.options import extend_map_suggestion, parse_mapping
 from peer.cli.studies.commands import accept as accept_study
 from peer.cli.tasks.commands import accept as accept_task
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 
 TYPED = ["--data", "my rows.csv", "--sheet=2", "--map", "a b=NA", "--map=c=d", "--no-propose"]
 

@@ -11,9 +11,9 @@ from peer.cli.datasets.media_options import describe_unread_media
 from peer.cli.tasks.media import _find_medium
 from peer.learning.embeddings import Embedding
 from peer.learning.errors import DataError
-from peer.local_api.api_client import ControlError
 from peer.media import encoder_files
 from peer.terminal.output import GlobalOptions, get_output
+from peer.text.errors import ControlError
 from tests.peer.feeds.media import write_files
 
 DEFAULT = encoder_files.DEFAULT_ENCODERS["image"]

@@ -21,7 +21,8 @@ import chinwag as api
 from peer.cli import main
 from peer.drafting.feature_matrix import COLUMNS, list_modes
 from peer.home.served_files import ServedFile
-from peer.local_api.api_client import Control, ControlError, quote_segment
+from peer.local_api.api_client import Control, quote_segment
+from peer.text.errors import ControlError
 from protocol.model_registry import KINDS
 from tests.peer.relay.mosquitto import Mosquitto
 

@@ -18,9 +18,10 @@ import pytest
 
 from peer.cli.system.service import can_start_at_boot, starts_at_boot
 from peer.cli.system.start import has_exited
-from peer.local_api.api_client import Control, ControlError
+from peer.local_api.api_client import Control
 from peer.service import install, windows
 from peer.service.service_definition import ServiceTarget
+from peer.text.errors import ControlError
 
 Run = Callable[..., Any]
 

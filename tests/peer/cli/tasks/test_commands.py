@@ -12,13 +12,13 @@ import pytest
 
 from peer.cli.datasets import profile_cache as data_profile_cache
 from peer.client.responses import view_response
-from peer.local_api.api_client import Exit
 from peer.reports.task_descriptions import MODEL_TITLES, describe_source_columns
 from peer.status.wording import NEEDS_UPDATE
 from peer.tabular.dates.date_formats import DateFormat
 from peer.tabular.encoding.encoders import compute_date_feature
 from peer.tabular.encoding.row_display import MONTHS, _decode_cell
 from peer.tabular.new_task_request import MAX_NULLABLE_COLUMNS
+from peer.text.errors import Exit
 from protocol.cards.tasks import DATE_PARTS, Column
 from protocol.model_registry import KINDS
 

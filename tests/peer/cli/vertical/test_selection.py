@@ -4,7 +4,7 @@ import pytest
 
 from peer.client.responses import view_response
 from peer.client.vertical import select_vertical_task
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 
 CHURN = {"name": "churn", "id": "c" * 64, "state": "ready", "is_lead": True}
 

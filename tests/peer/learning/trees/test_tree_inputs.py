@@ -15,9 +15,9 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.learning.local_statistics import compute_statistics
 from peer.learning.secagg.table_cell_hashes import Cells
-from peer.local_api.api_client import ControlError
 from peer.tabular.new_task_request import propose_card
 from peer.tabular.profiling.dataset_profile import derive_card_fields, profile_source
+from peer.text.errors import ControlError
 from peer.worker.dataset_split import load_split
 from protocol.cards.task_drafts import draft_private_task, draft_task
 from protocol.cards.tasks import Column, Settings, Target

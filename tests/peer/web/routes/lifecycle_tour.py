@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from tests.lan.test_task_lifecycle import write_site
 from tests.peer.daemon.local_daemons import (
     ONE,

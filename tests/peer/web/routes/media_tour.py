@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from tests.peer.daemon.local_daemons import ONE, TASK, get, make_home, post, running, until
 from tests.peer.feeds.media import (
     EMBEDDING,

@@ -6,8 +6,8 @@ import pytest
 
 from peer.core.persisted_records import Saved
 from peer.core.privacy_budgets import PrivacyBudgets
-from peer.local_api.api_client import ControlError
 from peer.privacy.accounting import epsilon_to_rho
+from peer.text.errors import ControlError
 from tests.peer.web.routes.test_datasets import run_with_daemon, upload_file
 
 PATIENCE_S = 60.0

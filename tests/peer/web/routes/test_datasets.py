@@ -29,8 +29,9 @@ from peer.home.config import (
     save_config,
     save_identity,
 )
-from peer.local_api.api_client import API, Control, ControlError, Exit
+from peer.local_api.api_client import API, Control
 from peer.peer_process import create_daemon
+from peer.text.errors import ControlError, Exit
 from protocol.membership.identity import found_network
 
 METER = "taken,temp,place,fault,note\n" + "".join(

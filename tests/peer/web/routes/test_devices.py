@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from peer.home.store import read_saved
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from peer.web.routes.devices import resolve_peer
 from protocol.membership.identity import PeerId
 from tests.peer.daemon.local_daemons import (

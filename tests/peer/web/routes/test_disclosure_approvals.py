@@ -12,8 +12,8 @@ import numpy as np
 import pytest
 
 from peer.cli import main
-from peer.local_api.api_client import ControlError, Exit
 from peer.terminal.output import CommandOutput
+from peer.text.errors import ControlError, Exit
 from peer.web.routes import disclosure_approvals
 from tests.peer.daemon.local_daemons import get, post, until
 from tests.peer.web.routes.feature_tours import run_network

@@ -5,7 +5,7 @@ import asyncio
 import numpy as np
 import pytest
 
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from tests.peer.daemon.local_daemons import ONE, get, make_home, post, running, until
 
 TASK = {

@@ -15,7 +15,8 @@ from peer.core.jobs import JobResult
 from peer.core.model_jobs import ModelQuery, Serving, UseModel
 from peer.demo import peer_processes
 from peer.demo.digits import COLUMNS, TARGET, write_partitions
-from peer.local_api.api_client import Control, Exit
+from peer.local_api.api_client import Control
+from peer.text.errors import Exit
 from peer.web.requests import NewTask, parse_body
 from peer.worker.jobs import JobRunner
 from protocol.membership.identity import key_from_seed

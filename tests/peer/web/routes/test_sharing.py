@@ -10,7 +10,8 @@ from typing import Any
 from peer.consent.audit_log import AuditEntry
 from peer.home.declined_tasks import DeclinedRequests
 from peer.home.store import Store
-from peer.local_api.api_client import Control, Exit
+from peer.local_api.api_client import Control
+from peer.text.errors import Exit
 from tests.peer.daemon.local_daemons import ONE, TASK, get, make_home, post, running
 from tests.peer.web.test_api import LAPTOP, NAS, NOON, Stub, expect_error, run_with_stub
 

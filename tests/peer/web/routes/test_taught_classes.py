@@ -7,7 +7,7 @@ import pytest
 
 from peer.cli import main
 from peer.home.config import Home
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from tests.peer.daemon.local_daemons import ONE, get, make_home, post, until
 from tests.peer.feeds.media import write_files
 from tests.peer.web.routes.feature_tours import run_network

@@ -15,7 +15,7 @@ from peer.feeds.encoder_requests import Located
 from peer.feeds.encoder_server import EncoderServer
 from peer.feeds.taught_examples import TaughtExamples
 from peer.learning.errors import DataError
-from peer.local_api.api_client import ControlError
+from peer.text.errors import ControlError
 from tests.peer.daemon.local_daemons import ONE, get, make_home, post, running, until
 from tests.peer.feeds.media import EMBEDDING, NumberEncoder, serve_in_process, write_files
 from tests.peer.web.routes.feature_tours import read_first_line
