@@ -22,7 +22,7 @@ from peer.client.proposals import find_proposal, send_proposal
 from peer.client.task_lookup import fetch_task
 from peer.learning.fitted_models import Model
 from peer.local_api.api_client import READ_TIMEOUT_S, Control
-from peer.web.responses.tasks import ProposedValues
+from peer.schemas.responses.tasks import ProposedValues
 from scenarios.testbed.devices import Device, provision_network, until
 
 from .processes import list_children, read_cpu_seconds

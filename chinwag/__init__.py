@@ -50,7 +50,7 @@ _LAZY_MODULES = {
     **dict.fromkeys(("Study", "StudyError"), "chinwag.studies.study"),
     **dict.fromkeys(("VerticalTask", "VerticalTaskError"), "chinwag.vertical"),
     **dict.fromkeys(("allow", "disallow"), "chinwag.standing_consent"),
-    "ControlError": "peer.local_api.api_client",
+    "ControlError": "peer.text.errors",
     "GossipForecaster": "chinwag.forecaster",
     "Message": "scenarios.algorithms.messages",
     "ModelError": "peer.client.model_adapters",

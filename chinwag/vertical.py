@@ -38,7 +38,7 @@ from .estimators.daemon_backend import POLL_INTERVAL_S, _lines
 from .studies.study import Names, _to_list
 
 if TYPE_CHECKING:
-    from peer.web.responses import VerticalTaskStatus
+    from peer.schemas.responses import VerticalTaskStatus
 
 __all__ = ["VerticalTask", "VerticalTaskError"]
 

@@ -46,17 +46,17 @@ from peer.learning.models import kind_of
 from peer.learning.multi_model_tasks.cluster_criteria import get_labels
 from peer.learning.training.model_adapters import Adapter
 from peer.local_api.api_client import READ_TIMEOUT_S, Control
+from peer.schemas.served_records import read_served
 from peer.tabular.io.file_validation import MAX_FILE_BYTES
 from peer.tabular.loader import read_rows
 from peer.tabular.series.readings import years_to_seconds
 from peer.text.errors import ControlError, Exit
 from peer.text.shell_quoting import append_next_step
-from peer.web.served_records import read_served
 from protocol.cards.task_revisions import list_categories
 from protocol.cards.tasks import Column, Task
 
 if TYPE_CHECKING:
-    from peer.web.responses import TaskStatus
+    from peer.schemas.responses import TaskStatus
 
 DEFAULT_WEIGHT_EXCHANGES: Final = 80
 """Default number of weight exchanges to wait for.

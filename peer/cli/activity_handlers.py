@@ -45,8 +45,8 @@ from .tasks.status import build_task_block, list_task_details
 from .vertical.options import reject_horizontal_options, reject_vertical_options
 
 if TYPE_CHECKING:
-    from ..web.responses import Task, TaskStatus, VerticalTaskStatus
-    from ..web.routes.study_schemas import StudySummary
+    from ..schemas.responses import Task, TaskStatus, VerticalTaskStatus
+    from ..schemas.study_schemas import StudySummary
     from .tasks.option_records import AcceptOptions
 
 

@@ -8,7 +8,7 @@ from ..terminal.output import CommandOutput, format_time
 from ..text.formatting import format_duration, plural
 
 if TYPE_CHECKING:
-    from ..web.responses.device_status import FeedStatus
+    from ..schemas.responses.device_status import FeedStatus
 
 
 def format_feed(out: CommandOutput, feed: FeedStatus, label: str, now: float) -> list[str]:

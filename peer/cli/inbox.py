@@ -30,11 +30,11 @@ from .root_command import Command
 from .tasks.resolve import decode_activities, fetch_studies
 
 if TYPE_CHECKING:
+    from ..schemas.responses import Status
+    from ..schemas.study_schemas import StudySummary
     from ..status.membership_records import PendingRevocation
-    from ..web.responses import Status
     from ..web.routes.devices import Guest
     from ..web.routes.disclosure_approvals import OpenApproval
-    from ..web.routes.study_schemas import StudySummary
 
 SENTENCES: Final[dict[RequestKind, str]] = {
     "consent": "{author} asks this device to take part in the {kind} {name}.",

@@ -10,7 +10,7 @@ from ..terminal.output import CommandOutput
 from ..terminal.status_blocks import format_commands
 
 if TYPE_CHECKING:
-    from ..web.responses import Published
+    from ..schemas.responses import Published
 
 
 def format_publication_problems(

@@ -25,8 +25,8 @@ from .root_command import Command
 from .tasks.resolve import decode_activities, fetch_studies
 
 if TYPE_CHECKING:
-    from ..web.responses import Status, TaskStatus
-    from ..web.responses.device_status import ForwardingStatus
+    from ..schemas.responses import Status, TaskStatus
+    from ..schemas.responses.device_status import ForwardingStatus
 
 
 MAX_IDLE_TASKS: Final = 4

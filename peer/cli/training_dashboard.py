@@ -19,6 +19,7 @@ from ..client import routes
 from ..client.responses import unwrap_response, view_response
 from ..core.tasks.activity_kinds import group_tasks
 from ..local_api.api_client import Control, ServerEvent
+from ..schemas.task_headline import build_headline, is_training, serves_shared_model
 from ..terminal.output import (
     CommandOutput,
     get_output,
@@ -29,7 +30,6 @@ from ..terminal.output import (
 from ..text.errors import ControlError, Exit
 from ..text.formatting import escape_unprintable, format_bytes, format_duration, plural
 from ..text.shell_quoting import adapt_commands
-from ..web.task_headline import build_headline, is_training, serves_shared_model
 from .root_command import Command
 from .tasks.served_scores import fetch_served_scores
 from .vertical.handlers import watch_vertical_task
@@ -39,8 +39,8 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
     from rich.text import Text
 
-    from ..web.responses import Status, TaskStatus
-    from ..web.responses.model_report import ModelReport
+    from ..schemas.responses import Status, TaskStatus
+    from ..schemas.responses.model_report import ModelReport
     from ..web.routes.devices import Peer
 
 REDRAW_S: Final = 0.25

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from ..learning.encoded_dataset import InputConventions
     from ..learning.fitted_models import Model
     from ..learning.variants.unsent_statistics import Total
-    from ..web.responses import TaskStatus
+    from ..schemas.responses import TaskStatus
     from ..worker.dataset_split import DatasetSplit
     from ..worker.serving import ModelServer
     from .served_models import ServedTask

@@ -11,8 +11,8 @@ from . import routes
 from .responses import decode_response
 
 if TYPE_CHECKING:
-    from ..web.responses import Task
-    from ..web.responses.tasks import ProposedValues
+    from ..schemas.responses import Task
+    from ..schemas.responses.tasks import ProposedValues
 
 
 def find_proposal(
@@ -27,7 +27,7 @@ def find_proposal(
 
     Incompatible data gives an empty result, or raises ControlError if `propose` is True.
     """
-    from ..web.responses.tasks import ProposedValues
+    from ..schemas.responses.tasks import ProposedValues
 
     nothing = ProposedValues(classes=[], categories={}, doubtful=[])
     if not (card.accepts_proposals if propose is None else propose):

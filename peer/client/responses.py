@@ -1,4 +1,4 @@
-"""Typed access to the daemon's responses, whose schemas are in `peer.web.responses`.
+"""Typed access to the daemon's responses, whose schemas are in `peer.schemas.responses`.
 
 `decode_response` validates a response and builds its schema. `view_response` gives the same
 attributes without importing the schema, which would add a third to the start of `chinwag status`. A

@@ -20,7 +20,7 @@ from .outdated_daemon import advise_restart
 from .responses import view_response
 
 if TYPE_CHECKING:
-    from ..web.responses import (
+    from ..schemas.responses import (
         Accepted,
         Link,
         Paused,
@@ -31,8 +31,17 @@ if TYPE_CHECKING:
         Tasks,
         VerticalTaskStatus,
     )
-    from ..web.responses.model_report import ModelReport
-    from ..web.responses.standing_grants import StandingGrants, StandingGrantSummary
+    from ..schemas.responses.model_report import ModelReport
+    from ..schemas.responses.standing_grants import StandingGrants, StandingGrantSummary
+    from ..schemas.study_schemas import (
+        StudyAccepted,
+        StudyList,
+        StudyPlans,
+        StudyProposal,
+        StudyQuestion,
+        StudyQuestions,
+        StudySummary,
+    )
     from ..web.routes.activities import Activities, AllGrants
     from ..web.routes.dataset_registry import DatasetAdded, DatasetList
     from ..web.routes.datasets import ColumnMapping
@@ -49,15 +58,6 @@ if TYPE_CHECKING:
     from ..web.routes.sharing import AllDeclined, AskedAgain, Declined
     from ..web.routes.standing_grants import StandingSuggestion
     from ..web.routes.studies import StudyCheck
-    from ..web.routes.study_schemas import (
-        StudyAccepted,
-        StudyList,
-        StudyPlans,
-        StudyProposal,
-        StudyQuestion,
-        StudyQuestions,
-        StudySummary,
-    )
     from ..web.routes.task_lifecycle import Revised
     from ..web.routes.taught_classes import ClassList
     from ..web.teaching import Taught

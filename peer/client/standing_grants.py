@@ -9,7 +9,7 @@ from ..text.errors import ControlError, Exit
 from . import routes
 
 if TYPE_CHECKING:
-    from ..web.responses.standing_grants import StandingGrantSummary, UncoveredWork
+    from ..schemas.responses.standing_grants import StandingGrantSummary, UncoveredWork
 
 
 class GrantLimits(NamedTuple):

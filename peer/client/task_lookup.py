@@ -19,10 +19,10 @@ if TYPE_CHECKING:
     from ..core.persisted_records import Saved
     from ..core.tasks.serving_revision import RevisionState
     from ..daemon.data_sources import DataSources
-    from ..web.responses import Task as TaskSummary
-    from ..web.responses import TaskStatus
+    from ..schemas.responses import Task as TaskSummary
+    from ..schemas.responses import TaskStatus
+    from ..schemas.study_schemas import StudySummary
     from ..web.routes.disclosure_approvals import OpenApproval
-    from ..web.routes.study_schemas import StudySummary
 
 Entry = TypeVar("Entry", "TaskSummary", "TaskStatus", "StudySummary", "OpenApproval")
 

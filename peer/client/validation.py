@@ -14,8 +14,8 @@ from .responses import decode_response, view_response
 from .task_lookup import fetch_task
 
 if TYPE_CHECKING:
-    from ..web.responses import Task
-    from ..web.responses.validation import ValidationStatus
+    from ..schemas.responses import Task
+    from ..schemas.responses.validation import ValidationStatus
 
 POLL_INTERVAL_S: Final = 0.5
 
@@ -56,7 +56,7 @@ def validate_task(
 
 
 def _fetch_status(control: Control, task_id: str) -> ValidationStatus:
-    from ..web.responses.validation import ValidationStatus
+    from ..schemas.responses.validation import ValidationStatus
 
     return decode_response(control.get(f"/models/{task_id}/validation"), ValidationStatus)
 

@@ -11,8 +11,8 @@ from ..text.formatting import plural
 
 if TYPE_CHECKING:
     from ..local_api.api_client import Control
-    from ..web.responses import Status, TaskStatus, VerticalTaskStatus
-    from ..web.responses.vertical import JointPredictions
+    from ..schemas.responses import Status, TaskStatus, VerticalTaskStatus
+    from ..schemas.responses.vertical import JointPredictions
 
 
 UNIT_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
@@ -33,8 +33,8 @@ def read_predictions(response: object, *, require_all: bool) -> JointPredictions
     """Decode the predictions of a vertical task. With `require_all`, raise ControlError if the
     local model predicted any row.
     """
+    from ..schemas.responses.vertical import JointPredictions
     from ..text.errors import ControlError, Exit
-    from ..web.responses.vertical import JointPredictions
     from .responses import decode_response
 
     result = decode_response(response, JointPredictions)

@@ -6,7 +6,7 @@ request with any other one asks the owner, so whatever is added in the future is
 Waivers and other approvals are never covered.
 
 This module performs no I/O. `peer/home/standing_grants.py` stores the grants, and
-`peer/web/standing_acceptance.py` applies them.
+`peer/operations/standing/acceptor.py` applies them.
 """
 
 from __future__ import annotations

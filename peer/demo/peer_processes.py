@@ -24,13 +24,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ..client import routes, subprocesses
 from ..local_api.api_client import LAUNCH_ID_VARIABLE, READ_TIMEOUT_S, Control
+from ..schemas.task_headline import describe_state
 from ..text.errors import ControlError, Exit
 from ..text.install_advice import format_install_command
-from ..web.task_headline import describe_state
 from .digits import CLASSES, COLUMNS, TARGET
 
 if TYPE_CHECKING:
-    from ..web.responses import Status
+    from ..schemas.responses import Status
 
 
 MIN_SECURE_PEERS: Final = 3

@@ -20,11 +20,11 @@ from starlette.types import ASGIApp
 
 from ..client import routes
 from ..local_api.api_client import Control
+from ..schemas.requests import Entry, RequestModel
+from ..schemas.responses import Entered, Number, ResponseModel
 from ..text.errors import ControlError, Exit
 from ..web import static
 from ..web.auth import AuthMiddleware, JsonResponse, NotFound, RequestRefused, build_error_response
-from ..web.requests import Entry, RequestModel
-from ..web.responses import Entered, Number, ResponseModel
 from ..web.routing import json_route
 from .digits import CLASSES, COLUMNS
 from .peer_processes import TASK, DemoNetwork, DemoPeer

@@ -14,7 +14,7 @@ from .output import CommandOutput, UserText
 from .status_blocks import StatusBlock, format_block
 
 if TYPE_CHECKING:
-    from ..web.responses import ScoreRequest, Status, VerticalTaskStatus
+    from ..schemas.responses import ScoreRequest, Status, VerticalTaskStatus
 
 
 def format_offer(offer: Mapping[str, Any], to: str, *, is_dry_run: bool = False) -> list[str]:

@@ -45,15 +45,11 @@ from ..daemon.device_warnings import explain_internal_error
 from ..home.audit_log import AuditReport, read_audit_log
 from ..home.database import StoreError
 from ..local_api.api_client import check_task_supported
-from ..text.errors import ControlError, Exit
-from . import static
-from .auth import AuthMiddleware, JsonResponse, RequestRefused, build_error_response
-from .browser_sessions import LOGIN_TOKEN_TTL_S, Sessions
-from .file_access import require_owner
-from .lazy_routes import EmptyListing, LazyRoutes, defer_module, expand_routes
-from .remote_access import TooManyGuesses
-from .requests import Departure, Entry, Newest, NewTask
-from .responses import (
+from ..operations.commands import explain_task_limit, send_notice, submit_command
+from ..operations.standing.acceptor import StandingAcceptor
+from ..schemas.grant_schemas import AcceptanceOnTerms, TermChanges, Terms, describe_grant
+from ..schemas.requests import Departure, Entry, Newest, NewTask
+from ..schemas.responses import (
     Accepted,
     Entered,
     Link,
@@ -65,10 +61,15 @@ from .responses import (
     TaskNamed,
     Tasks,
 )
+from ..text.errors import ControlError, Exit
+from . import static
+from .auth import AuthMiddleware, JsonResponse, RequestRefused, build_error_response
+from .browser_sessions import LOGIN_TOKEN_TTL_S, Sessions
+from .file_access import require_owner
+from .lazy_routes import EmptyListing, LazyRoutes, defer_module, expand_routes
+from .remote_access import TooManyGuesses
 from .routes import activities, devices
-from .routes.grant_schemas import AcceptanceOnTerms, TermChanges, Terms, describe_grant
-from .routing import explain_task_limit, json_route, resolve_task, submit_command
-from .standing_acceptance import StandingAcceptor
+from .routing import json_route, resolve_task
 
 if TYPE_CHECKING:
     from ..daemon.process_lifecycle import Daemon
@@ -345,9 +346,7 @@ class Api:
         if ignored and not self._daemon.sources.has_table(task, summary["name"]):
             report = msgspec.structs.replace(report, notes=[*report.notes, ignored])
         if params.cluster not in (None, summary.get("cluster", "")):
-            await task_lifecycle.send_notice(
-                self._daemon, "declare", task, cluster=params.cluster or None
-            )
+            await send_notice(self._daemon, "declare", task, cluster=params.cluster or None)
             task, summary = resolve_task(self._daemon, request)
             table = params.apply(table, summary)
         await self._change_terms(task, params.terms, is_in_advance=True)

@@ -20,13 +20,13 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ..local_api.api_client import API
 from ..local_api.response_model import order_keys
+from ..schemas.responses.base import Fault, MessageDetails
 from ..status.controls import describe_step
 from ..status.status_fields import WaitAction
 from ..text.errors import ControlError, Exit
 from ..text.shell_quoting import adapt_message_fields
 from ..text.user_messages import UserMessage, describe_message, get_plain_text
 from .browser_sessions import CSRF_HEADER, KEY_PARAMETER, Sessions, is_same_origin
-from .responses.base import Fault, MessageDetails
 
 MAX_BODY_BYTES = 256 * 1024
 """Request body size limit. The largest valid body is a task with 1,024 columns, about 100 KiB of

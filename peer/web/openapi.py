@@ -13,7 +13,7 @@ from starlette.routing import BaseRoute, Route
 
 from .. import __version__
 from ..local_api.api_client import API
-from .responses import Fault
+from ..schemas.responses import Fault
 from .routing import ApiRoute
 
 REF: Final = "#/components/schemas/{name}"

@@ -15,16 +15,13 @@ from starlette.responses import Response
 from starlette.routing import Match, Route
 from starlette.types import Scope
 
-from ..core.events import Event, TaskId
-from ..core.notifications import CommandRejected
+from ..core.events import TaskId
 from ..local_api.api_client import API, match_tasks
+from ..schemas.requests import RequestModel, parse_body
+from ..schemas.responses import ResponseModel
 from ..text.errors import ControlError, Exit
-from ..text.formatting import format_sentence
-from ..text.user_messages import UserMessage, get_plain_text
 from .auth import PASSWORD_SESSION, JsonResponse, NotFound, read_bounded_body
 from .file_access import check_phone_rights, require_known_files
-from .requests import RequestModel, parse_body
-from .responses import ResponseModel
 
 if TYPE_CHECKING:
     from ..daemon.process_lifecycle import Daemon
@@ -131,28 +128,6 @@ def parse_query(request: Request, schema: type[B]) -> B:
         return msgspec.convert(known, schema, strict=False)
     except msgspec.ValidationError as error:
         raise ControlError(f"{str(error).replace('`', chr(39))}.", None, Exit.USAGE) from None
-
-
-async def submit_command(daemon: Daemon, event: Event) -> None:
-    """Pass a user command to the peer's state machine and wait for it to be handled. Raises
-    ControlError if it is refused.
-    """
-    for notice in await daemon.ask(event):
-        if isinstance(notice, CommandRejected):
-            reason = notice.reason
-            message = UserMessage(format_sentence(reason), format_sentence(get_plain_text(reason)))
-            raise ControlError(message, None, Exit.REFUSED)
-
-
-def explain_task_limit(daemon: Daemon) -> ControlError:
-    """Return the error for a new task whose card the core has not stored."""
-    sentence = daemon.node.find_task_limit(daemon.clock.now()) or "The task could not be stored."
-    return ControlError(sentence, "chinwag task list", Exit.FAILED)
-
-
-def find_task_status(daemon: Daemon, task_id: TaskId) -> Mapping[str, Any]:
-    """Return the status of a task, which is empty if the task is no longer listed."""
-    return next((task for task in daemon.status()["tasks"] if task["id"] == task_id.hex()), {})
 
 
 def resolve_task(daemon: Daemon, request: Request) -> tuple[TaskId, Mapping[str, Any]]:

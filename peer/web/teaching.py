@@ -25,16 +25,17 @@ from ..feeds.encoder_process import get_encoder_process
 from ..feeds.storage import Feed, MediaSettings, find_feed, list_feeds
 from ..feeds.taught_examples import TaughtExamples, find_taught_examples
 from ..learning.embeddings import NOUNS
+from ..operations.commands import find_task_status, send_notice, submit_command
+from ..schemas.requests import RequestModel
+from ..schemas.responses import ResponseModel
 from ..status.task_records import Served
 from ..tabular.io.label_text import find_spelling, fold_separators
 from ..text.errors import ControlError, Exit
 from ..text.formatting import format_list
 from .example_uploads import discard_upload, list_readers, parse_label, report_data_errors
-from .requests import RequestModel
-from .responses import ResponseModel
 from .routes.media import require_embedding
-from .routes.task_lifecycle import LifecycleEndpoints, send_notice
-from .routing import find_task_status, resolve_task, submit_command
+from .routes.task_lifecycle import LifecycleEndpoints
+from .routing import resolve_task
 
 if TYPE_CHECKING:
     from ..daemon.process_lifecycle import Daemon

@@ -20,9 +20,9 @@ from peer.core.studies.coordinator import Studies
 from peer.expressions.errors import StudyError
 from peer.expressions.local_table import Frame
 from peer.expressions.query_text import format_query
+from peer.operations.descriptions.study_reports import StudyReporter
 from peer.reports.journal_figures import render_answer_figure
 from peer.reports.plots import render_svg, render_text
-from peer.web.study_reports import StudyReporter
 from protocol.frames import message_frame
 from protocol.studies.circuits import CIRCUIT_MESSAGES, Cells
 from protocol.studies.queries import DATE_UNIT, FAMILIES, FIRST_KINDS, StudyColumn

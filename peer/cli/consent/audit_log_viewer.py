@@ -19,7 +19,7 @@ from ..root_command import Command
 from .grants import describe_terms
 
 if TYPE_CHECKING:
-    from ...web.responses import GrantSigned, SentLine, SentSum, SentTold
+    from ...schemas.responses import GrantSigned, SentLine, SentSum, SentTold
     from ...web.routes.sharing import DayTold
 
 

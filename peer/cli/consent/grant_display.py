@@ -10,7 +10,7 @@ from .own_columns import label_columns
 
 if TYPE_CHECKING:
     from ...consent.short_forms import ShortForm
-    from ...web.routes.study_schemas import StudySummary
+    from ...schemas.study_schemas import StudySummary
 
 
 def format_study_grant(

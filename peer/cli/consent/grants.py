@@ -31,8 +31,8 @@ from .term_options import TermOptions, add_term_options
 
 if TYPE_CHECKING:
     from ...consent.short_forms import ShortForm
-    from ...web.responses import Allowed, GrantTold
-    from ...web.responses.standing_grants import StandingGrantSummary
+    from ...schemas.responses import Allowed, GrantTold
+    from ...schemas.responses.standing_grants import StandingGrantSummary
 
 AWAY_EFFECT: Final = (
     "at other times this device counts as switched off: nothing leaves it, and its rows are not "

@@ -21,7 +21,7 @@ from ..root_command import Command
 from ..tasks.removal import Removal, describe_withdrawals, warn_of_sleepers
 
 if TYPE_CHECKING:
-    from ...web.responses import Paused, Task, TaskStatus
+    from ...schemas.responses import Paused, Task, TaskStatus
 
 
 @click.command(cls=Command, short_help="Pause all sharing.")

@@ -35,7 +35,7 @@ from .deadline_option import DeadlineOption
 
 if TYPE_CHECKING:
     from ...consent.standing_consent import StandingTerms
-    from ...web.responses.standing_grants import StandingGrantSummary, UncoveredWork
+    from ...schemas.responses.standing_grants import StandingGrantSummary, UncoveredWork
 
 use_option = click.option(
     "--use",

@@ -18,7 +18,7 @@ from ...text.errors import ControlError, Exit
 from ..root_command import Command
 
 if TYPE_CHECKING:
-    from ...web.routes.privacy_budgets import Budget
+    from ...schemas.responses.budgets import Budget
 
 
 @click.command(cls=Command, short_help="Show or cap the differential privacy budgets.")

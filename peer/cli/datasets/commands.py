@@ -47,9 +47,9 @@ from .profile_cache import load_profile
 from .registry import add, list_datasets, refresh, remove
 
 if TYPE_CHECKING:
+    from ...schemas.responses import Task
     from ...tabular.profiling.column_profile import ColumnReport
     from ...tabular.profiling.dataset_profile import DataReport
-    from ...web.responses import Task
 
 MAX_CATEGORIES_SHOWN: Final = 5
 """Maximum number of categories listed per column, so that each column fits on one line of the

@@ -26,7 +26,7 @@ from ..tasks.evaluation_options import add_evaluation_options, get_evaluation_fi
 from .profile_cache import is_large
 
 if TYPE_CHECKING:
-    from ...web.responses import Accepted, Task
+    from ...schemas.responses import Accepted, Task
     from ..consent.term_options import TermOptions
 
 LAYOUT_OPTIONS: Final = {

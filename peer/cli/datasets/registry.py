@@ -27,7 +27,7 @@ from .options import select_sheet, sheet_option
 
 if TYPE_CHECKING:
     from ...feeds.storage import Feed
-    from ...web.responses.device_status import FeedStatus
+    from ...schemas.responses.device_status import FeedStatus
     from ...web.routes.dataset_registry import DatasetAdded, DatasetReader, DatasetSummary
 
 

@@ -14,7 +14,7 @@ from ...text.formatting import group_numbered
 if TYPE_CHECKING:
     from protocol.cards.tasks import Task
 
-    from ...web.responses import Task as TaskSummary
+    from ...schemas.responses import Task as TaskSummary
 
 PREVIEW_ROWS: Final = 3
 """Number of rows previewed: the first, middle and last. The last row reveals a totals line below

@@ -20,7 +20,7 @@ from ..consent.standing_consent import print_draft, propose_best_model
 from ..tasks.display import require_consent
 
 if TYPE_CHECKING:
-    from ...web.responses.standing_grants import StandingGrantSummary
+    from ...schemas.responses.standing_grants import StandingGrantSummary
 
 CONNECT_TIMEOUT_S: Final = 30.0
 """Seconds to wait for the first connection to the inviter, which supplies its name for the consent

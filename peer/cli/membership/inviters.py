@@ -17,7 +17,7 @@ from ..root_command import Command
 from .commands import unneeded_yes_option
 
 if TYPE_CHECKING:
-    from ...web.responses import Member, Status
+    from ...schemas.responses import Member, Status
 
 
 @click.command(cls=Command, short_help="Let another member invite devices.")

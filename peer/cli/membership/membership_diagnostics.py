@@ -12,7 +12,7 @@ from ...terminal.output import format_time
 from ...text.formatting import plural
 
 if TYPE_CHECKING:
-    from ...web.responses import Status
+    from ...schemas.responses import Status
 
 
 DOCTOR_COMMAND: Final = "chinwag doctor"

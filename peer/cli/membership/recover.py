@@ -33,7 +33,7 @@ from .inviter_consent import (
 )
 
 if TYPE_CHECKING:
-    from ...web.responses.standing_grants import StandingGrantSummary
+    from ...schemas.responses.standing_grants import StandingGrantSummary
 
 KEPT: Final = "its id, datasets, consent, ledgers, privacy budgets and models"
 

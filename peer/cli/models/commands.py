@@ -75,7 +75,7 @@ def use_model(task: str, **choices: Any) -> None:
     """
     from ...home.config import TaskTable
     from ...learning.fitted_models import POSITIVE_CLASS
-    from ...web.requests import ServingChoice
+    from ...schemas.requests import ServingChoice
     from .mixture_choice import choose_forecast_method, print_forecast_method
 
     out = get_output()

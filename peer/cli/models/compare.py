@@ -19,10 +19,10 @@ from ...reports.metric_display import (
     format_number,
     list_advice,
 )
+from ...schemas.task_headline import Headline, is_training, summarize_report
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
-from ...web.task_headline import Headline, is_training, summarize_report
 from ..root_command import Command
 from ..tasks.tree_options import recommend_trees
 

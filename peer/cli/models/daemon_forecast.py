@@ -19,7 +19,7 @@ from .forecast_answer import MAX_STATUS_SERIES, format_answers
 
 if TYPE_CHECKING:
     from ...learning.forecasting.report import ForecastReport, ForecastSummary
-    from ...web.responses import TaskStatus
+    from ...schemas.responses import TaskStatus
 
 TIMEOUT_S: Final = 3.0
 """Seconds after which the command computes the forecast itself, because the daemon's trainer may be

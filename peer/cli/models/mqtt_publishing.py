@@ -17,7 +17,7 @@ from ..publication_status import suggest_move
 from ..root_command import Command
 
 if TYPE_CHECKING:
-    from ...web.responses import GrantTold, Published, Status
+    from ...schemas.responses import GrantTold, Published, Status
 
 
 DELIVERY_TIMEOUT_S: Final = 6.0

@@ -17,7 +17,7 @@ from ..root_command import Command
 from ..tasks.status import format_evaluation
 
 if TYPE_CHECKING:
-    from ...web.responses import Evaluation, TaskStatus
+    from ...schemas.responses import Evaluation, TaskStatus
 
 
 @click.command(cls=Command, short_help="Show the model's score across all devices.")

@@ -24,7 +24,7 @@ from ..tasks.display import require_consent
 
 if TYPE_CHECKING:
     from ...analytics.validation_report import ValidationReport
-    from ...web.responses.validation import ValidationStatus
+    from ...schemas.responses.validation import ValidationStatus
 
 
 @click.command(cls=Command, short_help="Test a model on each site after training it on the others.")

@@ -47,8 +47,8 @@ from .plans import PLAN_COMMANDS, PLAN_FILE, apply_plan_terms
 from .spellings import advise_recoding, ask_for_meanings, suggest_mapping
 
 if TYPE_CHECKING:
+    from ...schemas.study_schemas import StudyProposal, StudySummary
     from ...web.routes.studies import StudyCheck
-    from ...web.routes.study_schemas import StudyProposal, StudySummary
 
 
 Pairs = tuple[tuple[str, str], ...]

@@ -18,7 +18,7 @@ from ..output_option import OUTPUT_FILE
 
 if TYPE_CHECKING:
     from ...analytics.study_api_client import StudyClient
-    from ...web.routes.study_schemas import StudyProposal, StudyQuestion, StudySummary
+    from ...schemas.study_schemas import StudyProposal, StudyQuestion, StudySummary
 
 EXPORT_SUFFIXES: Final = (".csv", ".json", ".svg")
 

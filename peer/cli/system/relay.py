@@ -22,7 +22,7 @@ from ..root_command import EXISTING_FILE, Group
 
 if TYPE_CHECKING:
     from ...home.mqtt_settings import BrokerSettings
-    from ...web.responses import Relay
+    from ...schemas.responses import Relay
 
 
 @click.group(

@@ -21,8 +21,8 @@ from ..root_command import Group
 from .start import START_TIMEOUT_S, stop_daemon
 
 if TYPE_CHECKING:
+    from ...schemas.responses import Status
     from ...service.service_definition import ServicePlan
-    from ...web.responses import Status
 
 UNUSABLE_FOLDER_ERRORS: Final = (OSError, RuntimeError)
 """The errors for an account whose home folder is unreadable or, from `Path.home`, unknown."""

@@ -25,7 +25,7 @@ from ...text.errors import ControlError, Exit
 from ..root_command import Group, yes_option
 
 if TYPE_CHECKING:
-    from ...web.responses import Status
+    from ...schemas.responses import Status
 
 
 CONSENT: Final = "The holder of this key can publish code that runs under your account and can read this device's data."

@@ -27,7 +27,7 @@ from ..root_command import Command, discard_unwritable_output, report_error
 
 if TYPE_CHECKING:
     from ...home.config import Config, Home
-    from ...web.responses import Status
+    from ...schemas.responses import Status
 
 START_TIMEOUT_S: Final = 30.0
 """Timeout for the daemon to start. It takes half a second on an idle computer, but longer on a

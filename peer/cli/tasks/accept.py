@@ -34,8 +34,8 @@ from .display import describe_at_once, format_acceptance, format_consent_request
 from .local_choices import add_local_choices
 
 if TYPE_CHECKING:
-    from ...web.responses import Task
-    from ...web.responses.tasks import ProposedValues
+    from ...schemas.responses import Task
+    from ...schemas.responses.tasks import ProposedValues
     from .option_records import AcceptOptions
 
 MAX_ASKED_LABELS: Final = 5

@@ -59,7 +59,7 @@ from .schema import (
 from .tree_options import advise_finer_bins, check_own_tree_limits
 
 if TYPE_CHECKING:
-    from ...web.responses import Task as TaskSummary
+    from ...schemas.responses import Task as TaskSummary
     from .option_records import NewOptions
 
 PRIVACY_OF_PROTOCOL: Final = {"gossip": "open", "synchronous": "sums"}

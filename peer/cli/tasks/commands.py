@@ -13,10 +13,10 @@ from ...client.responses import unwrap_response, view_response
 from ...core.tasks.activity import Activity, describe_activity, is_paused
 from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control
+from ...schemas.task_headline import Headline, build_headline
 from ...terminal.output import CommandOutput, align_columns, get_output
 from ...terminal.status_blocks import format_block
 from ...terminal.vertical_tasks import build_offer_blocks
-from ...web.task_headline import Headline, build_headline
 from ..activity_handlers import create_handler
 from ..consent.repeated_options import repeat_typed_options
 from ..consent.term_options import add_term_options
@@ -43,7 +43,7 @@ from .served_scores import fetch_served_scores
 from .wait import wait
 
 if TYPE_CHECKING:
-    from ...web.responses import Status, Task
+    from ...schemas.responses import Status, Task
 
 
 DECLINED: Final = {"later": "not now", "forever": "author blocked"}

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from protocol.custom_models.task_definition import CustomTask
 
     from ...core.events import TaskId
+    from ...schemas.responses import Task, TaskStatus
     from ...status.task_records import DeviceShare
-    from ...web.responses import Task, TaskStatus
     from .option_records import AcceptOptions
 
 WRAPPER_NAMES: Final = re.compile(r"^(_orig_mod\.|_module\.)+|(?<=\.)_orig_mod\.")

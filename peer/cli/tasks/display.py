@@ -26,8 +26,8 @@ from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list, plural
 
 if TYPE_CHECKING:
-    from ...web.responses import Accepted, Column, Task
-    from ...web.responses.tasks import ForecastSettings
+    from ...schemas.responses import Accepted, Column, Task
+    from ...schemas.responses.tasks import ForecastSettings
 
 
 DIFFERENCING_WARNING = "With --at-once, anyone who kept the previous total can compute this device's sums by comparing it with the next."

@@ -14,8 +14,8 @@ from ...client.responses import unwrap_response, view_response
 from ...client.task_lookup import fetch_task
 from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control
+from ...schemas.served_records import read_served
 from ...terminal.output import get_output
-from ...web.served_records import read_served
 from ..activity_handlers import create_handler
 from ..datasets.options import ColumnValueParam, accept_task
 from ..membership.commands import unneeded_yes_option
@@ -26,7 +26,7 @@ from .parameter_types import EndDateParam, ModelParam
 from .resolve import resolve_activity
 
 if TYPE_CHECKING:
-    from ...web.responses import Task
+    from ...schemas.responses import Task
 
 
 @click.command(cls=Command)

@@ -13,7 +13,7 @@ from ...terminal.output import CommandOutput
 from ...text.errors import ControlError
 
 if TYPE_CHECKING:
-    from ...web.responses import Task
+    from ...schemas.responses import Task
     from .option_records import JoinOptions
 
 SPLIT_FIELDS: Final = frozenset({"test", "holdout", "split_by", "split_time"})

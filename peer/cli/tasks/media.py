@@ -45,7 +45,7 @@ from .evaluation_options import get_evaluation_fields
 from .option_records import AcceptOptions, JoinOptions, NewOptions
 
 if TYPE_CHECKING:
-    from ...web.responses import Task
+    from ...schemas.responses import Task
 
 Options = TypeVar("Options", bound=JoinOptions)
 

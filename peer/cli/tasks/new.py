@@ -53,7 +53,7 @@ from .options import (
 )
 
 if TYPE_CHECKING:
-    from ...web.responses import Task
+    from ...schemas.responses import Task
     from .option_records import NewOptions
 
 MODEL_GUIDE: Final = """\

@@ -13,7 +13,7 @@ from ...terminal.output import CommandOutput
 
 if TYPE_CHECKING:
     from ...local_api.api_client import Control
-    from ...web.responses import Task, TaskStatus
+    from ...schemas.responses import Task, TaskStatus
 
 REMOVAL_WAIT_S: Final = 5.0
 """Seconds to wait for the others' next aggregate, so that the command can report the outcome rather

@@ -20,8 +20,8 @@ from ..vertical.selection import find_vertical_task
 if TYPE_CHECKING:
     from ...core.tasks.activity import Activity
     from ...local_api.api_client import Control
-    from ...web.responses import Status, Task, TaskStatus
-    from ...web.routes.study_schemas import StudySummary
+    from ...schemas.responses import Status, Task, TaskStatus
+    from ...schemas.study_schemas import StudySummary
 
 
 def fetch_activities(control: Control, status: Status | None = None) -> list[Activity]:

@@ -10,13 +10,13 @@ from ...client import routes
 from ...client.responses import unwrap_response
 from ...local_api.api_client import Control
 from ...reports.metric_display import describe_decision_rule, describe_serving
+from ...schemas.served_records import read_served
+from ...schemas.task_headline import format_metric, is_training, serves_shared_model
 from ...text.errors import ControlError
-from ...web.served_records import read_served
-from ...web.task_headline import format_metric, is_training, serves_shared_model
 
 if TYPE_CHECKING:
-    from ...web.responses import Assessment, TaskStatus
-    from ...web.responses.model_report import ModelReport
+    from ...schemas.responses import Assessment, TaskStatus
+    from ...schemas.responses.model_report import ModelReport
 
 REPORT_TIMEOUT_S: Final = 5.0
 """Seconds to wait for the daemon to score a served model that has changed. It keeps the result, so

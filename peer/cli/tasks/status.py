@@ -9,20 +9,20 @@ from typing import TYPE_CHECKING, Final
 
 from ...client.responses import unwrap_response
 from ...reports.metric_display import format_worst_score, list_advice
+from ...schemas.served_records import read_served
+from ...schemas.task_headline import DOUBTFUL_CAUSES, Headline, build_headline, is_training
 from ...terminal.output import CommandOutput
 from ...terminal.status_blocks import StatusBlock, format_commands
 from ...text.formatting import format_bytes, format_count, format_list, format_score, plural
-from ...web.served_records import read_served
-from ...web.task_headline import DOUBTFUL_CAUSES, Headline, build_headline, is_training
 from .served_scores import describe_certainty, describe_served_model
 
 if TYPE_CHECKING:
     from ...learning.forecasting.report import ForecastSummary
     from ...learning.score_fields import Evaluation
+    from ...schemas.responses.model_report import ModelReport
+    from ...schemas.responses.task_status import SourceSize, TaskStatus
     from ...status.task_messages import TaskMessage
     from ...status.task_records import ClassCoverage, UnreadRows
-    from ...web.responses.model_report import ModelReport
-    from ...web.responses.task_status import SourceSize, TaskStatus
 
 JOINT_R2_REMARK: Final = ". This R² describes the shared model. It credits the differences between devices, so it can exceed that of every device."
 

@@ -12,16 +12,16 @@ from ...client import routes
 from ...client.responses import unwrap_response
 from ...client.task_lookup import fetch_task
 from ...local_api.api_client import Control
+from ...schemas.served_records import read_served
 from ...terminal.output import get_output
 from ...text.errors import ControlError, Exit
 from ...text.formatting import format_duration, plural
-from ...web.served_records import read_served
 from ..duration_option import DurationOption
 from ..root_command import Command
 from .resolve import resolve_activity
 
 if TYPE_CHECKING:
-    from ...web.responses import TaskStatus
+    from ...schemas.responses import TaskStatus
 
 POLL_S: Final = 0.5
 

@@ -25,7 +25,7 @@ from .options import bucket_option, duplicates_option, id_kind_option, timezone_
 from .selection import find_vertical_task
 
 if TYPE_CHECKING:
-    from ...web.responses import VerticalTaskStatus
+    from ...schemas.responses import VerticalTaskStatus
 
 
 def post_from_cli(path: str, **body: Any) -> dict[str, Any]:

@@ -22,8 +22,8 @@ from .commands import post_from_cli, require_vertical_task
 from .options import TABLE_PARAMETERS, reject_horizontal_options
 
 if TYPE_CHECKING:
-    from ...web.responses import VerticalTaskStatus
-    from ...web.responses.vertical import JointPredictions
+    from ...schemas.responses import VerticalTaskStatus
+    from ...schemas.responses.vertical import JointPredictions
     from ..tasks.option_records import AcceptOptions, NewOptions
 
 WATCH_INTERVAL_S: Final = 1.0

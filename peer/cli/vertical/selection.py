@@ -11,7 +11,7 @@ from ...terminal.output import CommandOutput
 from ...text.errors import ControlError
 
 if TYPE_CHECKING:
-    from ...web.responses import VerticalTaskStatus
+    from ...schemas.responses import VerticalTaskStatus
 
 
 def find_vertical_task(

@@ -1,4 +1,4 @@
-"""The JSON values that describe the members of a network. `peer/web/responses/` describes their
+"""The JSON values that describe the members of a network. `peer/schemas/responses/` describes their
 meaning.
 """
 

@@ -8,7 +8,7 @@ alike. Code that does so goes through `Activity`, so that it cannot forget a kin
     `KnownTask`        known_task.py                   the entries of the task table
     `ActivityHandler`  peer/cli/activity_handlers.py   the commands that apply to every kind
     `DatasetUse`       peer/daemon/dataset_catalog.py  the readers of a dataset
-    `OwnerRequest`     peer/web/standing_requests.py   accepting and leaving under standing consent
+    `OwnerRequest`     peer/operations/standing/       acceptance under standing consent
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The fields that the core contributes to a task's status.
 
 They stay a dictionary of records, because several components each add or replace some, and the
-order in which they do so is the order of the JSON keys. `peer/web/responses/task_status.py` has the
-schema of the whole status, with the daemon's own fields.
+order in which they do so is the order of the JSON keys. `peer/schemas/responses/task_status.py`
+has the schema of the whole status, with the daemon's own fields.
 """
 
 from __future__ import annotations

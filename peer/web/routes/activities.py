@@ -19,7 +19,7 @@ from ...core.tasks.activity import (
     list_sharing,
 )
 from ...core.tasks.activity_kinds import list_activities
-from ..responses import Grants, ResponseModel
+from ...schemas.responses import Grants, ResponseModel
 from ..routing import json_route
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ def _describe_studies(daemon: Daemon) -> list[dict[str, Any]]:
     if not studies.members:
         return []
     # A device without studies does not load the code that formats their questions and answers.
-    from ..study_reports import StudyReporter
+    from ...operations.descriptions.study_reports import StudyReporter
 
     now = Seconds(daemon.clock.now())
     return [StudyReporter(studies, study, now).describe().to_dict() for study in studies.members]

@@ -29,9 +29,9 @@ from protocol.custom_models.task_definition import SharedTensor
 from protocol.wire import WireError
 
 from ...core.tasks.owner_decision import OwnerDecision
+from ...schemas.requests import RequestModel, parse_body
+from ...schemas.responses import TaskNamed
 from ...text.errors import ControlError, Exit
-from ..requests import RequestModel, parse_body
-from ..responses import TaskNamed
 from ..routing import ApiRoute, json_route, parse_query, read_json_body
 from .custom_models import (
     BINARY,

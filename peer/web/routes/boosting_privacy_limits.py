@@ -12,9 +12,9 @@ from protocol.cards.tasks import Task
 
 from ...learning.errors import DataError
 from ...learning.trees.privacy_limits import check_tree_limits
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ...text.errors import ControlError, Exit
-from ..requests import RequestModel
-from ..responses import ResponseModel
 from ..routing import json_route
 
 if TYPE_CHECKING:

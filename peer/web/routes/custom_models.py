@@ -44,18 +44,12 @@ from ...core.events import AddTask, ExtensionCommand, TaskId
 from ...core.tasks.lifecycle import TaskLifecycle
 from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.script_buffer import ScriptBuffer, create_buffer
+from ...operations.commands import explain_task_limit, submit_command
+from ...schemas.requests import RequestModel, parse_body
+from ...schemas.responses import TaskNamed
 from ...text.errors import ControlError, Exit
 from ..auth import MAX_BODY_BYTES
-from ..requests import RequestModel, parse_body
-from ..responses import TaskNamed
-from ..routing import (
-    ApiRoute,
-    explain_task_limit,
-    json_route,
-    parse_query,
-    resolve_task,
-    submit_command,
-)
+from ..routing import ApiRoute, json_route, parse_query, resolve_task
 
 if TYPE_CHECKING:
     from ...core.custom_models.base import RoundProtocol

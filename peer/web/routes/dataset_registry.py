@@ -11,8 +11,8 @@ from starlette.requests import Request
 from ...core.events import ExtensionCommand
 from ...core.release_rule.coordinator import DELETE_UNUSED_COPIES, LedgerCoordinator
 from ...feeds.storage import find_feed
-from ..requests import RequestModel
-from ..responses import ResponseModel
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ..routing import ApiRoute, json_route
 from .uploads import UploadQuery, receive_upload
 

@@ -16,11 +16,11 @@ from protocol.cards.task_definitions import TaskDefinitions
 from ...core.events import TaskId
 from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import check_task_supported
+from ...operations.descriptions.noise_forecast import NoiseForecast, forecast_noise
+from ...schemas.requests import Acceptance, RequestModel
+from ...schemas.responses import Number, ResponseModel
 from ...tabular.encoding.row_display import EMPTY_PREVIEW
 from ...text.errors import ControlError, Exit
-from ..noise_forecast import NoiseForecast, forecast_noise
-from ..requests import Acceptance, RequestModel
-from ..responses import Number, ResponseModel
 from ..routing import json_route, resolve_task
 from . import dataset_registry, default_updates
 from .boosting_privacy_limits import enforce_tree_limits

@@ -17,9 +17,9 @@ from ...home.default_updates import (
     load_default_updates,
     with_default_updates,
 )
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ...text.errors import ControlError, Exit
-from ..requests import RequestModel
-from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ from starlette.routing import Route
 
 from ...daemon.data_sources import DataSources
 from ...home.config import load_config
-from ..requests import RequestModel
-from ..responses import ResponseModel
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ..routing import json_route
 
 if TYPE_CHECKING:

@@ -21,14 +21,19 @@ from protocol.membership.revocations import MayNotRevoke
 from ...core.events import ConfirmMember, ExtensionCommand, NamePeer, RevokePeer
 from ...doctor.unreachable_peers import explain_unreachable
 from ...links.verification_words import derive_verification_words
+from ...operations.commands import submit_command
+from ...operations.descriptions.connection_reports import (
+    ConnectionReporter,
+    MissingLinkReport,
+    PeerConnection,
+)
+from ...operations.descriptions.revocation_effects import describe_effects, list_trained_tasks
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list
 from ..auth import NotFound, RequestRefused
-from ..connection_reports import ConnectionReporter, MissingLinkReport, PeerConnection
-from ..requests import RequestModel
-from ..responses import ResponseModel
-from ..revocation_effects import describe_effects, list_trained_tasks
-from ..routing import ApiRoute, json_route, submit_command
+from ..routing import ApiRoute, json_route
 from . import invites
 
 if TYPE_CHECKING:

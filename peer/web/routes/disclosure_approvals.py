@@ -24,11 +24,12 @@ from ...core.release_rule.scope_state import SETTLE_S
 from ...core.studies.coordinator import Studies
 from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import match_tasks
+from ...operations.commands import submit_command
+from ...schemas.requests import RequestModel
+from ...schemas.responses import PendingApproval, ResponseModel, TaskNamed
 from ...text.errors import ControlError, Exit
 from ..auth import NotFound
-from ..requests import RequestModel
-from ..responses import PendingApproval, ResponseModel, TaskNamed
-from ..routing import json_route, resolve_task, submit_command
+from ..routing import json_route, resolve_task
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -283,7 +284,7 @@ def _find_subject(daemon: Daemon, scope: bytes) -> ShortForm | None:
     """
     studies = daemon.node.extensions.get(Studies)
     if scope in studies.members and studies.members[scope].has_data:
-        from ..study_reports import StudyReporter
+        from ...operations.descriptions.study_reports import StudyReporter
 
         return StudyReporter(studies, scope, Seconds(daemon.clock.now())).form
     for task in daemon.tasks():

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 from starlette.requests import Request
 from starlette.routing import Route
 
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ...status.doubt_kinds import DoubtKind
 from ...status.task_messages import Doubt
 from ...text.errors import ControlError, Exit
-from ..requests import RequestModel
-from ..responses import ResponseModel
 from ..routing import json_route, resolve_task
 
 if TYPE_CHECKING:

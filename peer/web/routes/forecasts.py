@@ -15,13 +15,14 @@ from ...core.events import RowsChanged
 from ...core.tasks.owner_decision import OwnerDecision
 from ...home.config import load_config
 from ...learning.forecasting.report import ForecastReport, SeriesKind
+from ...operations.commands import submit_command
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ...tabular.mapping.column_names import KIND_KEY_SUFFIX
 from ...text.errors import ControlError, Exit
 from ...worker.requests import ProposeForecast
 from ..auth import NotFound, RequestRefused
-from ..requests import RequestModel
-from ..responses import ResponseModel
-from ..routing import json_route, parse_query, resolve_task, submit_command
+from ..routing import json_route, parse_query, resolve_task
 
 if TYPE_CHECKING:
     from ...core.events import TaskId

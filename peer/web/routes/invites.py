@@ -16,11 +16,12 @@ from protocol.membership.membership_messages import MEMBERSHIP
 from ...core.events import ExtensionCommand, OpenInvite, Seconds
 from ...core.overlay.invites import get_invite_id, get_token_prefix, hash_token
 from ...home.mqtt_settings import broker_for_invite, load_brokers
+from ...operations.commands import submit_command
+from ...schemas.requests import DEFAULT_INVITE_S, MAX_INVITE_S, MIN_INVITE_S, RequestModel
+from ...schemas.responses import ResponseModel
 from ...text.errors import ControlError, Exit
 from ..auth import NotFound
-from ..requests import DEFAULT_INVITE_S, MAX_INVITE_S, MIN_INVITE_S, RequestModel
-from ..responses import ResponseModel
-from ..routing import ApiRoute, json_route, submit_command
+from ..routing import ApiRoute, json_route
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon

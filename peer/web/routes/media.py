@@ -15,12 +15,13 @@ from starlette.routing import Route
 
 from ...core.model_jobs import PredictRow
 from ...learning.embeddings import Embedding, Medium, parse_embedding
+from ...operations.commands import find_task_status
+from ...schemas.responses import ResponseModel
 from ...text.errors import ControlError, Exit
 from ...worker.requests import ReviewModel
 from ..auth import NotFound
 from ..byte_ranges import build_range_response
-from ..responses import ResponseModel
-from ..routing import find_task_status, json_route, resolve_task
+from ..routing import json_route, resolve_task
 from .datasets import FileName
 from .models import BINARY, receive_file
 from .predict import Answers, run_model_job

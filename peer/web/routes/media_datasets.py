@@ -27,6 +27,8 @@ from ...learning.unfamiliar_inputs import describe_background_advice
 from ...local_api.api_client import match_tasks
 from ...media.encoder_files import DEFAULT_ENCODERS
 from ...media.examples import detect_medium
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ...tabular.io.label_text import find_spelling
 from ...text.cell_text import MISSING
 from ...text.errors import ControlError, Exit
@@ -39,8 +41,6 @@ from ..example_uploads import (
     report_data_errors,
     spell_class,
 )
-from ..requests import RequestModel
-from ..responses import ResponseModel
 from ..routing import json_route
 from .media import require_embedding
 from .models import BINARY

@@ -22,14 +22,14 @@ from ...core.model_jobs import ExportModel, PredictFile
 from ...home.uploads import PendingUpload
 from ...learning.model_plugins import list_all_kinds
 from ...local_api.api_client import check_task_supported
+from ...schemas.requests import RequestModel, ServingChoice
+from ...schemas.responses import ResponseModel, Serving, TaskStatus
+from ...schemas.responses.model_report import ModelReport
+from ...schemas.task_headline import build_headline, is_training, serves_shared_model
 from ...text.errors import ControlError, Exit
 from ...text.user_messages import get_plain_text
 from ..model_reports import ModelReports
-from ..requests import RequestModel, ServingChoice
-from ..responses import ResponseModel, Serving, TaskStatus
-from ..responses.model_report import ModelReport
 from ..routing import json_route, parse_query, resolve_task
-from ..task_headline import build_headline, is_training, serves_shared_model
 from . import site_validation
 from .datasets import FileName
 from .predict import run_model_job

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from starlette.requests import Request
 
 from ...home.own_devices import FORM, LABEL, UPDATES, owns_all_devices, record_own_devices
-from ..responses import ResponseModel
+from ...schemas.responses import ResponseModel
 from ..routing import ApiRoute, json_route
 from .default_updates import save_default_updates
 

@@ -10,11 +10,11 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from ...discovery.interfaces import Interface, read_interfaces
+from ...schemas.responses import ResponseModel
 from ...text.errors import ControlError, Exit
 from ..auth import NotFound
 from ..file_access import require_owner
 from ..phone_sessions import CODE_TTL_S, PhoneSession, PhoneSessions
-from ..responses import ResponseModel
 from ..routing import json_route
 from .invites import encode_qr
 

@@ -14,10 +14,10 @@ from starlette.routing import Route
 from ...core.jobs import R_co
 from ...core.model_jobs import DescribeForm, ModelQuery, PredictRow
 from ...learning.embeddings import parse_embedding
+from ...schemas.requests import RequestModel
+from ...schemas.responses import Number, ResponseModel
 from ...text.errors import Exit
 from ..auth import RequestRefused
-from ..requests import RequestModel
-from ..responses import Number, ResponseModel
 from ..routing import json_route, resolve_task
 
 if TYPE_CHECKING:

@@ -8,10 +8,12 @@ from msgspec import Meta, convert
 from starlette.requests import Request
 
 from ...core.events import SetBudgetCap
+from ...operations.commands import submit_command
 from ...privacy.accounting import MAX_CAP
-from ..requests import RequestModel
-from ..responses import ResponseModel
-from ..routing import ApiRoute, json_route, submit_command
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
+from ...schemas.responses.budgets import Budget
+from ..routing import ApiRoute, json_route
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -25,30 +27,6 @@ class BudgetCap(RequestModel, frozen=True):
     dataset: Annotated[str, Meta(pattern="^[0-9a-f]{16}$", max_length=16)]
     cap: Annotated[float, Meta(ge=0.0, le=MAX_CAP)]
     label: Annotated[str, Meta(max_length=4096)] = ""
-
-
-class BudgetCharge(ResponseModel, frozen=True):
-    """The differential privacy loss (epsilon) that one task or study has incurred on a dataset."""
-
-    name: str
-    epsilon: float
-
-
-class Budget(ResponseModel, frozen=True):
-    """A dataset's differential privacy budget: the epsilon allowed, spent and remaining.
-
-    `has_exact_release` is true if the dataset is also used without noise, which the budget does not
-    cover.
-    """
-
-    dataset: str
-    label: str
-    cap: float
-    delta: float
-    spent: float
-    left: float
-    has_exact_release: bool
-    charges: list[BudgetCharge]
 
 
 class Budgets(ResponseModel, frozen=True):

@@ -17,10 +17,10 @@ from starlette.routing import Route
 
 from ...core.tasks.owner_decision import OwnerDecision
 from ...learning.forecasting.report import SeriesSummary
+from ...schemas.responses.device_status import FeedStatus, Status
+from ...schemas.responses.task_status import TaskStatus
+from ...schemas.responses.tasks import Task
 from ...status.task_records import Coverage
-from ..responses.device_status import FeedStatus, Status
-from ..responses.task_status import TaskStatus
-from ..responses.tasks import Task
 from ..routing import json_route
 from .activities import list_daemon_activities
 

@@ -8,9 +8,9 @@ import msgspec
 from starlette.requests import Request
 
 from ...home.mqtt_settings import BadUrl, BrokerSettings, parse_broker_url
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ...text.errors import ControlError, Exit
-from ..requests import RequestModel
-from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route
 
 if TYPE_CHECKING:

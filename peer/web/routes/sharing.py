@@ -18,12 +18,12 @@ from ...core.tasks.owner_decision import OwnerDecision
 from ...home.daily_audit_totals import DEFAULT_REPORT_DAYS, DailyAuditTotals, format_daily_totals
 from ...home.database import StoreError
 from ...local_api.api_client import match_tasks
+from ...operations.commands import send_notice
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ...text.errors import ControlError, Exit
 from ..auth import NotFound
-from ..requests import RequestModel
-from ..responses import ResponseModel
 from ..routing import json_route, resolve_task
-from .task_lifecycle import send_notice
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon

@@ -28,11 +28,11 @@ from ...daemon.data_sources import has_chosen_split
 from ...home.config import TaskTable
 from ...local_api.api_client import check_task_supported
 from ...reports.plots import render_svg
+from ...schemas.responses import Status, TaskStatus
+from ...schemas.responses import Task as TaskSummary
+from ...schemas.responses.validation import ValidationStatus
 from ...status.waits import WaitCause
 from ...text.formatting import join_names
-from ..responses import Status, TaskStatus
-from ..responses import Task as TaskSummary
-from ..responses.validation import ValidationStatus
 from ..routing import json_route, resolve_task
 from ..static import HEADERS
 

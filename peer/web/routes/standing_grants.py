@@ -24,15 +24,19 @@ from ...core.tasks.owner_decision import OwnerDecision
 from ...home.config import load_config
 from ...home.datasets import Dataset
 from ...home.standing_grants import StandingGrant, Statement
+from ...operations.standing.acceptor import StandingAcceptor
+from ...operations.standing.renewal import plan_renewal
+from ...operations.standing.requests import OwnerRequest
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
+from ...schemas.responses.standing_grants import (
+    StandingGrants,
+    StandingGrantSummary,
+    UncoveredRequest,
+)
 from ...text.errors import ControlError, Exit
 from ..auth import NotFound
-from ..requests import RequestModel
-from ..responses import ResponseModel
-from ..responses.standing_grants import StandingGrants, StandingGrantSummary, UncoveredRequest
 from ..routing import json_route
-from ..standing_acceptance import StandingAcceptor
-from ..standing_renewal import plan_renewal
-from ..standing_requests import OwnerRequest
 from .default_updates import read_default_updates
 from .devices import resolve_peer
 

@@ -48,26 +48,32 @@ from ...expressions.errors import StudyError, require_per_site
 from ...home.config import UpdatePolicy, load_config
 from ...home.dataset_mappings import describe_kept_columns, describe_saved_mapping
 from ...local_api.api_client import match_tasks
+from ...operations.commands import submit_command
+from ...operations.descriptions.study_file_reviews import FileReviews, describe_doubts
+from ...operations.descriptions.study_reports import (
+    StudyReporter,
+    describe_answer,
+    describe_columns,
+    describe_size,
+)
 from ...reports.plots import render_svg
+from ...schemas import study_schemas as schemas
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
+from ...schemas.responses.base import MessageDetails
 from ...text.errors import ControlError, Exit
 from ...text.reading_doubt import ReadingDoubt
 from ...text.user_messages import UserMessage, add_hint, describe_message, get_error_message
 from ..auth import NotFound
-from ..requests import RequestModel
-from ..responses import ResponseModel
-from ..responses.base import MessageDetails
-from ..routing import ApiRoute, json_route, parse_query, submit_command
+from ..routing import ApiRoute, json_route, parse_query
 from ..static import HEADERS
-from ..study_file_reviews import FileReviews, describe_doubts
-from ..study_reports import StudyReporter, describe_answer, describe_columns, describe_size
 from . import study_plans
-from . import study_schemas as schemas
 from .datasets import UnitQuestion, UnmatchedValue
 from .default_updates import read_default_updates
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
-    from ..standing_acceptance import StandingAcceptor
+    from ...operations.standing.acceptor import StandingAcceptor
 
 POLL_S: Final = 0.02
 

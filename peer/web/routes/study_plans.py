@@ -22,14 +22,14 @@ from protocol.studies.study_definition import MAX_PLAN_BYTES
 from ...analytics.study_api_client import StudyClient
 from ...expressions.errors import StudyError
 from ...local_api.api_client import Control
+from ...operations.descriptions.study_reports import StudyReporter
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
+from ...schemas.study_schemas import ReportOptions
 from ...text.errors import ControlError, Exit
 from ..auth import NotFound
-from ..requests import RequestModel
-from ..responses import ResponseModel
 from ..routing import ApiRoute, json_route
 from ..static import HEADERS
-from ..study_reports import StudyReporter
-from .study_schemas import ReportOptions
 
 if TYPE_CHECKING:
     from ...analytics.plans.plan_file import Plan, PlanItem

@@ -13,7 +13,6 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
-from protocol.cards.task_notices import NOTICES
 from protocol.cards.task_record import MAX_EXPECTED
 from protocol.cards.task_requirements import STORED_STATISTICS
 from protocol.cards.task_revisions import is_covered_by_consent
@@ -22,7 +21,7 @@ from protocol.signed_envelopes import card_id, sign_card
 from protocol.stored_statistics import MAX_CONTRIBUTORS
 from protocol.wire import WireError
 
-from ...core.events import AddTask, ExtensionCommand, TaskId
+from ...core.events import AddTask, TaskId
 from ...core.tasks.contributor_wait import changes_only_description
 from ...core.tasks.lifecycle import TaskLifecycle
 from ...core.tasks.owner_decision import OwnerDecision
@@ -34,14 +33,15 @@ from ...drafting.planning import warn_of_fixed_settings
 from ...drafting.revision import Revision, warn_of_older_members
 from ...learning.local_statistics import uses_stored_statistics
 from ...local_api.api_client import check_task_supported
+from ...operations.commands import explain_task_limit, send_notice, submit_command
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel, TaskNamed
+from ...schemas.responses.tasks import ProposedValues
 from ...status.waits import WaitCause
 from ...text.errors import ControlError, Exit
 from ...text.formatting import join_names
 from ...worker.requests import ProposeCategories
-from ..requests import RequestModel
-from ..responses import ResponseModel, TaskNamed
-from ..responses.tasks import ProposedValues
-from ..routing import explain_task_limit, json_route, resolve_task, submit_command
+from ..routing import json_route, resolve_task
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Preview
 
@@ -118,15 +118,6 @@ def routes(daemon: Daemon) -> list[Route]:
             "POST", "/tasks/{id}/propose", tasks.propose, command="chinwag task accept --propose"
         ),
     ]
-
-
-async def send_notice(daemon: Daemon, verb: str, task: bytes, **arguments: Any) -> None:
-    """Announce a change to a task to all members. Raises ControlError if the change is refused.
-
-    `verb` is "start", "close", "take-over", "excuse" (do not wait for this device) or "propose"
-    (add classes or categories).
-    """
-    await submit_command(daemon, ExtensionCommand(NOTICES, verb, {"task": task, **arguments}))
 
 
 def reject_revised(request: Request, task: Mapping[str, Any]) -> None:

@@ -31,12 +31,12 @@ from ...home.default_updates import load_default_updates
 from ...home.own_devices import owns_all_devices
 from ...learning.multi_model_tasks.consent_text import describe_structure
 from ...learning.trees.privacy_limits import TREE_ADVICE, suggest_tree_model
+from ...operations.descriptions.noise_forecast import NoiseForecast, forecast_noise
+from ...schemas.requests import RequestModel
+from ...schemas.responses import Member, ResponseModel
 from ...text.errors import ControlError, Exit
 from ...text.user_messages import get_error_message
 from ...worker.requests import ExamineFile, FileExamined
-from ..noise_forecast import NoiseForecast, forecast_noise
-from ..requests import RequestModel
-from ..responses import Member, ResponseModel
 from ..routing import json_route
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Understood

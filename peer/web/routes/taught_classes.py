@@ -14,12 +14,12 @@ from starlette.routing import Route
 
 from ...core.tasks.class_coverage import ClassSummary
 from ...feeds.media_sources import list_source
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel
 from ...text.errors import ControlError, Exit
 from ...text.formatting import format_list
 from ..auth import NotFound
 from ..example_uploads import report_data_errors
-from ..requests import RequestModel
-from ..responses import ResponseModel
 from ..routing import json_route
 from ..teaching import Label, Taught, TaughtDataset, Teacher, match_label
 

@@ -8,10 +8,10 @@ from typing import TypeVar
 from starlette.requests import ClientDisconnect, Request
 
 from ...home.uploads import MAX_BYTES, TooLarge
+from ...schemas.requests import RequestModel
 from ...tabular.io.source_spec import format_selector
 from ...text.errors import ControlError, Exit
 from ..auth import RequestRefused
-from ..requests import RequestModel
 from ..routing import parse_query
 
 Stored = TypeVar("Stored")

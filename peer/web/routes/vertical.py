@@ -32,15 +32,16 @@ from ...core.vertical.stored_state import TableSettings, VerticalTask, VerticalT
 from ...core.vertical.task_builder import TableInspection, build_offer, build_task
 from ...core.vertical.task_summary import OFFER_DISCLOSURE
 from ...learning.errors import DataError, describe_os_error
+from ...operations.commands import submit_command
+from ...schemas.requests import RequestModel
+from ...schemas.responses import ResponseModel, VerticalTaskStatus
+from ...schemas.responses.vertical import JointPredictions
 from ...text.errors import ControlError, Exit
 from ...text.user_messages import UserMessage, add_hint, get_plain_text, suggest_options
 from ...vertical.protocol_generators import CURRENT_DAY
 from ...vertical.table_copies import copy_if_uploaded, delete_unused_copies
 from ..auth import NotFound
-from ..requests import RequestModel
-from ..responses import ResponseModel, VerticalTaskStatus
-from ..responses.vertical import JointPredictions
-from ..routing import json_route, submit_command
+from ..routing import json_route
 from .datasets import FileName
 from .devices import resolve_peer
 from .models import BINARY, MAX_NOTES, receive_file, send_file

@@ -25,8 +25,8 @@ from peer.home.model_checkpoints import read_checkpoint, write_checkpoint
 from peer.local_api.api_client import Control
 from peer.local_api.script_buffer import open_buffer
 from peer.local_api.training_script_client import ScriptClient
+from peer.schemas import responses
 from peer.text.errors import ControlError
-from peer.web import responses
 from protocol.custom_models.messages import Progress
 from scenarios.testbed.devices import until
 from tests.chinwag.custom_models.harness import train_together

@@ -19,9 +19,9 @@ from peer.daemon.process_lifecycle import Daemon
 from peer.daemon.runtime import PeerRuntime
 from peer.daemon.software_updater import UpdateAgent
 from peer.feeds.encoder_process import EncoderProcess
+from peer.operations.standing.acceptor import StandingAcceptor
 from peer.text.errors import ControlError, Exit
 from peer.web.remote_access import Password, RemoteAccessConfig
-from peer.web.standing_acceptance import StandingAcceptor
 from protocol.membership.certificates import DAY_S
 from tests.peer.feeds.test_daemon import fetch_metrics
 from tests.peer.relay.mosquitto import Mosquitto

@@ -7,7 +7,7 @@ import pytest
 from peer.core import events as ev
 from peer.core.studies.coordinator import Studies
 from peer.drafting.revision import Revision
-from peer.web.study_reports import StudyReporter
+from peer.operations.descriptions.study_reports import StudyReporter
 from protocol.cards.task_notices import NOTICES
 from protocol.membership.identity import format_short_id
 from protocol.release_rule.log_progress import REGULAR_VERSIONS

@@ -14,7 +14,7 @@ from peer.core.release_rule.jobs import CompareRows
 from peer.core.studies.coordinator import Studies
 from peer.core.studies.jobs import AnswerQuestion
 from peer.drafting.revision import Revision
-from peer.web.study_reports import StudyReporter
+from peer.operations.descriptions.study_reports import StudyReporter
 from protocol.cards.task_drafts import draft_private_task
 from protocol.cards.task_notices import NOTICES
 from protocol.cards.tasks import Thresholds

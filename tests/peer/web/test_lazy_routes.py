@@ -27,7 +27,7 @@ FEATURE_MODULES = (
     "peer.web.routes.datasets",
     "peer.web.routes.studies",
     "peer.web.routes.vertical",
-    "peer.web.study_reports",
+    "peer.operations.descriptions.study_reports",
 )
 
 

@@ -3,9 +3,9 @@
 import json
 
 from peer.local_api.response_model import ResponseModel
+from peer.schemas.responses.device_status import Member
 from peer.text.user_messages import UserMessage
 from peer.web.auth import JsonResponse
-from peer.web.responses.device_status import Member
 
 
 class Members(ResponseModel, frozen=True):

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from peer.web.revocation_effects import TrainedTask, describe_effects
+from peer.operations.descriptions.revocation_effects import TrainedTask, describe_effects
 from protocol.conformance.fixtures import Kit
 
 OPEN = Kit(1_800_000_000, b"effects").task

@@ -14,8 +14,8 @@ from peer.learning.threshold_table import tabulate_thresholds
 from peer.learning.trees.extreme_classes import find_extreme_class
 from peer.learning.variants.model_selection import ModelVariants
 from peer.reports.metric_display import list_advice
+from peer.schemas.requests import ServingChoice
 from peer.text.errors import ControlError
-from peer.web.requests import ServingChoice
 from peer.worker.dataset_split import DatasetSplit
 from peer.worker.jobs import fit_local_model
 from peer.worker.serving import ModelServer

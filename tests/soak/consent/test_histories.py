@@ -6,8 +6,8 @@ import pytest
 
 from peer.consent import consent_changes
 from peer.core.secagg.session_terms import SessionTerms
-from peer.web.routes import grant_schemas
-from peer.web.standing_requests import StudyRequest, TaskRequest
+from peer.operations.standing.requests import StudyRequest, TaskRequest
+from peer.schemas import grant_schemas
 
 from .histories import play_history
 

@@ -4,7 +4,7 @@ import pytest
 
 from peer.cli.tasks.accept import format_proposal
 from peer.client.responses import view_response
-from peer.web.responses.tasks import ProposedValues
+from peer.schemas.responses.tasks import ProposedValues
 
 
 def test_missing_values_are_not_listed_as_new_categories():

@@ -4,8 +4,8 @@ import pytest
 
 from peer.cli.tasks.status import build_task_block, format_evaluation
 from peer.client.responses import view_response
+from peer.schemas.task_headline import build_headline, summarize_report
 from peer.terminal.output import CommandOutput, GlobalOptions
-from peer.web.task_headline import build_headline, summarize_report
 
 LEARNED = [f"species number {number}" for number in range(9)]
 CLASSES = {"known": 26, "learned_from_others": LEARNED, "waiting": []}

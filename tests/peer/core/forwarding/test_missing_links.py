@@ -8,7 +8,7 @@ import pytest
 from peer.core import events as ev
 from peer.core.forwarding.missing_links import LinkDiagnosis
 from peer.doctor.members import MemberTable, check_members
-from peer.web.connection_reports import ConnectionReporter
+from peer.operations.descriptions.connection_reports import ConnectionReporter
 from protocol.forwarding.messages import FORWARDING
 from scenarios.upkeep.secagg_test_network import Consortium
 

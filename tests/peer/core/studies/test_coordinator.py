@@ -11,9 +11,9 @@ from peer.core.release_rule.coordinator import LedgerCoordinator
 from peer.core.studies.analyst import RESUME_WAIT_S, Analyst
 from peer.core.studies.coordinator import Studies
 from peer.core.studies.query_session import QuerySession
+from peer.operations.descriptions.study_reports import StudyReporter
 from peer.privacy.accounting import epsilon_to_rho
 from peer.privacy.mechanism import UNIT
-from peer.web.study_reports import StudyReporter
 from protocol.studies.messages import Attempt
 from scenarios.sim.network import Barrier
 from scenarios.upkeep.secagg_test_network import Consortium

@@ -4,7 +4,7 @@ up.
 
 from peer.core.studies.coordinator import Studies
 from peer.learning.encoded_dataset import Rows
-from peer.web.study_reports import StudyReporter
+from peer.operations.descriptions.study_reports import StudyReporter
 from tests.peer.core.studies.test_coordinator import MEAN, start_study
 
 

@@ -13,7 +13,7 @@ from peer.analytics.queries.request_schemas import QuestionRequest
 from peer.core.events import Approve
 from peer.core.studies.coordinator import Studies
 from peer.learning.encoded_dataset import Rows
-from peer.web.study_reports import StudyReporter
+from peer.operations.descriptions.study_reports import StudyReporter
 from scenarios.upkeep.secagg_test_network import Consortium
 from tests.peer.core.studies.test_coordinator import MEAN, assert_pooled_mean, report, start_study
 from tests.soak.studies import SimulatedStudy

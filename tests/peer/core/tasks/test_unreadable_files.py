@@ -8,7 +8,7 @@ from peer.core.jobs import JobFailed, RowsOpened
 from peer.core.studies import question_revisions
 from peer.core.studies.coordinator import Studies
 from peer.core.studies.jobs import ReadStudyRows
-from peer.web.study_reports import StudyReporter
+from peer.operations.descriptions.study_reports import StudyReporter
 from protocol.cards.task_drafts import draft_task
 from protocol.cards.tasks import Column, Target, Thresholds
 from protocol.signed_envelopes import card_id, sign_card

@@ -2,8 +2,8 @@
 
 from peer.core import events as ev
 from peer.core.studies.coordinator import Studies
+from peer.operations.descriptions.study_reports import StudyReporter
 from peer.status.waits import RemedyKind, WaitCause
-from peer.web.study_reports import StudyReporter
 from protocol.studies.study_definition import StudyCard
 from scenarios.upkeep.secagg_test_network import (
     Consortium,

@@ -16,8 +16,8 @@ from peer.core.model_jobs import ModelQuery, Serving, UseModel
 from peer.demo import peer_processes
 from peer.demo.digits import COLUMNS, TARGET, write_partitions
 from peer.local_api.api_client import Control
+from peer.schemas.requests import NewTask, parse_body
 from peer.text.errors import Exit
-from peer.web.requests import NewTask, parse_body
 from peer.worker.jobs import JobRunner
 from protocol.membership.identity import key_from_seed
 from protocol.signed_envelopes import card_id, sign_card

@@ -6,15 +6,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from ..home.standing_grants import StandingGrant
-from ..status.references import format_reference
-from .responses.standing_grants import UncoveredWork
-from .standing_requests import OwnerRequest
+from ...home.standing_grants import StandingGrant
+from ...schemas.responses.standing_grants import UncoveredWork
+from ...status.references import format_reference
+from .requests import OwnerRequest
 
 if TYPE_CHECKING:
-    from ..consent.standing_consent import StandingTerms
-    from ..daemon.process_lifecycle import Daemon
-    from .standing_acceptance import StandingAcceptor
+    from ...consent.standing_consent import StandingTerms
+    from ...daemon.process_lifecycle import Daemon
+    from .acceptor import StandingAcceptor
 
 
 @dataclass

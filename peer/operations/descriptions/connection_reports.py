@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING, Literal
 
 from protocol.membership.identity import PeerId
 
-from ..core.forwarding.missing_links import LinkDiagnosis, LostForwarder
-from ..status.waits import Wait
-from ..status.wording import Subject, explain_wait
-from .responses import ResponseModel
+from ...core.forwarding.missing_links import LinkDiagnosis, LostForwarder
+from ...schemas.responses import ResponseModel
+from ...status.waits import Wait
+from ...status.wording import Subject, explain_wait
 
 if TYPE_CHECKING:
-    from ..core.forwarding.coordinator import Forwarding
+    from ...core.forwarding.coordinator import Forwarding
 
 
 class PeerConnection(ResponseModel, frozen=True):

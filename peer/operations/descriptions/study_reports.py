@@ -17,27 +17,23 @@ from protocol.membership.identity import PeerId
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES, Question, Site, StudyCard
 
-from ..analytics.display import format_display
-from ..analytics.queries.query_results import Answer
-from ..analytics.study_api_client import SUCCESSOR_ADVICE
-from ..analytics.third_codes import describe_third_codes
-from ..analytics.titles import format_title
-from ..consent.short_forms import ShortForm, build_question_form, build_study_form
-from ..consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
-from ..core.events import Seconds
-from ..core.forwarding.missing_links import LinkDiagnosis
-from ..core.studies.analyst import Wait as QuestionWait
-from ..core.studies.coordinator import Studies
-from ..core.studies.question_revisions import get_revision
-from ..expressions.local_table import OTHER
-from ..expressions.query_text import format_query
-from ..home.config import UpdatePolicy
-from ..privacy.accounting import epsilon_to_rho, rho_to_epsilon
-from ..status.status_fields import WaitStatus
-from ..status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause, choose_wait
-from ..status.wording import Subject, describe_wait
-from ..text.user_messages import add_hint
-from .routes.study_schemas import (
+from ...analytics.display import format_display
+from ...analytics.queries.query_results import Answer
+from ...analytics.study_api_client import SUCCESSOR_ADVICE
+from ...analytics.third_codes import describe_third_codes
+from ...analytics.titles import format_title
+from ...consent.short_forms import ShortForm, build_question_form, build_study_form
+from ...consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
+from ...core.events import Seconds
+from ...core.forwarding.missing_links import LinkDiagnosis
+from ...core.studies.analyst import Wait as QuestionWait
+from ...core.studies.coordinator import Studies
+from ...core.studies.question_revisions import get_revision
+from ...expressions.local_table import OTHER
+from ...expressions.query_text import format_query
+from ...home.config import UpdatePolicy
+from ...privacy.accounting import epsilon_to_rho, rho_to_epsilon
+from ...schemas.study_schemas import (
     AnswerDisplay,
     Decision,
     QuestionState,
@@ -48,10 +44,14 @@ from .routes.study_schemas import (
     StudyState,
     StudySummary,
 )
+from ...status.status_fields import WaitStatus
+from ...status.waits import Progress, Remedy, RemedyKind, Wait, WaitCause, choose_wait
+from ...status.wording import Subject, describe_wait
+from ...text.user_messages import add_hint
 from .study_provenance import add_provenance
 
 if TYPE_CHECKING:
-    from ..analytics.queries.query_builder import Asked
+    from ...analytics.queries.query_builder import Asked
 
 PATIENCE_S: Final = 5.0
 """Seconds without progress after which a question names the devices that it waits for."""
@@ -138,7 +138,7 @@ class StudyReporter:
         """Return the analytics study's column definitions, including any categories discovered in
         the participants' data.
         """
-        from ..analytics.queries.category_discovery import read_schema
+        from ...analytics.queries.category_discovery import read_schema
 
         answers = (
             self.get_answer(number)
@@ -178,7 +178,7 @@ class StudyReporter:
 
     def list_asked(self) -> list[Asked]:
         """Return the questions that were not refused."""
-        from ..analytics.queries.query_builder import Asked
+        from ...analytics.queries.query_builder import Asked
 
         numbers = [number for number, entry in self.log.entries.items() if entry.error is None]
         return [

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from ..core.studies.stored_state import StudyLog
-from ..text.formatting import format_list
-from .routes.study_schemas import StudyQuestion, StudySnapshot
+from ...core.studies.stored_state import StudyLog
+from ...schemas.study_schemas import StudyQuestion, StudySnapshot
+from ...text.formatting import format_list
 
 
 def add_provenance(

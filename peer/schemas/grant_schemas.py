@@ -12,11 +12,11 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from ...consent.consent_changes import ConsentChange, ConsentRecord, change_consent
-from ...consent.grants import Grant, PublishTarget, format_time_of_day, parse_time_of_day
-from ...text.errors import ControlError, Exit
-from ..requests import Acceptance, RequestModel
-from ..responses import GrantTold, Partner, PlainGrant
+from ..consent.consent_changes import ConsentChange, ConsentRecord, change_consent
+from ..consent.grants import Grant, PublishTarget, format_time_of_day, parse_time_of_day
+from ..text.errors import ControlError, Exit
+from .requests import Acceptance, RequestModel
+from .responses import GrantTold, Partner, PlainGrant
 
 
 class NewOutlet(RequestModel, frozen=True):

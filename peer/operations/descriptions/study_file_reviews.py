@@ -18,24 +18,24 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from ..analytics.negative_ages import AGE_FUNCTION
-from ..core.events import ExtensionCommand
-from ..core.studies.coordinator import Studies
-from ..core.studies.jobs import NegativeAge, PreviewStudy, StudyFile, StudyPreviewed
-from ..core.studies.stored_state import StudyLog
-from ..home.datasets import DatasetRegistry
-from ..tabular.dates.date_formats import LATEST_YEAR_KEY_SUFFIX
-from ..tabular.io.source_spec import stat_source
-from ..text.errors import ControlError
-from ..text.formatting import plural
-from ..text.reading_doubt import ReadingDoubt
-from ..text.user_messages import add_hint
-from .routes.study_schemas import StudySummary
-from .routing import submit_command
+from ...analytics.negative_ages import AGE_FUNCTION
+from ...core.events import ExtensionCommand
+from ...core.studies.coordinator import Studies
+from ...core.studies.jobs import NegativeAge, PreviewStudy, StudyFile, StudyPreviewed
+from ...core.studies.stored_state import StudyLog
+from ...home.datasets import DatasetRegistry
+from ...schemas.study_schemas import StudySummary
+from ...tabular.dates.date_formats import LATEST_YEAR_KEY_SUFFIX
+from ...tabular.io.source_spec import stat_source
+from ...text.errors import ControlError
+from ...text.formatting import plural
+from ...text.reading_doubt import ReadingDoubt
+from ...text.user_messages import add_hint
+from ..commands import submit_command
 from .study_reports import StudyReporter
 
 if TYPE_CHECKING:
-    from ..daemon.process_lifecycle import Daemon
+    from ...daemon.process_lifecycle import Daemon
 
 READ_WAIT_S: Final = 3.0
 """Seconds for which a status waits for the file to be read. A later one shows the notes."""

@@ -6,13 +6,13 @@ from typing import Annotated, Any, Literal
 
 from msgspec import UNSET, Meta, UnsetType, field
 
-from ...analytics.queries.query_results import Answer
-from ...analytics.queries.request_schemas import QuestionRequest, StudyOptions
-from ...consent.short_forms import ShortForm
-from ...status.status_fields import WaitStatus
-from ..requests import RequestModel
-from ..responses import ResponseModel
-from ..responses.base import MessageDetails
+from ..analytics.queries.query_results import Answer
+from ..analytics.queries.request_schemas import QuestionRequest, StudyOptions
+from ..consent.short_forms import ShortForm
+from ..status.status_fields import WaitStatus
+from .requests import RequestModel
+from .responses import ResponseModel
+from .responses.base import MessageDetails
 
 Decision = Literal["offered", "accepted", "optional", "left"]
 

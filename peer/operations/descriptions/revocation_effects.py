@@ -12,10 +12,10 @@ from protocol.membership.identity import PeerId
 from protocol.release_rule.plans import ACTIVE, find_latest
 from protocol.release_rule.statements import Offer
 
-from ..core.events import TaskId
-from ..core.node import Node
-from ..core.tasks.consent_text import has_exact_unlearning
-from ..status.references import format_reference
+from ...core.events import TaskId
+from ...core.node import Node
+from ...core.tasks.consent_text import has_exact_unlearning
+from ...status.references import format_reference
 
 
 class TrainedTask(NamedTuple):

@@ -8,10 +8,10 @@ import msgspec
 
 from protocol.cards.tasks import Task
 
-from ..core.privacy_budgets import DEFAULT_CAP, BudgetExceeded, PrivacyBudgets
-from ..privacy.accounting import DELTA, epsilon_to_rho
-from .responses import ResponseModel
-from .routes.privacy_budgets import Budget
+from ...core.privacy_budgets import DEFAULT_CAP, BudgetExceeded, PrivacyBudgets
+from ...privacy.accounting import DELTA, epsilon_to_rho
+from ...schemas.responses import ResponseModel
+from ...schemas.responses.budgets import Budget
 
 
 class NoiseForecast(ResponseModel, frozen=True):
@@ -35,7 +35,7 @@ def forecast_noise(
     The estimate assumes that every device has as many rows as this one. `dataset` is the id of the
     local file's budget, and `holdout` is the fraction of its `n_rows` rows set aside for testing.
     """
-    from ..learning.differential_privacy.error_forecast import (
+    from ...learning.differential_privacy.error_forecast import (
         describe_expected_error,
         describe_row_shortage,
     )

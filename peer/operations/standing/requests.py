@@ -1,7 +1,7 @@
 """The tasks and studies that standing consent can accept, with the steps that an owner would take
 for each kind.
 
-`standing_acceptance.py` decides whether a standing grant covers a request.
+`acceptor.py` decides whether a standing grant covers a request.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ from protocol.cards.task_revisions import accepts_proposals
 from protocol.cards.tasks import Task
 from protocol.studies.study_definition import StudyCard
 
-from ..consent.consent_changes import ConsentChange, ConsentRecord, change_consent
-from ..consent.grants import Grant
-from ..core.events import AcceptTask, ExtensionCommand, LeaveTask, Seconds, SetGrant, TaskId
-from ..core.studies.coordinator import Studies
-from ..core.studies.jobs import PreviewStudy, RegisterStudyFile, StudyFile, UnitsUnknown
-from ..core.studies.stored_state import TAKING_PART, Enrolment
-from ..core.tasks.owner_decision import OwnerDecision
-from ..daemon.dataset_catalog import list_study_columns
-from ..home.standing_grants import StandingGrant, load_standing_grants
-from ..text.errors import ControlError, Exit
-from ..worker.requests import CategoriesProposed, ProposeCategories
-from .routing import submit_command
+from ...consent.consent_changes import ConsentChange, ConsentRecord, change_consent
+from ...consent.grants import Grant
+from ...core.events import AcceptTask, ExtensionCommand, LeaveTask, Seconds, SetGrant, TaskId
+from ...core.studies.coordinator import Studies
+from ...core.studies.jobs import PreviewStudy, RegisterStudyFile, StudyFile, UnitsUnknown
+from ...core.studies.stored_state import TAKING_PART, Enrolment
+from ...core.tasks.owner_decision import OwnerDecision
+from ...daemon.dataset_catalog import list_study_columns
+from ...home.standing_grants import StandingGrant, load_standing_grants
+from ...text.errors import ControlError, Exit
+from ...worker.requests import CategoriesProposed, ProposeCategories
+from ..commands import submit_command
 
 if TYPE_CHECKING:
-    from ..daemon.process_lifecycle import Daemon
+    from ...daemon.process_lifecycle import Daemon
 
 SPELLINGS_WAIT_S: Final = 30.0
 """Seconds for which a study waits for the analyst's spelling of its categories. An analyst that
@@ -211,7 +211,7 @@ class TaskRequest(OwnerRequest):
                 f"the labels {', '.join(proposal.doubtful)} may be other names for its classes"
             )
         if proposal.classes or proposal.categories:
-            from .routes.task_lifecycle import send_notice
+            from ..commands import send_notice
 
             confirm(self, table.map)
             await send_notice(
@@ -341,7 +341,7 @@ class StudyRequest(OwnerRequest):
         await submit_command(self.daemon, ExtensionCommand(Studies.name, "renew", arguments))
 
     def _list_disclosures(self) -> list[str]:
-        from .study_reports import StudyReporter
+        from ..descriptions.study_reports import StudyReporter
 
         return StudyReporter(self._studies, self.id, Seconds(self.daemon.clock.now())).disclosure
 

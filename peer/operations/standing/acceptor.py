@@ -12,29 +12,23 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from ..background_loops import start_loop
-from ..consent.standing_consent import StandingTerms, Subscription, find_excess
-from ..core.events import ExtensionCommand
-from ..core.studies.coordinator import Studies
-from ..core.tasks.owner_decision import OwnerDecision
-from ..home.standing_grants import (
+from ...background_loops import start_loop
+from ...consent.standing_consent import StandingTerms, Subscription, find_excess
+from ...core.events import ExtensionCommand
+from ...core.studies.coordinator import Studies
+from ...core.tasks.owner_decision import OwnerDecision
+from ...home.standing_grants import (
     AcceptedRequest,
     StandingGrant,
     load_standing_grants,
     save_standing_grants,
 )
-from ..text.errors import ControlError
-from .routing import submit_command
-from .standing_requests import (
-    OwnerRequest,
-    SpellingWaits,
-    list_study_requests,
-    list_task_requests,
-    refuse,
-)
+from ...text.errors import ControlError
+from ..commands import submit_command
+from .requests import OwnerRequest, SpellingWaits, list_study_requests, list_task_requests, refuse
 
 if TYPE_CHECKING:
-    from ..daemon.process_lifecycle import Daemon
+    from ...daemon.process_lifecycle import Daemon
 
 log = logging.getLogger(__name__)
 
@@ -251,7 +245,7 @@ class StandingAcceptor:
         """Return what the dataset of a grant now records, or None if no MQTT feed writes it. Raises
         ControlError.
         """
-        from ..feeds.storage import MqttSettings, find_feed
+        from ...feeds.storage import MqttSettings, find_feed
 
         feed = find_feed(self._daemon.home.path, self._get_source(terms))
         if feed is None:

@@ -1,0 +1,1 @@
+"""Descriptions of studies, connections and the effects of an action, for every interface."""

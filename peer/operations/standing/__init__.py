@@ -1,0 +1,1 @@
+"""Standing consent: the acceptance of requests within limits that the owner has set in advance."""
