@@ -82,15 +82,17 @@ def draft_network(
 ) -> NetworkDraft | None:
     """Draft the alternative to a linear task, or return None if the author's options leave none.
 
-    The owner of all devices has agreed that they see each other's values, so the network is trained
-    by gossip, unless an option or a default asks for secure aggregation.
+    The owner of all devices has agreed that they see each other's values, so the question offers a
+    network that is trained by gossip, unless an option or a default asks for secure aggregation. An
+    author who sees no question gets masks.
     """
     model = find_neural_network(linear)
     if model is None or linear.alpha != KINDS[linear.model].alpha or options.alpha is not None:
         return None
     schema = msgspec.structs.replace(schema, model=model, alpha=None)
     candidates = [options]
-    if network.is_mine and options.privacy is None and network.default_privacy is None:
+    has_no_choice = options.privacy is None and network.default_privacy is None
+    if options.is_interactive and network.is_mine and has_no_choice:
         candidates.insert(0, replace(options, privacy="open"))
     for candidate in candidates:
         with suppress(DraftError):

@@ -4,11 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
+from protocol.cards.task_record import DEFAULT_COLLUDERS
+
 from ..core.tasks.owner_decision import OwnerDecision
+
+MIN_MASKED_DEVICES: Final = DEFAULT_COLLUDERS + 2
+"""The fewest devices among which masks hide anything: a total of two reveals each input to the
+other device.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +68,8 @@ class EarlierTask:
 class NetworkView:
     """The author's device, the other members, and the owner's defaults from config.toml or the
     environment. `is_mine` is true if one person owns all devices. `abandoned` has the ids of
-    this device's own tasks that it has closed or left, by name.
+    this device's own tasks that it has closed or left, by name. `invited_devices` is the number of
+    devices that this device's open invites can still admit.
     """
 
     id: str
@@ -72,6 +80,15 @@ class NetworkView:
     default_updates: str | None = None
     is_mine: bool = False
     abandoned: Mapping[str, str] = field(default_factory=dict)
+    invited_devices: int = 0
+
+    @property
+    def can_mask(self) -> bool:
+        """True if the members and the invited devices are enough for secure aggregation.
+
+        Members that are offline or too old count, so that neither ever makes a task less private.
+        """
+        return 1 + len(self.members) + self.invited_devices >= MIN_MASKED_DEVICES
 
     @classmethod
     def from_status(
@@ -79,6 +96,7 @@ class NetworkView:
         status: Mapping[str, Any],
         cards: Sequence[Mapping[str, Any]] = (),
         *,
+        invited_devices: int = 0,
         default_privacy: str | None = None,
         default_updates: str | None = None,
         is_mine: bool = False,
@@ -111,6 +129,7 @@ class NetworkView:
             default_updates,
             is_mine,
             abandoned,
+            invited_devices,
         )
 
 

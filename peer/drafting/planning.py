@@ -33,8 +33,8 @@ from protocol.versions import parse_version
 
 from ..learning.embeddings import parse_embedding
 from ..text.formatting import join_names
-from ..text.user_messages import UserMessage
-from .network_view import EarlierTask, Member, NetworkView
+from ..text.user_messages import UserMessage, add_hint
+from .network_view import MIN_MASKED_DEVICES, EarlierTask, Member, NetworkView
 from .options import DraftError, TaskOptions
 from .task_request import NewSettings, NewTask
 
@@ -54,6 +54,27 @@ not advertise them all.
 DEFAULT_OPEN_PEERS: Final = 2
 """Default minimum number of devices in an open task."""
 
+INVITES_ARE_OPEN: Final = add_hint(
+    "The task uses secure aggregation, because an invite is still open for more devices.",
+    "If no others will join, give --privacy open to `chinwag task new` or `chinwag task revise`.",
+)
+
+
+class MasksRuledOut(DraftError):
+    """Raised if a task cannot use secure aggregation, and its author has not chosen an open one."""
+
+    def __init__(self, reason: str) -> None:
+        problem = (
+            f"The task cannot use secure aggregation, because {reason}. "
+            "An open task shows each device's own statistics to the others."
+        )
+        super().__init__(
+            UserMessage(
+                f"{problem} To create one, add --privacy open.",
+                f"{problem} To create one, choose readable sums.",
+            )
+        )
+
 
 @dataclass(frozen=True, slots=True)
 class TaskPlan:
@@ -71,22 +92,20 @@ class TaskPlan:
 def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> TaskPlan:
     """Fill in the privacy mode, update policy and start condition of a task request.
 
-    The default privacy mode considers offline members too, so that a sleeping device never makes a
-    task less private.
+    A task is open only if its author says so, or if the network has too few devices for masks.
+    Raises MasksRuledOut if it would be open for another reason.
     """
     privacy = options.privacy or network.default_privacy
     open_reason = None
-    if privacy is None:
-        devices = _count_capable_devices(network.members)
-        open_reason = find_secagg_blocker(request.model, devices, options.min_peers, None)
-        size_reason = _find_size_blocker(request, devices, options, network.members)
-        if open_reason is None and size_reason is not None:
-            if options.is_interactive and network.default_updates is not None:
-                # The owner has chosen a policy, so the members that cannot train over groups are
-                # left out.
-                request = replace(request, wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S)
-            else:
-                open_reason = size_reason
+    if privacy is None and not network.can_mask:
+        open_reason = f"secure aggregation needs {MIN_MASKED_DEVICES} devices or more, and the network has {len(network.members) + 1} and no invite for enough others"
+    elif privacy is None:
+        if blocker := find_secagg_blocker(request.model, options.min_peers):
+            raise MasksRuledOut(blocker)
+        if request.wait_for_absent is None and _is_trained_over_groups(request, network):
+            # Only a card that keeps absent devices is trained over groups, so the members that
+            # cannot do that are left out.
+            request = replace(request, wait_for_absent=DEFAULT_WAIT_FOR_ABSENT_S)
 
     warnings = []
     outdated = [member for member in network.members if _is_outdated(member, request.min_version)]
@@ -105,6 +124,8 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
         plan = _plan_open_task(request, options, propose, members)
     else:
         plan = _plan_secure_task(request, options, propose, network, members)
+        if privacy is None and 1 + len(network.members) < MIN_MASKED_DEVICES:
+            warnings.append(INVITES_ARE_OPEN)
     unknown = [member for member in members if member.is_unknown]
     if unknown and _needs_current_release(plan.request):
         warnings.append(
@@ -113,44 +134,21 @@ def plan_task(request: NewTask, options: TaskOptions, network: NetworkView) -> T
     return TaskPlan(plan.request, (*warnings, *plan.warnings), open_reason)
 
 
-def find_secagg_blocker(
-    model: str, devices: int, min_peers: int | None, colluders: int | None
-) -> str | None:
-    """Return the reason why a task cannot default to secure aggregation, as a sentence fragment, or
-    None if it can.
-
-    `devices` counts the capable members, including this one. `min_peers` and `colluders` are the
-    author's options, or None.
+def find_secagg_blocker(model: str, min_peers: int | None) -> str | None:
+    """Return the reason why a model or the author's minimum of devices rules out secure
+    aggregation, as a sentence fragment, or None if neither does.
     """
-    kind = KINDS[model]
-    minimum = min_secagg_peers(colluders)
-    if not kind.is_summed:
-        return f"{kind.title} does not support secure aggregation"
-    if min_peers is not None and min_peers < minimum:
-        return f"secure aggregation needs {minimum} devices or more, and --min-peers is {min_peers}"
-    if devices < minimum:
-        return f"secure aggregation needs {minimum} devices or more, and the network has {devices} that can take part"
+    if not KINDS[model].is_summed:
+        return f"the model {model} is not a sum over rows"
+    if min_peers is not None and min_peers < MIN_MASKED_DEVICES:
+        return f"it needs {MIN_MASKED_DEVICES} devices, and the task may start with {min_peers}"
     return None
 
 
-def _find_size_blocker(
-    request: NewTask, devices: int, options: TaskOptions, members: Sequence[Member]
-) -> str | None:
-    """Return the reason why a task on more devices than fit one cohort defaults to open, or None if
-    it does not.
-
-    A task that needs several sums trains over groups there. Prompts and the page propose that, but
-    scripts keep the open task that earlier releases gave them.
-    """
-    if devices <= MAX_COHORT_SIZE or (KINDS[request.model].is_one_sum and not request.is_evaluated):
-        return None
-    # Only a card that keeps absent devices is trained over groups.
-    secure_request, _ = _keep_absent_devices(request, members)
-    if secure_request.wait_for_absent is None:
-        return f"a member may be too old for secure aggregation on more than {MAX_COHORT_SIZE} devices, and {devices} are here now"
-    if not options.is_interactive:
-        return f"that is the default of scripts with more than {MAX_COHORT_SIZE} devices; add --privacy secure to change it"
-    return None
+def _is_trained_over_groups(request: NewTask, network: NetworkView) -> bool:
+    """Return True if a secure task needs several sums, on more devices than fit one cohort."""
+    needs_several_sums = not KINDS[request.model].is_one_sum or request.is_evaluated
+    return needs_several_sums and 1 + len(network.members) > MAX_COHORT_SIZE
 
 
 def min_secagg_peers(colluders: int | None) -> int:
@@ -168,15 +166,6 @@ def drop_single_categories(request: NewTask) -> NewTask:
         request,
         columns=tuple(column for column in request.columns if not column.has_single_category),
     )
-
-
-def _count_capable_devices(members: Sequence[Member]) -> int:
-    """Count the devices that support secure aggregation, including this one. Offline ones count
-    only up to the size of a cohort.
-    """
-    capable = [member for member in members if member.is_capable]
-    online = 1 + sum(member.is_online for member in capable)
-    return max(online, min(1 + len(capable), MAX_COHORT_SIZE))
 
 
 def _is_outdated(member: Member, minimum: str | None) -> bool:

@@ -118,6 +118,9 @@ class NewForecast(RequestModel, frozen=True):
 class NewTask(RequestModel, frozen=True):
     """A request to create a task. The daemon adds the network, author, creation time and required
     capabilities.
+
+    `POST /tasks` requires `privacy`, which is "sums" for secure aggregation or "open". A draft for
+    `POST /tasks/plan` omits it.
     """
 
     name: str
@@ -128,7 +131,7 @@ class NewTask(RequestModel, frozen=True):
     alpha: float | None = None
     protocol: str = "gossip"
     encoding: str = "int8"
-    privacy: str = "open"
+    privacy: str | None = None
     thresholds: NewThresholds = NewThresholds()
     ends: int | None = None
     settings: NewSettings | None = None
@@ -174,6 +177,10 @@ class NewTask(RequestModel, frozen=True):
         """Build an unsigned task definition from this request. Raises WireError naming the invalid
         field.
         """
+        if self.privacy is None:
+            raise WireError(
+                'Task.privacy: choose "sums" for secure aggregation or "open", or let POST /tasks/plan choose'
+            )
         if self.ends is not None and self.ends <= created:
             raise WireError("Task.ends: the task would be over before it begins")
         fields = _normalize(msgspec.to_builtins(self))

@@ -86,7 +86,7 @@ def test_task_without_the_mixture_is_switched_to_it(windows):
         window.wait_for_text("240 rows")
         card = control.post("/forecasts/proposal", {"column": "kwh"})["card"]
         card["forecast"]["is_mixed"] = None
-        control.post("/tasks", card | {"name": "load"})
+        control.post("/tasks", card | {"name": "load", "privacy": "open"})
         control.post("/tasks/load/accept", {"source": str(source)})
 
         page.evaluate("location.hash = '#/learning/load'")

@@ -20,20 +20,18 @@ from protocol.membership.identity import PeerId, format_short_id
 from protocol.model_registry import KINDS
 from protocol.versions import parse_version
 
-from ...client import routes
-from ...client.responses import unwrap_response, view_response
+from ...client.network_view import fetch_network_view
+from ...client.responses import view_response
 from ...core.tasks.consent_text import fit_to_members
 from ...core.tasks.summary import describe
 from ...drafting.builder import Draft, build_task
 from ...drafting.model_choice import draft_network
 from ...drafting.network_view import NetworkView
 from ...drafting.options import DraftError, TaskOptions, normalize_settings, parse_clusters
+from ...drafting.planning import MasksRuledOut
 from ...drafting.private_schema import UndeclaredValues
 from ...drafting.rules import FLAGS, apply_rules
 from ...drafting.task_request import NewColumn, NewTarget, NewTask
-from ...home.config import Home, load_default_privacy
-from ...home.default_updates import load_default_updates
-from ...home.own_devices import owns_all_devices
 from ...local_api.api_client import Control
 from ...tabular.new_task_request import propose_card, warn_of_lost_gaps, with_secure_aggregation
 from ...tabular.profiling.column_types import CATEGORY
@@ -113,7 +111,7 @@ def draft_card(
     if options.has_gaps is None:
         warnings += warn_of_lost_gaps(table.fields, table.profile)
 
-    network = _fetch_network(out, control)
+    network = fetch_network_view(control, out.home)
     extra_targets = tuple(
         infer_extra_target(out, source, target.name, chosen, table.definitions)
         for target in options.extra_targets
@@ -221,6 +219,9 @@ def _convert_draft_errors(out: CommandOutput) -> Iterator[None]:
         raise ControlError(
             str(error), out.settings.extend_command(*arguments), Exit.USAGE
         ) from None
+    except MasksRuledOut as error:
+        remedy = out.settings.extend_command("--privacy", "open")
+        raise ControlError(str(error), remedy, Exit.USAGE) from None
     except DraftError as error:
         raise ControlError(str(error), "chinwag task new --help", Exit.USAGE) from None
 
@@ -311,19 +312,6 @@ def _read_settings(chosen: NewOptions) -> dict[str, Any]:
 
 
 # The network
-
-
-def _fetch_network(out: CommandOutput, control: Control) -> NetworkView:
-    status = routes.STATUS.call(control)
-    cards = [unwrap_response(card) for card in routes.TASKS.call(control).tasks]
-    home = Home(out.home)
-    return NetworkView.from_status(
-        unwrap_response(status),
-        cards,
-        default_privacy=load_default_privacy(home),
-        default_updates=load_default_updates(home),
-        is_mine=owns_all_devices(home),
-    )
 
 
 def _find_device(network: NetworkView, reference: str) -> str:

@@ -85,10 +85,9 @@ Models:
 def new(name: str, **values: Any) -> None:
     """Create a task from the local data file and take part in it.
 
-    All members see the task's columns, units, target and classes, but no rows. With three or more
-    devices the task uses secure aggregation, so that the others see totals, which can still expose
-    a rare row. With two it is open. Above 32 online devices, a script needs --privacy secure for an
-    iterative model or --evaluate.
+    All members see the task's columns, units, target and classes, but no rows. If the members and
+    this device's open invites make three devices, the task uses secure aggregation, so that the
+    others see totals, which can still expose a rare row. Otherwise it is open.
 
     \b
     Examples:

@@ -149,7 +149,7 @@ class InviteEndpoints:
 
     async def list_open(self, request: Request) -> OpenLinks:
         """List the invites and recovery links of this device that can still be used."""
-        return OpenLinks(invites=list(self._describe_open().values()))
+        return OpenLinks(invites=list(describe_open_links(self._daemon).values()))
 
     async def withdraw(self, request: Request) -> OpenLinks:
         """Withdraw the invite with this id, or `all` invites, and return them. Devices that have
@@ -158,7 +158,7 @@ class InviteEndpoints:
         reference = request.path_params["id"].lower()
         matches = {
             digest: invite
-            for digest, invite in self._describe_open().items()
+            for digest, invite in describe_open_links(self._daemon).items()
             if reference in ("all", invite.id)
         }
         if not matches and reference != "all":
@@ -242,17 +242,19 @@ class InviteEndpoints:
         qr = await asyncio.to_thread(encode_qr, link.upper())
         return Invited(get_invite_id(digest), link, expires, list(invite.addresses), qr)
 
-    def _describe_open(self) -> dict[bytes, OpenLink]:
-        table = self._daemon.node.membership.invites
-        return {
-            invite.digest: OpenLink(
-                id=get_invite_id(invite.digest),
-                expires=int(invite.expires),
-                devices=table.count_uses(invite.digest),
-                may_invite=invite.may_invite,
-            )
-            for invite in table.list_open(self._daemon.clock.now())
-        }
+
+def describe_open_links(daemon: Daemon) -> dict[bytes, OpenLink]:
+    """Return the invites and recovery links that can still be used, by their digests."""
+    table = daemon.node.membership.invites
+    return {
+        invite.digest: OpenLink(
+            id=get_invite_id(invite.digest),
+            expires=int(invite.expires),
+            devices=table.count_uses(invite.digest),
+            may_invite=invite.may_invite,
+        )
+        for invite in table.list_open(daemon.clock.now())
+    }
 
 
 def encode_qr(link: str) -> list[str]:

@@ -40,6 +40,7 @@ from ...worker.requests import ExamineFile, FileExamined
 from ..routing import json_route
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Understood
+from .invites import describe_open_links
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -228,6 +229,7 @@ async def _build_draft(
     network = NetworkView.from_status(
         status,
         daemon.tasks(),
+        invited_devices=sum(link.devices or 0 for link in describe_open_links(daemon).values()),
         default_privacy=load_default_privacy(daemon.home),
         default_updates=load_default_updates(daemon.home),
         is_mine=owns_all_devices(daemon.home),

@@ -80,6 +80,7 @@ def devices(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Device, 
         device.wait_until_up()
     card = {
         "name": "irises",
+        "privacy": "open",
         "columns": [{"name": name} for name in NAMES],
         "target": {"name": "species", "classes": ["setosa", "versicolor", "virginica"]},
         "model": "lda",
@@ -215,6 +216,7 @@ def test_transformer_uses_federated_statistics(
     X, _ = iris()
     card = {
         "name": "scales",
+        "privacy": "open",
         "columns": [{"name": name} for name in NAMES],
         "model": "standard-scaling",
     }
@@ -242,6 +244,7 @@ def test_gradient_model_waits_for_weight_exchanges(
     X, y = iris()
     card = {
         "name": "trained",
+        "privacy": "open",
         "columns": [{"name": name} for name in NAMES],
         "target": {"name": "species", "classes": ["setosa", "versicolor", "virginica"]},
         "model": "logistic",
@@ -284,6 +287,7 @@ def test_frame_with_categories_and_dates_joins_task(
     )
     card = {
         "name": "visits",
+        "privacy": "open",
         "columns": [asdict(column) for column in columns],
         "target": {"name": "late", "classes": ["no", "yes"]},
         "model": "lda",
@@ -311,6 +315,7 @@ def lonely(devices: tuple[Device, Device]) -> Any:
     home = devices[1].home
     card = {
         "name": "alone",
+        "privacy": "open",
         "columns": [{"name": name} for name in NAMES],
         "target": {"name": "species", "classes": ["a", "b"]},
     }

@@ -52,6 +52,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.fixture
 def daemon(home: Path) -> Iterator[FakeDaemon]:
     fake = FakeDaemon(home)
+    fake.respond("GET /invites", {"invites": []})
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:

@@ -41,6 +41,7 @@ TASK = {
     "columns": [{"name": "temp"}, {"name": "rpm"}],
     "target": {"name": "fault", "classes": ["no", "yes"]},
     "model": "lda",
+    "privacy": "open",
     "thresholds": {"min_rows": 5, "min_peers": 1},
 }
 

@@ -430,6 +430,7 @@ def test_devices_agree_on_categories_and_ranges_and_drop_stale_values(
                             "/tasks",
                             {
                                 **fields,
+                                "privacy": "open",
                                 "target": {"name": "", "classes": []},
                                 "thresholds": thresholds,
                             },

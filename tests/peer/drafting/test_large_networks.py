@@ -17,20 +17,16 @@ def plan(model, *, older=(), **options):
     return plan_task(NewTask("risk", (NewColumn("age"),), model), TaskOptions(**options), network)
 
 
-def test_prompt_proposes_secure_aggregation_over_groups():
-    request = plan("logistic", is_interactive=True).request
+@pytest.mark.parametrize("is_interactive", [False, True])
+def test_iterative_model_is_secure_over_groups(is_interactive):
+    request = plan("logistic", is_interactive=is_interactive).request
     assert request.privacy == "sums"
     assert request.wait_for_absent is not None
+    assert plan("logistic", privacy="open").request.privacy == "open"
 
 
-def test_script_keeps_the_open_default_and_is_told_the_option():
-    result = plan("logistic")
-    assert result.request.privacy == "open"
-    assert "--privacy secure" in result.open_reason
-    assert plan("logistic", privacy="sums").request.privacy == "sums"
-
-
-@pytest.mark.parametrize(("model", "privacy"), [("logistic", "open"), ("lda", "sums")])
-def test_older_member_rules_out_only_models_that_need_several_sums(model, privacy):
-    older = [Member("f" * 64, "old", version="0.3.0")]
-    assert plan(model, older=older, is_interactive=True).request.privacy == privacy
+def test_older_member_is_left_out_instead_of_removing_the_masks():
+    planned = plan("logistic", older=[Member("f" * 64, "old", version="0.3.0")])
+    assert planned.request.privacy == "sums"
+    assert planned.request.wait_for_absent is not None
+    assert planned.warnings[0].endswith("old.")

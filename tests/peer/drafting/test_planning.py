@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from peer.drafting.network_view import EarlierTask, Member, NetworkView
 from peer.drafting.options import TaskOptions
-from peer.drafting.planning import plan_task
+from peer.drafting.planning import INVITES_ARE_OPEN, MasksRuledOut, plan_task
 from peer.drafting.rules import apply_rules
 from peer.drafting.task_request import NewColumn, NewTask
 
@@ -54,8 +54,33 @@ def test_offline_member_does_not_make_the_task_open():
     assert "Offline now: C" in planned.warnings[0]
 
 
+@pytest.mark.parametrize(
+    ("n_members", "n_invited", "privacy"),
+    [(0, 0, "open"), (0, 1, "open"), (1, 0, "open"), (0, 2, "sums"), (1, 1, "sums")],
+)
+def test_invited_devices_count_towards_the_masks(n_members, n_invited, privacy):
+    members = (Member("B", "B", **MEMBERS["online"]),)[:n_members]
+    network = NetworkView("A", "A", members, invited_devices=n_invited)
+    planned = plan_task(REQUEST, TaskOptions(), network)
+    assert planned.request.privacy == privacy
+    assert (INVITES_ARE_OPEN in planned.warnings) == (privacy == "sums")
+
+
+@pytest.mark.parametrize(
+    "choice", [{"min_peers": 2}, {"request": replace(REQUEST, model="min-max-scaling")}]
+)
+def test_choice_that_rules_out_masks_is_refused_where_they_are_possible(choice):
+    with pytest.raises(MasksRuledOut):
+        plan("online", "offline", **choice)
+    assert plan("online", **choice).request.privacy == "open"
+    assert plan("online", "offline", privacy="open", **choice).request.privacy == "open"
+    assert plan("online", "offline", default_privacy="open", **choice).request.privacy == "open"
+
+
 def test_default_privacy_open_gives_a_card_for_the_first_release():
-    assert plan("online", "online", default_privacy="open").request == REQUEST
+    assert plan("online", "online", default_privacy="open").request == replace(
+        REQUEST, privacy="open"
+    )
     assert (
         plan("online", "online", default_privacy="open", updates="immediate").request.privacy
         == "sums"
@@ -151,17 +176,3 @@ def test_only_extensible_secure_cards_keep_a_column_with_one_category(options, k
         "online", "online", request=replace(REQUEST, columns=(*REQUEST.columns, single)), **options
     ).request
     assert [column.name for column in request.columns] == ["age", *kept]
-
-
-@pytest.mark.parametrize(("policy", "privacy"), [("immediate", "sums"), (None, "open")])
-def test_old_member_of_a_large_network_makes_a_task_open_only_without_a_chosen_policy(
-    policy, privacy
-):
-    members = [Member(str(index), str(index), **MEMBERS["online"]) for index in range(40)]
-    members.append(Member("old", "old", **MEMBERS["0.3"]))
-    network = NetworkView("A", "A", tuple(members), (), None, policy)
-    planned = plan_task(
-        replace(REQUEST, model="logistic"), TaskOptions(is_interactive=True), network
-    )
-    assert (planned.request.privacy, planned.request.updates) == (privacy, policy)
-    assert any("old." in warning for warning in planned.warnings) == (policy is not None)

@@ -188,6 +188,7 @@ def test_forecast_and_unusual_reading_are_published(tmp_path, broker):
             card = {
                 "name": "load",
                 "model": "forecast",
+                "privacy": "open",
                 "columns": columns,
                 "forecast": {"step": 3600, "horizon": 24},
             }

@@ -57,6 +57,7 @@ TASK = {
     "columns": [{"name": "temp"}],
     "target": {"name": "fault", "classes": ["no", "yes"]},
     "model": "lda",
+    "privacy": "open",
 }
 NOON = 1_790_000_000.0
 LAPTOP, NAS = "11" * 32, "22" * 32

@@ -287,7 +287,9 @@ async def tour_forecast_routes(daemon: Any) -> None:
     )
     await asyncio.to_thread(upload_file, daemon, "meter.csv", f"time,kwh\n{readings}".encode())
     proposal = await post(daemon, "/forecasts/proposal", {"column": "kwh", "horizon_s": 7200})
-    task = (await post(daemon, "/tasks", proposal["card"] | {"name": "load"}))["id"]
+    task = (await post(daemon, "/tasks", proposal["card"] | {"name": "load", "privacy": "open"}))[
+        "id"
+    ]
     await post(daemon, f"/tasks/{task}/accept")
     assert len((await get(daemon, f"/forecast/{task}"))["steps"]) == 2
     choice = {"serves_mixture": True}

@@ -22,6 +22,7 @@ TASK = {
     "columns": [{"name": "temp", "unit": "°C"}, {"name": "rpm"}],
     "target": {"name": "fault", "classes": ["no", "yes"]},
     "model": "lda",
+    "privacy": "open",
 }
 
 
@@ -128,3 +129,8 @@ def test_empty_body_uses_defaults() -> None:
 def test_invalid_card_names_bad_field(changes: dict[str, Any], word: str) -> None:
     with pytest.raises(WireError, match=word):
         read_task(**changes).build_card(b"n" * 32, b"a" * 32, 1000)
+
+
+def test_task_without_a_privacy_mode_is_refused() -> None:
+    with pytest.raises(WireError, match="privacy"):
+        read_task(privacy=None).build_card(b"n" * 32, b"a" * 32, 1000)

@@ -731,32 +731,33 @@ def test_regression_target_range_can_be_overridden(chinwag: Run, three: Any) -> 
     assert "It holds no measurements or counts." in ran.out, "the author specified every range"
 
 
-@pytest.mark.parametrize(
-    ("words", "why"),
-    [
-        (("--min-peers", "2"), "secure aggregation needs 3 devices or more, and --min-peers is 2"),
-        (
-            ("--model", "min-max-scaling"),
-            "scaling to the unit interval does not support secure aggregation",
-        ),
-        (("--privacy", "open"), None),
-    ],
-)
-def test_open_default_is_explained(
-    chinwag: Run, three: Any, words: tuple[str, ...], why: str | None
+@pytest.mark.parametrize("words", [("--min-peers", "2"), ("--model", "min-max-scaling")])
+def test_option_that_rules_out_masks_needs_an_open_task(
+    chinwag: Run, three: Any, words: tuple[str, ...]
 ) -> None:
     ran = chinwag("task", "new", "x", "--yes", *words)
+    assert ran.code == 2
+    assert f"{words[1]} --privacy open" in ran.err
+    assert not any(method == "POST" for method, _, _ in three.asked)
+    chinwag("task", "new", "x", "--yes", *words, "--privacy", "open")
     card = three.body_of("POST /tasks")
     assert (card["privacy"], card["thresholds"]["min_peers"]) == ("open", 2)
     assert card["columns"][0]["low"] is None
-    assert (f"The task is open, so others see a single device's statistics: {why}." in ran.out) == (
-        why is not None
-    )
+
+
+@pytest.mark.parametrize(("devices", "privacy"), [(1, "sums"), (None, "open")])
+def test_open_invite_counts_as_a_device_but_a_recovery_link_does_not(
+    chinwag: Run, ready: Any, devices: int | None, privacy: str
+) -> None:
+    link = {"id": "ab", "expires": 1, "devices": devices, "may_invite": False}
+    ready.respond("GET /invites", {"invites": [link]})
+    assert chinwag("task", "new", "x", "--yes").code == 0
+    assert ready.body_of("POST /tasks")["privacy"] == privacy
 
 
 def test_two_devices_default_to_open_unless_secagg_is_requested(chinwag: Run, ready: Any) -> None:
     assert (
-        "secure aggregation needs 3 devices or more, and the network has 2 that can take part"
+        "secure aggregation needs 3 devices or more, and the network has 2 "
         in chinwag("task", "new", "x", "--yes").out
     )
     assert ready.body_of("POST /tasks")["privacy"] == "open"
@@ -830,7 +831,7 @@ def test_author_chooses_the_model_at_the_prompt(
     chinwag, ready, monkeypatch, is_mine, typed, options, model
 ):
     monkeypatch.setattr("peer.terminal.output.CommandOutput.is_terminal", True)
-    monkeypatch.setattr("peer.cli.tasks.card.owns_all_devices", lambda _: is_mine)
+    monkeypatch.setattr("peer.client.network_view.owns_all_devices", lambda _: is_mine)
     monkeypatch.setattr("click.confirm", lambda *_, **__: True)
     monkeypatch.setattr("click.prompt", lambda _, default, **__: typed or default)
     assert chinwag("task", "new", "x", *options).code == 0

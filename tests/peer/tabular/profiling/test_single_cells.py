@@ -120,7 +120,7 @@ def check(tmp_path_factory):
         source = write(format_table(SAMPLES[name]))
         profile = profile_source(source, "y", {"y": "number"})
         schema = msgspec.convert(
-            {"name": "t", **propose_card(derive_card_fields(profile))}, NewTask
+            {"name": "t", "privacy": "open", **propose_card(derive_card_fields(profile))}, NewTask
         )
         task = schema.build_card(bytes(32), bytes(32), 0)
         assert {column.origin for column in task.columns} == {"first", "second"}

@@ -23,6 +23,7 @@ TASK = {
     ],
     "target": {"name": "died", "classes": ["no", "yes"]},
     "model": "lda",
+    "privacy": "open",
 }
 
 

@@ -263,7 +263,7 @@ def test_owner_sets_target_and_overrides_formats(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_task_switches_to_new_upload_if_columns_fit(tmp_path: Path) -> None:
     def act(control: Control) -> None:
-        card = upload_file(control, "meter.csv", METER.encode())["card"]
+        card = upload_file(control, "meter.csv", METER.encode())["card"] | {"privacy": "open"}
         task = control.post("/tasks", {**card, "name": "pumps", "about": "Will it fail?"})["id"]
         other = "Temp_C,day,room,fault,colour\n" + "".join(
             f"{n},2026-01-{1 + n:02},hall,no,red\n" for n in range(30)

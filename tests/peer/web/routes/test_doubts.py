@@ -13,6 +13,7 @@ TASK = {
     "columns": [{"name": "flow"}, {"name": "head"}],
     "target": {"name": "power"},
     "model": "ridge",
+    "privacy": "open",
     "thresholds": {"min_rows": 5, "min_peers": 1},
 }
 
