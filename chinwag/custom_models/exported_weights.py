@@ -43,7 +43,8 @@ def load_weights(model: Any, path: str | os.PathLike[str]) -> Any:
                 f"This model has no tensor {stored_name!r} of shape {array.shape}. Build it as the "
                 "training script does."
             )
-        arrays[name] = array
+        if tensors[name].treatment != "ignored":
+            arrays[name] = array
     framework.write(tensors, arrays)
     loaded = {tensors[name].identity for name in arrays}
     trained = [name for name in averaged if tensors[name].treatment == "parameter"]

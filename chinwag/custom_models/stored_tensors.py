@@ -22,6 +22,14 @@ def save_tensor_list(home: Path, task_id: str, tensors: Sequence[SharedTensor]) 
     save_task_file(home, task_id, "tensors", msgspec.json.encode(tensors))
 
 
+def load_tensor_list(home: Path, task_id: str) -> list[SharedTensor]:
+    """Return the tensors that `save_tensor_list` has stored, if any."""
+    path = locate_checkpoint(home, bytes.fromhex(task_id), "tensors")
+    if not path.exists():
+        return []
+    return msgspec.json.decode(path.read_bytes(), type=list[SharedTensor])
+
+
 def save_reported_round(home: Path, task_id: str, number: int) -> None:
     """Store the number of the last round that the script's callback has received."""
     save_task_file(home, task_id, "reported", str(number).encode())

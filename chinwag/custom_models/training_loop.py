@@ -53,6 +53,7 @@ from .local_layers import LocalLayers
 from .run_results import RoundReport
 from .stored_tensors import (
     load_reported_round,
+    load_tensor_list,
     save_reported_round,
     save_tensor_list,
 )
@@ -575,7 +576,7 @@ class TrainingRun:
                     "chinwag run TASK --flower FOLDER",
                     Exit.USAGE,
                 )
-            self._adapter.check_against(task)
+            self._adapter.check_against(task, load_tensor_list(self._home, task_id))
             self._compare_settings(task)
             self._card_layout = Layout(task.tensors)
             if is_grouped:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import math
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import numpy as np
@@ -73,7 +73,8 @@ class ModelAdapter:
         self.warnings = framework.list_warnings(unlisted)
         # Tied weights have several names. The first one stands for all of them.
         first_names = {tensor.identity: name for name, tensor in reversed(list(tensors.items()))}
-        self.shared: list[SharedTensor] = []
+        self._averaged: list[SharedTensor] = []
+        self._ignored: list[str] = []
         self.local: list[str] = []
         self._frozen: dict[str, FrozenValues] = {}
         self._buffers: list[str] = []
@@ -88,9 +89,13 @@ class ModelAdapter:
             if tensor.treatment == "frozen":
                 self._frozen[name] = FrozenValues(framework, tensor)
             elif self._can_average(name, tensor):
-                self.shared.append(_describe_tensor(name, tensor))
+                self._averaged.append(_describe_tensor(name, tensor))
+            elif tensor.treatment == "ignored":
+                self._ignored.append(name)
             elif tensor.treatment == "buffer" and tensor.is_integer:
                 self._buffers.append(name)
+        self.shared = self._averaged
+        """The tensors of the task's weights, which `_follow_card` can change."""
         if not self.shared:
             raise ModelError(
                 f"The model has no floating-point tensor to share. Check `local` and {framework.trainable_setting}."
@@ -123,6 +128,7 @@ class ModelAdapter:
 
     def _switch_to(self, framework: Framework) -> None:
         tensors = framework.list_tensors()
+        self.shared = self._averaged
         if framework is not self.framework:
             self._classify(framework, tensors)
         # A script may load its frozen weights between participate() and the first round.
@@ -166,22 +172,31 @@ class ModelAdapter:
             checksums[name] = zlib.crc32(np.ascontiguousarray(values, "<i8").data)
         return checksums
 
-    def check_against(self, task: CustomTask) -> None:
+    def check_against(self, task: CustomTask, grouped: Sequence[SharedTensor] = ()) -> None:
         """Raise ModelError if this model is incompatible with the federated task.
 
         The names and shapes of the tensors to be averaged, and the values of non-trainable
         parameters and of integer and Boolean buffers, must match. Precision may differ.
-        Afterwards, the tensors have the names that the card gives them.
+        Afterwards, the tensors have the names that the card gives them. `grouped` holds the tensors
+        that the card's groups stand for, if an earlier run of the script has stored them.
         """
         names = [tensor.name for tensor in task.tensors]
         errors = []
         for variant in self.framework.list_variants(names, self._listed_local):
             try:
                 self._switch_to(variant)
+                self._follow_card(grouped or task.tensors)
                 return self._check_variant(task)
             except ModelError as error:
                 errors.append(error)
         raise errors[0]
+
+    def _follow_card(self, listed: Sequence[SharedTensor]) -> None:
+        """Keep a place in the weights for each ignored tensor that a stored card shares, such as a
+        loss's class weight. Its update is always zero, and the device keeps its own value.
+        """
+        placeholders = [tensor for tensor in listed if tensor.name in self._ignored]
+        self.shared = [*self._averaged, *placeholders]
 
     def _check_variant(self, task: CustomTask) -> None:
         if is_grouped(task.tensors):
@@ -380,7 +395,8 @@ class ModelAdapter:
         self.framework.write(tensors, fitting)
 
     def _find_tensors(self, views: Mapping[str, Array]) -> dict[str, ModelTensor]:
-        """Return the tensors that `views` names, except for buffers whose shape has changed.
+        """Return the tensors that `views` names, except for ignored ones and for buffers whose
+        shape has changed.
 
         Raises ModelError if a tensor is missing, or a parameter has another shape.
         """
@@ -391,6 +407,8 @@ class ModelAdapter:
             if name not in tensors:
                 raise ModelError(f"The model no longer has the tensor {name!r}.")
             tensor = tensors[name]
+            if tensor.treatment == "ignored":
+                continue
             if tensor.shape != view.shape and tensor.treatment in ("buffer", "variance"):
                 resized.append(name)
                 continue

@@ -28,7 +28,7 @@ buffer     It is averaged plainly. If it holds integers, it must be equal on all
 variance   It is a buffer that is never negative.
 frozen     It is never sent, and must be equal on all devices.
 private    It is local, although `local` does not name it.
-ignored    It is left alone.
+ignored    It stays on the device, and is neither stored nor overwritten.
 opaque     It is left alone even if `local` names it, because it is no plain array.
 lazy       It is refused, because it has no shape until the model's first call.
 """
@@ -40,6 +40,9 @@ STATISTICS: Final[Mapping[str, Treatment]] = {
     "moving_variance": "variance",
 }
 """The statistics of batch normalization, by the ending of their names in PyTorch and Keras."""
+
+CLASS_WEIGHT_NAMES: Final = ("class_weight", "class_weights", "pos_weight", "pos_weights")
+"""The usual endings of the name of an untrained array that holds a device's label ratios."""
 
 
 class ModelError(ControlError, ValueError):

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from .interface import (
+    CLASS_WEIGHT_NAMES,
     Array,
     Framework,
     Identities,
@@ -40,10 +41,13 @@ class TorchModule(Framework):
         # Wrappers such as activation checkpointing rename the entries, so identities are compared.
         parameters = {id(parameter): parameter for parameter in self.model.parameters()}
         unlisted = parameters.copy()
+        loss_buffers = self._find_loss_buffers()
         tensors = {}
         for name, value in self.model.state_dict(keep_vars=True).items():
             if hasattr(value, "detach"):
                 treatment = _classify(name, value, is_parameter=id(value) in parameters)
+                if id(value) in loss_buffers:
+                    treatment = "ignored"
                 tensors[name] = ModelTensor(value, "private" if id(value) in private else treatment)
                 unlisted.pop(id(value), None)
         if any(parameter.requires_grad for parameter in unlisted.values()):
@@ -52,6 +56,12 @@ class TorchModule(Framework):
                 "shared. Pass the module without the wrapper or hook that changes state_dict()."
             )
         return tensors
+
+    def _find_loss_buffers(self) -> set[int]:
+        """Return the ids of the losses' buffers. A class weight reveals this device's labels."""
+        loss_class = sys.modules["torch"].nn.modules.loss._Loss
+        losses = [module for module in self.model.modules() if isinstance(module, loss_class)]
+        return {id(buffer) for loss in losses for buffer in loss.buffers(recurse=False)}
 
     def read(self, tensor: ModelTensor) -> Array:
         handle = tensor.handle
@@ -96,6 +106,8 @@ def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
         return "lazy"
     if is_parameter and not tensor.requires_grad:
         return "frozen"
+    if not is_parameter and name.endswith(CLASS_WEIGHT_NAMES):
+        return "ignored"
     is_sparse = tensor.layout != sys.modules["torch"].strided
     if is_sparse and is_parameter:
         raise ModelError(f"The parameter {name!r} is sparse. Make it dense, or freeze it.")
