@@ -56,13 +56,16 @@ def check_private_table(table: Table, columns: Mapping[str, int], command: str) 
         The command that takes such a mapping as its next argument.
     """
     if table.skipped_copies:
-        sentence = f"{table.skipped_copies[0]} repeats another file. With an epsilon, one changed row must not decide whether it is read."
+        sentence = f"{table.skipped_copies[0]} repeats rows of another file. With an epsilon, one changed row must not decide whether it is read."
         raise DataError(
-            sentence, "remove the copy, or select the other files with a quoted pattern"
+            sentence, "remove the repeated rows, or select the other files with a quoted pattern"
         )
     if table.dialect is not None and table.dialect.until is not None:
         sentence = f"The totals in {table.describe_line(table.dialect.until)} depend on all other rows, which differential privacy rules out."
         raise DataError(sentence, "remove that line")
+    if table.has_subtotals:
+        sentence = f"The subtotals in {table.source.label} depend on other rows, which differential privacy rules out."
+        raise DataError(sentence, "remove those lines")
     for name, index in columns.items():
         example = table.forms[index].inferred_example
         if example:

@@ -18,6 +18,7 @@ from .conversion_to_csv import check_column_count, check_text_size
 from .file_listing import FileListing, measure_text_size
 from .growing_file_reader import ProgressCallback
 from .non_data_row_filter import IrregularLines
+from .overlapping_files import Overlap, find_overlaps
 from .repeated_files import Repetition, find_repetitions
 from .source_spec import Source
 from .text_table import EmptyTable, Table
@@ -49,12 +50,18 @@ SELECT_HINT: Final = (
 class _ConcatenatedRows:
     tables: Sequence[Table]
     names: Sequence[str]
+    overlaps: Sequence[Overlap]
 
     def blocks(
         self, on_progress: ProgressCallback | None, irregular: IrregularLines
     ) -> Iterator[Block]:
         for index, table in enumerate(self.tables):
+            repeated = {line for each in self.overlaps if each.copy is table for line in each.lines}
             for block in table.blocks(None, irregular):
+                if repeated:
+                    block = block.select([line not in repeated for line in block.lines])
+                if not block.lines:
+                    continue
                 columns = dict(zip(table.names, block.columns, strict=True))
                 empty = ("",) * len(block.lines)
                 yield Block(
@@ -86,9 +93,16 @@ def concatenate_files(
             f"There is no file with rows in the folder or pattern {source.location}.{skipped}",
             _advise_on_folder(source, listing),
         )
-    repetitions = find_repetitions(opened)
-    copies = [repetition.copy.source for repetition in repetitions if repetition.is_complete]
-    tables = [table for table in opened if table.source not in copies]
+    try:
+        repetitions = find_repetitions(opened)
+        copies = [repetition.copy.source for repetition in repetitions if repetition.is_complete]
+        tables = [table for table in opened if table.source not in copies]
+        overlaps = find_overlaps(tables, repetitions) if len(tables) > 1 else []
+    except OSError as error:
+        raise DataError(
+            f"{error.filename or 'A file'} cannot be read: {describe_os_error(error)}."
+        ) from None
+    copies += [overlap.copy.source for overlap in overlaps]
     _check_compatible(tables)
     names = tuple(dict.fromkeys(name for table in tables for name in table.names))
     check_column_count(source.label, len(names))
@@ -96,7 +110,7 @@ def concatenate_files(
         f"Files read: {len(tables):,}, from {tables[0].source.label} to {tables[-1].source.label}."
     ]
     notes += _describe_skipped(listing, opened)
-    notes += _describe_repetitions(repetitions, tables)
+    notes += _describe_repetitions(repetitions, overlaps, tables)
     if partial := [name for name in names if any(name not in table.names for table in tables)]:
         notes.append(f"Some files lack {', '.join(partial[:12])}; those cells count as missing.")
     notes += list(dict.fromkeys(note for table in tables for note in table.notes))[:MAX_NOTES]
@@ -107,7 +121,7 @@ def concatenate_files(
         tables[0].has_decimal_comma,
         None,
         units=_merge_units(tables, names),
-        derived=_ConcatenatedRows(tables, names),
+        derived=_ConcatenatedRows(tables, names, overlaps),
         skipped_copies=tuple(copy.label for copy in copies),
     )
 
@@ -171,9 +185,11 @@ def _describe_skipped(listing: FileListing, opened: Sequence[Table]) -> list[str
     return notes
 
 
-def _describe_repetitions(repetitions: Sequence[Repetition], tables: Sequence[Table]) -> list[str]:
-    """Return notes on the copies that were skipped, and on the files that were read although they
-    seem to repeat rows.
+def _describe_repetitions(
+    repetitions: Sequence[Repetition], overlaps: Sequence[Overlap], tables: Sequence[Table]
+) -> list[str]:
+    """Return notes on the copies and rows that were skipped, and on the files that were read
+    although they seem to repeat rows.
     """
     skipped = []
     overlapping = []
@@ -181,7 +197,7 @@ def _describe_repetitions(repetitions: Sequence[Repetition], tables: Sequence[Ta
         pair = f"{repetition.copy.source.label} repeats {repetition.original.source.label}"
         if repetition.is_complete:
             skipped.append(pair)
-        else:
+        elif not any(overlap.copy is repetition.copy for overlap in overlaps):
             overlapping.append(pair)
     compared = {
         table.source.label
@@ -197,6 +213,12 @@ def _describe_repetitions(repetitions: Sequence[Repetition], tables: Sequence[Ta
     if skipped:
         notes.append(
             f"Files skipped because another file holds all their rows: {len(skipped):,} ({format_list(skipped, MAX_NAMED)})."
+        )
+    if overlaps:
+        n_rows = sum(len(overlap.lines) for overlap in overlaps)
+        pairs = [f"{each.copy.source.label} and {each.original.source.label}" for each in overlaps]
+        notes.append(
+            f"Rows read once although two files hold them: {n_rows:,} ({format_list(pairs, MAX_NAMED)})."
         )
     if overlapping:
         notes.append(

@@ -32,9 +32,9 @@ BINARY_FORMATS: Final = {
 }
 """Magic bytes of common unsupported formats, each with a description and a conversion hint."""
 
-BINARY_RUN: Final = re.compile(rb"\x00+|[\x01-\x08]")
-"""Pattern for bytes that text does not contain. A power cut leaves one run of NUL bytes, whereas a
-binary file has many.
+BINARY_RUN: Final = re.compile(rb'\x00++(?![,;\t|"\r\n])|[\x01-\x08]')
+"""Pattern for bytes that text does not contain, except as the padding of a cell. A power cut leaves
+one run of NUL bytes, whereas a binary file has many.
 """
 
 

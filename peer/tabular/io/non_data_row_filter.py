@@ -83,6 +83,7 @@ TEXT_ONLY: Final = "Line {line} of {file} is empty except for text but was read 
 REMARKS: Final = "{count:,} row{s} read without the text after the last column, starting at line {line} of {file}."
 UNNAMED: Final = "{count:,} row{s} read without the cells that the header does not name, starting at line {line} of {file}."
 QUOTED: Final = "Lines {line} to {last} of {file} look like rows, but were read as one row because quotation marks enclose them. If they are rows, remove the marks."
+SUBTOTALS: Final = "{count:,} subtotal{s} skipped, starting at line {line} of {file}."
 TOTALS: Final = "Line {line} is a totals row and was skipped."
 """Templates of the notes on irregular lines."""
 
@@ -128,6 +129,10 @@ class IrregularLines:
             n_others = self._n_omitted - MAX_NAMED_LINES
             notes.append(f"The predictions omit {plural(n_others, 'more line')} of this kind.")
         return notes
+
+    @property
+    def has_subtotals(self) -> bool:
+        return self._counts[SUBTOTALS] > 0
 
     @property
     def n_damaged(self) -> int:
@@ -311,6 +316,8 @@ class RowFilter:
         self._first_misfit: int | None = None
         """The first of the consecutive lines that were skipped for their number of cells."""
         self.recent = RecentRows(width)
+        self.may_have_subtotal = False
+        """True if the latest chunk of text has a word such as "total"."""
 
     def can_skip(self, text: str, last_row: list[str]) -> bool:
         """Return True if a chunk of CSV text can bypass row-by-row filtering, because it shows no

@@ -14,7 +14,6 @@ from typing import Final
 
 import numpy as np
 
-from ...learning.errors import DataError, describe_os_error
 from .growing_file_reader import CHUNK_BYTES, open_prefix
 from .text_table import Table
 
@@ -45,19 +44,14 @@ class Repetition:
 
 def find_repetitions(tables: Sequence[Table]) -> list[Repetition]:
     """Return the files among `tables` of which at least the first half is also the beginning of
-    another. Raises DataError.
+    another. Raises OSError.
     """
-    try:
-        groups: dict[bytes, list[Table]] = {}
-        for table in tables if len(tables) > 1 else ():
-            first_rows = _read_first_rows(table)
-            if first_rows:
-                groups.setdefault(first_rows, []).append(table)
-        return [repetition for group in groups.values() for repetition in _compare_files(group)]
-    except OSError as error:
-        raise DataError(
-            f"{error.filename or 'A file'} cannot be read: {describe_os_error(error)}."
-        ) from None
+    groups: dict[bytes, list[Table]] = {}
+    for table in tables if len(tables) > 1 else ():
+        first_rows = _read_first_rows(table)
+        if first_rows:
+            groups.setdefault(first_rows, []).append(table)
+    return [repetition for group in groups.values() for repetition in _compare_files(group)]
 
 
 def _compare_files(tables: Sequence[Table]) -> list[Repetition]:

@@ -66,7 +66,9 @@ class Table:
     """The unit of each column, if the file has a units row."""
     derived: DerivedRows | None = None
     skipped_copies: tuple[str, ...] = ()
-    """The files of a folder that were left out because another file holds all their rows."""
+    """The files of a folder of which rows were left out, because another file holds them."""
+    has_subtotals: bool = False
+    """True if rows were left out because they add up others. It is set along with `forms`."""
 
     def parse_numbers(
         self, place: int | str, cells: Sequence[str], *, is_target: bool = False

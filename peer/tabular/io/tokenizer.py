@@ -11,7 +11,7 @@ import io
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import compress, islice
 from typing import Final, NamedTuple, TextIO
@@ -25,7 +25,14 @@ from .fast_numbers import LazyCells, starts_from_ends, to_code_points
 from .growing_file_reader import ProgressCallback, open_prefix
 from .header_detection import RARE_SEPARATORS, Sample
 from .line_reader import LineReader
-from .non_data_row_filter import DAMAGE_MARK, IrregularLines, Record, RowFilter, RowPattern
+from .non_data_row_filter import (
+    DAMAGE_MARK,
+    SUBTOTALS,
+    IrregularLines,
+    Record,
+    RowFilter,
+    RowPattern,
+)
 from .quoted_cells import (
     MAX_QUOTED_CHARACTERS,
     CellTooLong,
@@ -37,6 +44,7 @@ from .quoted_cells import (
     split_line,
 )
 from .source_spec import Source
+from .subtotals import find_subtotals, mark_total_labels, mentions_total
 from .text_layouts import LineConverter, detect_line_converter
 
 MAX_LINE_CHARACTERS: Final = 1024 * 1024
@@ -52,6 +60,11 @@ MIN_SAMPLE_LINES: Final = 12
 SAMPLE_CHARACTERS: Final = 256 * 1024
 """Size of the sample in which the table is sought, not counting comments. Wide files stop at the
 character limit.
+"""
+
+NUL_PADDING: Final = re.compile(r'(?<!\0)\0{1,255}(?=[,;\t|"])|(?<![\0\d.])\0{1,255}(?=\n)')
+"""Pattern for the NUL bytes that pad a text cell to a fixed width. Those of a power cut fill a
+sector, end the file, precede the next row or cut a number short.
 """
 
 NUL_LINE: Final = re.compile(r"^[^\n\0]*\0.*", re.MULTILINE)
@@ -160,13 +173,32 @@ def iter_blocks(
     """
     irregular.last_known = dialect.gap.line
     if dialect.pattern is None:
-        rows = None
-    else:
-        rows = RowFilter(source.label, width, dialect.pattern, irregular)
+        yield from _split_blocks(source, dialect, width, on_progress, None, irregular)
+        return
+    rows = RowFilter(source.label, width, dialect.pattern, irregular)
+    subtotals: set[int] | None = None
     for block in _split_blocks(source, dialect, width, on_progress, rows, irregular):
-        if rows is not None:
+        if subtotals is None and rows.may_have_subtotal and mark_total_labels(block.columns).any():
+            subtotals = _find_subtotals(source, dialect, width)
+        if subtotals:
+            for line in sorted(subtotals.intersection(block.lines)):
+                irregular.add(SUBTOTALS, source.label, line)
+            block = block.select([line not in subtotals for line in block.lines])
+        if block.lines:
             rows.note_text_only_rows(block.lines, block.columns)
-        yield block
+            yield block
+
+
+def _find_subtotals(source: Source, dialect: Dialect, width: int) -> set[int]:
+    """Return the lines of a file's subtotals, from a pass of their own."""
+    assert dialect.pattern is not None
+    ignored = IrregularLines()
+    # Every subtotal ends a group, so the filter must keep even those that it recognizes.
+    pattern = replace(dialect.pattern, has_summary_rows=True)
+    rows = RowFilter(source.label, width, pattern, ignored)
+    blocks = _split_blocks(source, dialect, width, None, rows, ignored)
+    decimal_mark = "," if dialect.separator == ";" else "."
+    return find_subtotals(((block.lines, block.columns) for block in blocks), decimal_mark)
 
 
 def _split_blocks(
@@ -191,6 +223,8 @@ def _split_blocks(
     with _open_lines(source, dialect, on_progress) as lines:
         at = _skip_lines(lines, dialect.above)
         while text := lines.read_chunk():
+            if rows is not None:
+                rows.may_have_subtotal = mentions_total(text)
             needs_records = dialect.until or at < dialect.gap.line
             columns = None if needs_records else split_plain_columns(text, dialect.separator, width)
             if columns is not None and (
@@ -324,14 +358,17 @@ def _convert_lines(text: str, convert_line: LineConverter | None) -> str:
 
 def _iter_chunks(file: TextIO, name: str) -> Iterator[str]:
     """Yield a file's text in chunks of whole lines, replacing corrupt lines (those with NUL bytes)
-    by a marker and removing stray byte order marks.
+    by a marker and removing padding and stray byte order marks.
     """
     rest, following = "", file.read(BLOCK_CHARACTERS)
     line = 1
     while following:
-        text, following = rest + following.replace("\ufeff", ""), file.read(BLOCK_CHARACTERS)
+        text = rest + following.replace("\ufeff", "")
         if "\0" in text:
-            text = NUL_LINE.sub(DAMAGE_MARK, text)
+            # The end of a line shows whether its NUL bytes are padding.
+            text += file.readline(BLOCK_CHARACTERS)
+            text = NUL_LINE.sub(DAMAGE_MARK, NUL_PADDING.sub("", text))
+        following = file.read(BLOCK_CHARACTERS)
         end = text.rfind("\n") + 1
         rest = text[end:]
         line += text.count("\n")

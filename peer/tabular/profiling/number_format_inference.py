@@ -151,9 +151,10 @@ def infer_column_formats(
         notes[MAX_NOTES:] = questions + [
             f"{n_omitted:,} more columns have cells like these."
         ] * bool(n_omitted)
-    return _attach_unit_columns(
-        replace(table, forms=forms, notes=(*table.notes, *notes)), stated_units
+    table = replace(
+        table, forms=forms, notes=(*table.notes, *notes), has_subtotals=irregular.has_subtotals
     )
+    return _attach_unit_columns(table, stated_units)
 
 
 def _build_formats(

@@ -1,6 +1,7 @@
 """A folder or pattern accounts for every file, as read, skipped or repeated."""
 
 import shlex
+from random import Random
 
 import pytest
 
@@ -64,7 +65,7 @@ def test_copy_whose_rows_another_file_holds_is_skipped(logs, hours):
     rows, notes = read(logs)
     assert rows == 30
     assert "day2.sync-conflict-1.csv repeats day2.csv" in notes
-    with pytest.raises(DataError, match="repeats another file"):
+    with pytest.raises(DataError, match="repeats rows of another file"):
         check_private_table(read_table(logs), {}, "")
 
 
@@ -75,11 +76,68 @@ def test_longer_copy_replaces_its_original(logs):
     assert "day2.csv repeats later.csv" in notes
 
 
-def test_diverged_copy_is_read_with_a_warning(logs):
+def test_common_beginning_of_a_diverged_copy_is_read_once(logs):
     (logs / "other.csv").write_text(format_day(2, [*range(8), 20]))
     rows, notes = read(logs)
-    assert rows == 39
-    assert "read twice, because files begin alike: other.csv repeats day2.csv" in notes
+    assert rows == 31
+    assert "two files hold them: 8 (other.csv and day2.csv)" in notes
+
+
+def test_runs_without_times_that_begin_alike_are_all_read(tmp_path):
+    for run in (1, 2):
+        lines = [f"{step},{0 if step < 8 else run}\n" for step in range(10)]
+        (tmp_path / f"run{run}.csv").write_text("step,force\n" + "".join(lines))
+    rows, notes = read(tmp_path)
+    assert rows == 20
+    assert "read twice, because files begin alike" in notes
+
+
+def write_exports(folder, rows, spans, **options):
+    for number, (start, stop) in enumerate(spans):
+        (folder / f"export{number}.csv").write_text(
+            "".join([rows[0], *rows[1:][start:stop]]), **options
+        )
+
+
+TIMED = format_day(1, range(24)).splitlines(keepends=True)
+UNTIMED = ["visit,cost\n", *(f"V{number},{100 + number}\n" for number in range(24))]
+
+
+@pytest.mark.parametrize("rows", [TIMED, UNTIMED, [TIMED[0], *TIMED[:0:-1]]])
+@pytest.mark.parametrize(
+    "spans",
+    [
+        [(0, 16), (8, 24)],
+        [(8, 24), (0, 16)],
+        [(0, 24), (5, 12)],
+        [(0, 12), (4, 16), (8, 20), (12, 24)],
+        [(0, 12), (12, 24)],
+    ],
+)
+def test_rows_of_overlapping_exports_are_read_once(tmp_path, rows, spans):
+    write_exports(tmp_path, rows, spans, encoding="utf-16")
+    cells = [cell for block in read_table(tmp_path).blocks() for cell in block.columns[0]]
+    assert sorted(cells) == sorted(row.split(",")[0] for row in rows[1:])
+
+
+@pytest.mark.parametrize(("rows", "n_read"), [(TIMED, 24), (UNTIMED, 25)])
+def test_single_repeated_row_is_an_overlap_only_if_it_has_a_time(tmp_path, rows, n_read):
+    write_exports(tmp_path, rows, [(0, 13), (12, 24)])
+    assert read(tmp_path)[0] == n_read
+
+
+def test_rows_that_are_equal_by_chance_are_all_read(tmp_path):
+    random = Random(0)
+    for number in range(40):
+        lines = [f"{random.choice('FM')},{random.randint(1, 3)}\n" for _ in range(30)]
+        (tmp_path / f"ward{number}.csv").write_text("sex,stage\n" + "".join(lines))
+    assert read(tmp_path)[0] == 1200
+
+
+def test_overlap_is_refused_under_differential_privacy(tmp_path):
+    write_exports(tmp_path, TIMED, [(0, 16), (8, 24)])
+    with pytest.raises(DataError, match=r"export1\.csv repeats rows"):
+        check_private_table(read_table(tmp_path), {}, "")
 
 
 def test_equal_files_of_single_records_are_all_read(tmp_path):
