@@ -21,7 +21,7 @@ from peer.analytics.local_simulation import LocalStudy
 from peer.analytics.queries.query_builder import build_card
 from peer.analytics.queries.request_schemas import StudyOptions
 from peer.analytics.spellings import list_binary_columns
-from peer.analytics.third_codes import describe_third_codes
+from peer.analytics.third_codes import describe_third_code, find_third_codes
 from peer.expressions.errors import StudyError
 from peer.learning.errors import DataError
 from protocol.studies.queries import MAX_COLUMNS
@@ -78,7 +78,9 @@ def count_third_codes(path: str) -> None:
             schema = LocalStudy(card, frames).schema
         except (DataError, StudyError):
             continue
-        warnings = describe_third_codes(schema, list_binary_columns(frames[0]))
+        warnings = list(
+            map(describe_third_code, find_third_codes(schema, list_binary_columns(frames[0])))
+        )
         n_tables += 1
         n_alarms += bool(warnings)
         for warning in warnings:

@@ -20,7 +20,7 @@ from peer.analytics.display import (
 )
 from peer.analytics.labels import Labels, label_plot
 from peer.analytics.plans.plan_run import PlanRun
-from peer.analytics.quantile_intervals import append_intervals
+from peer.analytics.private_intervals import append_intervals
 from peer.analytics.queries.query_results import Answer, Section, is_drawable
 from peer.analytics.statistics.tail_probabilities import compute_chi2_p, compute_wald_statistic
 from peer.client.output_files import OutputWriter
@@ -99,7 +99,7 @@ class StudyResult:
         suppressed for privacy are NaN.
 
         Its `attrs["withheld"]` lists what the answer omits, and why. Differentially private
-        quantiles are followed by their intervals, such as `median_low` and `median_high`.
+        quantiles and means are followed by their intervals, such as `median_low` and `median_high`.
         """
         frame = _to_frame(append_intervals(self.answer))
         frame.attrs["withheld"] = list(self.answer.withheld)

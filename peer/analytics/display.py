@@ -16,7 +16,7 @@ from ..text.user_messages import UserMessage
 from .disclosure.noise_notes import restore_note
 from .interval_precision import extend_precision, format_inference
 from .labels import Labels
-from .quantile_intervals import append_intervals
+from .private_intervals import append_intervals
 from .queries.query_results import (
     EVENTS,
     HIDDEN,
@@ -222,6 +222,8 @@ def _summarize_schema(rows: list[list[str]]) -> list[list[str]]:
             rest = ""
         listed = ", ".join(levels[:MAX_LISTED_LEVELS]) + rest
         extent = BLANK if low == BLANK else f"{low} to {high}"
+        if levels[0] == "" and len(levels) > 1:
+            listed = f"{extent}, and a long tail"
         table.append([name, listed or extent])
     return table
 

@@ -29,7 +29,6 @@ from .queries.query_execution import answer_question
 from .queries.query_results import Answer
 from .queries.request_schemas import QuestionRequest
 from .spellings import list_binary_columns
-from .third_codes import describe_third_codes
 from .titles import format_title
 
 
@@ -61,7 +60,7 @@ class LocalStudy:
         self.sites = [Site(bytes([role]) * 32, f"site {role + 1}") for role in range(len(frames))]
         self._random_bytes = random_bytes
         # The first site stands for the analyst.
-        self._binary_columns = [] if card.epsilon else list_binary_columns(frames[0])
+        self.binary_columns = [] if card.epsilon else list_binary_columns(frames[0])
         self._answers: dict[tuple[Query, float | None], Answer] = {}
         self.schema = read_schema(
             card.columns, self.answer(build_discovery(bytes(32), card, card.columns))
@@ -70,7 +69,13 @@ class LocalStudy:
     def plan(self, request: QuestionRequest) -> Question:
         """Parse and validate a user's query, and return it in the form that `answer` takes."""
         return build_question(
-            bytes(32), self.card, self.schema, request, self.list_asked(), self.sites
+            bytes(32),
+            self.card,
+            self.schema,
+            request,
+            self.list_asked(),
+            self.sites,
+            binary=self.binary_columns,
         )
 
     def list_asked(self) -> list[Asked]:
@@ -90,7 +95,10 @@ class LocalStudy:
         columns = [
             {
                 "name": column.name,
-                "levels": [*(column.levels or ()), *[OTHER] * bool(column.has_other)],
+                "levels": [
+                    *(column.levels or ()),
+                    *[OTHER] * bool(column.levels and column.has_other),
+                ],
             }
             for column in self.schema
         ]
@@ -141,8 +149,6 @@ class LocalStudy:
             answer = run_locally(
                 [self._run_member(question, role, secret) for role in range(len(self.frames))]
             )[0]
-            used = question.query.column_names.intersection(self._binary_columns)
-            answer.warnings += describe_third_codes(question.columns, used)
             self._answers[key] = answer
         return self._answers[key]
 

@@ -40,15 +40,19 @@ def count_labels(frame: Frame) -> dict[str, dict[str, int]]:
 
 
 def list_binary_columns(frame: Frame) -> list[str]:
-    """Return the columns other than dates that have exactly two values, both frequent."""
+    """Return the columns other than dates that have exactly two values, both frequent, unless the
+    study declares more.
+    """
     names = []
     for name, column in frame.schema.items():
+        if column.is_date or len(column.levels or ()) > 2:
+            continue
         values = frame.values[name][~np.isnan(frame.values[name])]
         if not column.is_numeric:
             keys = np.array([category_key(label) for label in frame.labels[name]])
             values = keys[values.astype(np.int64)]
         _, counts = np.unique(values, return_counts=True)
-        if len(counts) == 2 and counts.min() >= MIN_CODE_SHARE * len(frame) and not column.is_date:
+        if len(counts) == 2 and counts.min() >= MIN_CODE_SHARE * len(frame):
             names.append(name)
     return names
 

@@ -2,7 +2,7 @@
 
 One rule serves every role. A value that the analyst names is taken. Otherwise the labels decide, as
 1 does against 0, DECEASED against LIVING and drug against placebo. If they do not, the choice is
-open, and the caller asks or states its assumption.
+open, and the question is refused.
 """
 
 from __future__ import annotations
@@ -176,7 +176,7 @@ def choose_level(
     named, if any.
 
     The result is an explicit comparison unless the choice is the second label in sorted order, so
-    every device shows and computes the same. An open choice also gives the second label.
+    every device shows and computes the same.
     """
     if named is None:
         if not _has_two_labels(variable, column):

@@ -144,8 +144,7 @@ def _check_length(study: bytes, file: StudyFile, n_rows: int, home: str, *, is_t
     """Raise DataError if the file had a full batch of rows at its last read and no longer has, as
     after the rotation of a log.
 
-    The refresh then waits for this device as if it were offline, and questions go on using the
-    frozen rows.
+    The refresh then waits for this device as if it were offline, and the frozen rows are kept.
     """
     last_reads = get_last_reads(str(Path(home, "snapshots")))
     settings = ReadSettings(source=_find_source(file, home), map=file.mapping)

@@ -188,6 +188,7 @@ def test_log_is_written_as_a_plan_that_asks_the_same_queries(run):
         "code ~ C(arm, ref='placebo') * I(age / 10) + poly(bmi, 2) - 1",
         "binomial",
         cluster="patient",
+        event="L",
         tests="poly(bmi, 2)",
     )
     view.glm("bmi ~ arm + (1 | site:patient)")

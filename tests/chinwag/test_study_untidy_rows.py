@@ -273,7 +273,8 @@ def make_treatment(treated, control):
 )
 def test_effect_in_the_treated_is_that_of_the_treated(treated, control, option):
     study = start(make_treatment(treated, control))
-    study.define(ps="propensity(arm ~ age)", known="propensity(given ~ age)")
+    outcome = f"(arm == {control!r})" if option else "arm"
+    study.define(ps=f"propensity({outcome} ~ age)", known="propensity(given ~ age)")
     fit = study.glm("y ~ given", weights=f"ipw(ps, att{option})")
     np.testing.assert_allclose(fit.params, study.glm("y ~ given", weights="ipw(known, att)").params)
     assert (
@@ -282,15 +283,12 @@ def test_effect_in_the_treated_is_that_of_the_treated(treated, control, option):
     )
 
 
-def test_open_choice_of_a_level_is_asked_for_or_stated():
+def test_open_choice_of_a_level_is_refused():
     study = start(make_treatment("A", "B"))
-    assert "do not say which is meant" in " ".join(
-        study.define(ps="propensity(arm ~ age)").answer.notes
-    )
-    with pytest.raises(StudyError, match="Who are the treated: arm = A or B"):
-        study.glm("y ~ arm", weights="ipw(ps, att)")
+    with pytest.raises(StudyError, match=r"Which is the treatment.*\(arm == 'A'\)"):
+        study.define(ps="propensity(arm ~ age)")
     with pytest.raises(StudyError, match="Which is the event: arm = A or B"):
-        study.glm("arm ~ age", "binomial", asks_for_event=True)
+        study.glm("arm ~ age", "binomial")
 
 
 def test_reference_is_named_and_can_follow_the_labels():

@@ -21,7 +21,7 @@ from ...expressions.query_text import format_variable
 from ...learning.secagg.multi_step_algorithm import Algorithm, Step
 from ...privacy.mechanism import UNIT, GaussianMechanism, clip_rows
 from ..dataset_snapshots import PERSON
-from ..quantile_intervals import add_intervals
+from ..private_intervals import add_intervals, add_mean_errors
 from ..queries.category_discovery import tabulate_schema
 from ..queries.query_results import Answer, Series, build_answer
 from ..statistics.descriptive import (
@@ -38,6 +38,7 @@ from ..statistics.life_tables import LifeTable
 from ..statistics.order_statistics import make_bin_edges
 from ..statistics.survival import tabulate_curves
 from ..statistics.tail_probabilities import Z_95
+from .long_tails import has_long_tail
 from .noise_notes import NO_CORRELATION, TOO_NOISY
 
 DEFAULT_BINS: Final = 20
@@ -53,6 +54,11 @@ noise.
 WIDE_SHARE: Final = 0.5
 """The share of the rows above which a quantile's interval counts as wide. It then says less than
 the two quartiles would.
+"""
+
+MAX_RELATIVE_WIDTH: Final = 0.5
+"""The width of a quantile's interval, relative to the estimate, above which only the interval is
+shown.
 """
 
 FEW_BINS: Final = "Ask with more --bins, or create a study with a narrower --range."
@@ -188,7 +194,8 @@ def discover_ranges(frame: Frame, query: Query, allowance: Allowance) -> Algorit
     """Estimate the range of each numeric column without declared bounds from a differentially
     private log-scale histogram.
 
-    Return a table of all columns' categories and ranges.
+    Return a table of all columns' categories and ranges. `has_other` marks a column whose range
+    cuts off a long tail.
     """
     columns = dict(frame.schema)
     unknown = [name for name, column in columns.items() if column.is_numeric and column.low is None]
@@ -204,6 +211,7 @@ def discover_ranges(frame: Frame, query: Query, allowance: Allowance) -> Algorit
                 columns[name],
                 low=float(LOG_EDGES[likely[0]]),
                 high=float(LOG_EDGES[likely[-1] + 1]),
+                has_other=has_long_tail(counts[:, 0], likely[0], likely[-1], part.deviation),
             )
     return tabulate_schema(
         list(columns.values()), "Declared categories and ranges, and ranges from noisy histograms"
@@ -250,7 +258,26 @@ def _estimate_moments(
     return list(zip(_round_counts(counts), means, sd, noise_sds, strict=True))
 
 
+def _describe_cut_tail(frame: Frame, variable: Variable) -> str | None:
+    """Return the reason why a variable has no mean, if its estimated range cuts off a long tail."""
+    column = frame.schema[variable.column]
+    if not column.has_other or column.levels or variable.transform not in (None, "square"):
+        return None
+    return (
+        f"{column.name} has a long tail beyond its estimated range, so its mean would be biased. "
+        f"Ask for its quantiles, or create a study with --range {column.name}=LOW:HIGH."
+    )
+
+
+def _compute_mean_margin(n: int, sd: float, noise_sd: float) -> float:
+    """Return the half-width of a mean's 95% interval, for both the sampling and the noise."""
+    return Z_95 * math.hypot(np.nan_to_num(sd) / math.sqrt(max(n, 1)), noise_sd)
+
+
 def estimate_means(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Answer]:
+    for variable in query.values:
+        if problem := _describe_cut_tail(frame, variable):
+            raise StudyError(problem)
     rows, series = [], []
     for variable in query.values:
         moments = yield from _estimate_moments(
@@ -259,7 +286,7 @@ def estimate_means(frame: Frame, query: Query, allowance: Allowance) -> Algorith
         for group, (n, mean, sd, noise) in zip(
             product(*map(frame.list_levels, query.by)), moments, strict=True
         ):
-            margin = Z_95 * math.hypot(np.nan_to_num(sd) / math.sqrt(max(n, 1)), noise)
+            margin = _compute_mean_margin(n, sd, noise)
             interval = [mean - margin, mean + margin]
             rows.append([format_variable(variable), *group, n, mean, sd, *interval, noise])
             series.append(Series(", ".join(group), [[mean, mean - margin, mean + margin]]))
@@ -303,7 +330,8 @@ def build_histogram(frame: Frame, query: Query, allowance: Allowance) -> Algorit
 class NoisyQuantiles(NamedTuple):
     """The quantiles of one group. `bounds` holds the two ends of each one's interval in turn.
 
-    `advice` says how to narrow the intervals if one of them is wide.
+    A value is NaN if its interval is too wide for it. `advice` says how to narrow the intervals if
+    one of them is wide.
     """
 
     size: int
@@ -334,11 +362,14 @@ def _read_histogram(
     values = np.interp(total * probabilities, np.maximum.accumulate(cumulative), edges)
     bounds: list[float] = []
     advice = None
-    for probability in probabilities:
+    for index, probability in enumerate(probabilities):
         first, last = _bracket_quantile(cumulative, probability, noise_sd)
         bounds += [edges[first], edges[last]]
         enclosed = counts[first:last]
-        if enclosed.sum() > WIDE_SHARE * total:
+        is_wide = edges[last] - edges[first] > MAX_RELATIVE_WIDTH * abs(values[index])
+        if is_wide:
+            values[index] = np.nan
+        if is_wide or enclosed.sum() > WIDE_SHARE * total:
             is_coarse = enclosed.max() > enclosed.sum() / 2
             advice = FEW_BINS if is_coarse else advice or MUCH_NOISE
     return NoisyQuantiles(size, values, bounds, advice)
@@ -365,12 +396,15 @@ def _bracket_quantile(cumulative: Floats, probability: float, noise_sd: float) -
 
 def _warn_of_wide_intervals(name: str, results: list[NoisyQuantiles]) -> list[str]:
     remedies = sorted({result.advice for result in results if result.advice is not None})
-    return [f"The quantiles of {name} are only roughly known. {remedy}" for remedy in remedies]
+    return [
+        f"The quantiles of {name} are only roughly known, so see their intervals. {remedy}"
+        for remedy in remedies
+    ]
 
 
 def estimate_quantiles(frame: Frame, query: Query, allowance: Allowance) -> Algorithm[Answer]:
     rows = []
-    intervals = []
+    intervals: list[list[Any]] = []
     warnings = []
     for variable in query.values:
         name = format_variable(variable)
@@ -389,7 +423,7 @@ def estimate_quantiles(frame: Frame, query: Query, allowance: Allowance) -> Algo
         ["n", *labels],
         rows,
     )
-    answer.notes += [TOO_NOISY] * any(row[-1] is None for row in answer.table)
+    answer.notes += [TOO_NOISY] * any(math.isnan(row[-1]) for row in intervals)
     answer.warnings += warnings
     add_intervals(answer, labels, intervals)
     return answer
@@ -400,7 +434,9 @@ def describe_variables(frame: Frame, query: Query, allowance: Allowance) -> Algo
     part = allowance.split(len(query.values))
     rows: list[list[Any]] = []
     intervals = []
+    mean_errors = []
     warnings = []
+    is_too_noisy = False
     for variable in query.values:
         name = format_variable(variable)
         if is_tabulated(frame, variable):
@@ -416,10 +452,20 @@ def describe_variables(frame: Frame, query: Query, allowance: Allowance) -> Algo
         else:
             moments = yield from _estimate_moments(frame, variable, query, part.split(2))
             quartiles = yield from _interpolate_quantiles(frame, variable, query, part.split(2))
-            for levels, (n, mean, sd, _), result in zip(groups, moments, quartiles, strict=True):
+            problem = _describe_cut_tail(frame, variable)
+            for levels, (n, mean, sd, noise), result in zip(
+                groups, moments, quartiles, strict=True
+            ):
+                is_too_noisy |= bool(np.isnan([mean, sd, *result.bounds]).any())
+                if problem:
+                    mean = sd = noise = math.nan
+                margin = _compute_mean_margin(n, sd, noise)
                 rows.append([name, "", *levels, n, None, mean, sd, *result.values])
+                mean_errors.append([name, "", *levels, mean - margin, mean + margin, noise])
                 intervals.append([name, "", *levels, *result.bounds])
             warnings += _warn_of_wide_intervals(name, quartiles)
+            if problem:
+                warnings.append(problem)
     keys = ["variable", "level", *list_group_names(query)]
     answer = build_answer(
         "Noisy moments, quartiles and frequencies",
@@ -428,12 +474,11 @@ def describe_variables(frame: Frame, query: Query, allowance: Allowance) -> Algo
         rows,
         noise_sd=part.deviation,
     )
-    answer.notes.append(
-        "noise_sd applies to the frequencies. To compare means, ask for them with mean, whose intervals include the noise."
-    )
-    answer.notes += [TOO_NOISY] * any(not row[1] and None in row[-5:] for row in answer.table)
+    answer.notes.append("The noise_sd of the whole table applies to the frequencies.")
+    answer.notes += [TOO_NOISY] * is_too_noisy
     answer.warnings += warnings
     add_intervals(answer, DESCRIBE_COLUMNS[-3:], intervals)
+    add_mean_errors(answer, mean_errors)
     return answer
 
 

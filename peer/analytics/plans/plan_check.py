@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from protocol.studies.queries import Query, StudyColumn
@@ -33,6 +33,7 @@ def check_requests(
     sites: Sequence[Site],
     revisions: Mapping[str, int],
     allowance: Allowance,
+    binary: Collection[str] = (),
 ) -> list[str | None]:
     """Return the reason why each request would be refused if all were asked in order, or None for
     one that is valid.
@@ -43,7 +44,7 @@ def check_requests(
     errors: list[str | None] = []
     for request in requests:
         try:
-            question = build_question(study, card, schema, request, named, sites, revisions)
+            question = build_question(study, card, schema, request, named, sites, revisions, binary)
         except StudyError as error:
             errors.append(get_error_message(error))
             continue

@@ -36,7 +36,6 @@ SYNONYMS: Final = {"test": "tests"}
 INTERNAL_OPTIONS: Final = (
     "name",
     "partial",
-    "asks_for_event",
     "recognizes_reference",
     "times",
     "probabilities",
@@ -356,7 +355,6 @@ class _PlanReader:
             fields["effect"] = str(fields["effect"]).replace("-", "_")
         if isinstance(fields.get("ph_test"), bool):
             fields["ph_test"] = "auto" if fields["ph_test"] else None
-        fields["asks_for_event"] = self._follows_labels
         fields["recognizes_reference"] = self._follows_labels
         request: QuestionRequest | None = self._convert(fields, QuestionRequest, path)
         return request

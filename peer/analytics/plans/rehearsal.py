@@ -37,7 +37,15 @@ class Rehearsal:
             study.card.questions + 1 - len(asked), 1 - study.spent, study.has_answer
         )
         return check_requests(
-            bytes(32), study.card, study.schema, requests, asked, study.sites, {}, allowance
+            bytes(32),
+            study.card,
+            study.schema,
+            requests,
+            asked,
+            study.sites,
+            {},
+            allowance,
+            study.binary_columns,
         )
 
     def ask(self, request: QuestionRequest) -> Entry:

@@ -9,7 +9,7 @@ from typing import Final
 
 from protocol.studies.queries import Definition, Query, Variable
 
-from ...expressions.level_choice import Role, is_open_choice, recognize_reference
+from ...expressions.level_choice import Role, recognize_reference
 from ...expressions.local_table import OTHER, Frame
 from ...expressions.query_text import format_comparison
 from ...tabular.train_test_split_keys import IDENTIFIER_NAME
@@ -36,15 +36,6 @@ def add_level_notes(answer: Answer, frame: Frame, query: Query) -> None:
     """Add the notes on the chosen levels to an answer. They follow from the public schema and the
     answer alone.
     """
-    event = find_event(query.kind, query.family, is_propensity=query.name is not None)
-    if event is not None:
-        index, role = event
-        variable = query.values[index]
-        if is_open_choice(variable, frame.schema[variable.column], role):
-            answer.notes.append(
-                f"The labels of {variable.column} do not say which is meant, so the second in sorted order was taken. "
-                "To choose, name the event."
-            )
     if query.kind in ("km", "cox"):
         _list_other_outcomes(answer, frame, query)
     if answer.references:

@@ -4,7 +4,7 @@ estimation of a query's noise.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final, NamedTuple
@@ -40,6 +40,7 @@ from ...privacy.mechanism import GaussianMechanism
 from ..disclosure.differencing_guard import COUNT_KINDS, list_sources
 from ..disclosure.dp_queries import MOMENT_NORM, get_bounds
 from ..statistics.descriptive import is_tabulated
+from ..third_codes import find_third_codes, resolve_third_code
 from .query_execution import answer_privately
 from .query_results import Answer, build_answer
 from .query_translation import translate_request
@@ -205,6 +206,7 @@ def build_question(
     asked: Sequence[Asked],
     sites: Sequence[Site] = (),
     revisions: Mapping[str, int] | None = None,
+    binary: Collection[str] = (),
 ) -> Question:
     """Parse and validate an analyst's request, and return the question to send to the devices, with
     sequence number 0.
@@ -221,6 +223,8 @@ def build_question(
     revisions : mapping of str to int, optional
         The newest revision that each member is known to answer, by its name. By default, all answer
         the latest.
+    binary : collection of str
+        The columns that have two values in the analyst's file.
     """
     has_site = bool(card.is_per_site and sites) and all(column.name != SITE for column in schema)
     revisions = revisions or {}
@@ -235,6 +239,8 @@ def build_question(
             has_exact_times=card.has_exact_times,
             revision=revision,
         )
+        for column in find_third_codes(schema, binary):
+            query = resolve_third_code(query, column)
         needed = _find_needed_revision(query, has_site)
         if needed > revision:
             outdated = ", ".join(

@@ -50,7 +50,7 @@ MAX_CODED_CATEGORIES: Final = 5
 than serial numbers.
 """
 
-GENERAL_OPTIONS: Final = ("name", "partial", "spend", "asks_for_event", "recognizes_reference")
+GENERAL_OPTIONS: Final = ("name", "partial", "spend", "recognizes_reference")
 """The options of a request that apply to definitions as well as to questions."""
 
 
@@ -319,20 +319,16 @@ def _resolve_event(
         return
     index, role = event
     column = scope.columns[values[index].column]
-    if (
-        request.asks_for_event
-        and request.event is None
-        and is_open_choice(values[index], column, role)
-    ):
+    if request.event is None and is_open_choice(values[index], column, role):
         first, second = column.levels or ()
         subject = "treatment" if role == "treatment" else "event"
         question = (
             f"Which is the {subject}: {column.name} = {first} or {second}? The labels do not say."
         )
         plain = f"{question} Name the value that counts as the event."
-        raise StudyError(
-            UserMessage(f"{question} Name it with --event.", plain, options={"event": ""})
-        )
+        condition = f"{column.name} == {first if column.is_numeric else repr(first)}"
+        advice = f"Name it with --event, or write a condition such as ({condition})."
+        raise StudyError(UserMessage(f"{question} {advice}", plain, options={"event": ""}))
     values[index] = choose_level(values[index], column, role, request.event)
 
 

@@ -44,8 +44,8 @@ class QuestionRequest(
 
     `spend` is the fraction of the total differential privacy budget to use for it. `name` names the
     variable that "define" derives from `formula`, or the population whose criteria "flow" takes
-    from `columns`. `event` is the value that counts as the event. With `asks_for_event`, a question
-    is refused if the labels do not say which that is. With `recognizes_reference`, the labels also
+    from `columns`. `event` is the value that counts as the event. Without it, a question is
+    refused if the labels do not say which that is. With `recognizes_reference`, the labels also
     choose the reference categories, which are otherwise the first in sorted order. `competing`
     lists the values of the event's column that rule the event out, and turns a survival curve into
     a cumulative incidence.
@@ -89,6 +89,5 @@ class QuestionRequest(
     strata: list[str] = []
     times: list[float] = []
     ph_test: Literal["auto", "km", "identity", "log"] | None = None
-    asks_for_event: bool = False
     recognizes_reference: bool = False
     competing: list[str] = []

@@ -168,7 +168,7 @@ def submit_question(
     out = get_output()
     OutputWriter(out.home).check(*outputs)  # A refusal must not cost a question.
     client = connect(out, study)
-    fields |= {"kind": kind, "columns": columns, "asks_for_event": out.is_terminal}
+    fields |= {"kind": kind, "columns": columns}
     entry = view_response(client.submit(QuestionRequest(**fields), dry_run=dry_run))
     print_answer(out, wait_for_answer(out, client, entry, timeout_s), outputs)
     out.print_info(format_budget(routes.STUDY.call(client.control, client.reference)))

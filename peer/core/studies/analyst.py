@@ -134,6 +134,8 @@ class Analyst:
             return actions
         self.retry_at, self.waits, self._is_forming = None, {}, False
         for number in sorted(self._log.unfinished):
+            if self._log.find_awaited_refresh(number) is not None:
+                continue
             plan = self._plan_resumption(number, now) or self._plan(number, now)
             if isinstance(plan, Attempt):
                 self.attempt = self.attempt or plan

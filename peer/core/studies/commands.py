@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
@@ -156,10 +156,15 @@ def find_repeat(member: Member, question: Question) -> int | None:
     current data, or None.
     """
     log = member.log
+    refresh = log.find_awaited_refresh(len(log.entries) + 1)
     for number, entry in log.entries.items():
         earlier = log.questions[number]
         if (earlier.query, earlier.share) != (question.query, question.share):
             continue
+        if refresh not in (None, number) and (
+            entry.is_finished or log.find_awaited_refresh(number) is None
+        ):
+            continue  # That question uses the rows which the refresh replaces.
         if earlier.columns != question.columns and not log.is_discovery(number):
             continue
         # A private answer is not worth its budget again.
@@ -212,6 +217,8 @@ def replan_outdated(member: Member, now: Seconds) -> list[Action]:
             None,
             "A refresh changed the categories of this question before it ran, so it must be asked again.",
         )
+        if _gains_third_code(log.questions[number], question, log.record.binary_columns):
+            continue
         try:
             actions += ask(member, now, question)
         except CommandRefused:
@@ -220,6 +227,14 @@ def replan_outdated(member: Member, now: Seconds) -> list[Action]:
         entry.error = f"A refresh changed the categories of this question, so it was asked again as question {entry.replaced_by}."
         actions += log.persist_entry(number)
     return merge_persists(actions)
+
+
+def _gains_third_code(before: Question, after: Question, binary: Collection[str]) -> bool:
+    """Return True if a two-valued column has gained a level, which only the analyst can explain."""
+    return any(
+        old.name in binary and len(old.levels or ()) == 2 < len(new.levels or ())
+        for old, new in zip(before.columns, after.columns, strict=True)
+    )
 
 
 def cancel(member: Member, now: Seconds, number: int) -> list[Action]:

@@ -207,6 +207,16 @@ class StudyLog:
                 return number
         return None
 
+    def find_awaited_refresh(self, number: int) -> int | None:
+        """Return the unfinished discovery for which the question `number` must wait, because the
+        analyst had asked for new rows before it. That request may since have been repeated.
+        """
+        refresh = next(filter(self.is_discovery, self.unfinished), None)
+        if refresh is None or refresh == number:
+            return None
+        since_snapshot = range((self.snapshot or 0) + 1, number)
+        return refresh if any(map(self.is_discovery, since_snapshot)) else None
+
     def follow_replacements(self, number: int) -> int:
         """Return the number of the question that stands for the question `number`, which may have
         been asked again.

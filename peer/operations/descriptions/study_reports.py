@@ -20,7 +20,7 @@ from protocol.studies.study_definition import MAX_DEVICES, MAX_SITES, Question, 
 from ...analytics.display import format_display
 from ...analytics.queries.query_results import Answer
 from ...analytics.study_api_client import SUCCESSOR_ADVICE
-from ...analytics.third_codes import describe_third_codes
+from ...analytics.third_codes import describe_third_code, find_third_codes
 from ...analytics.titles import format_title
 from ...consent.short_forms import ShortForm, build_question_form, build_study_form
 from ...consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
@@ -247,7 +247,9 @@ class StudyReporter:
             held_forms=[self._build_question_form(number) for number in held],
             updates=msgspec.convert(card.update_policy, UpdatePolicy),
             notes=[],
-            warnings=describe_third_codes(columns, record.binary_columns),
+            warnings=list(
+                map(describe_third_code, find_third_codes(columns, record.binary_columns))
+            ),
             optional_warning=OPTIONAL_WARNING if may_waive else None,
             devices=self._list_devices(),
             unreadable=self._list_unreadable(),
@@ -271,9 +273,6 @@ class StudyReporter:
         entry = self.log.entries[number]
         attempt = self.member.state.attempt
         answer = self.get_answer(number) if with_answer else None
-        if answer is not None:
-            used = question.query.column_names.intersection(self.log.record.binary_columns)
-            answer.warnings += describe_third_codes(question.columns, used)
         error = entry.error
         if with_answer and entry.answer and answer is None:
             error = "The answer that the analyst sent cannot be read."
@@ -284,7 +283,7 @@ class StudyReporter:
             state = "answered"
         elif attempt and attempt.number == number:
             state = "running"
-        advice = self._describe_wait(None if entry.is_finished else self._explain_wait(number))
+        advice = self._advise_on_question(number)
         described = replace(
             describe_answer(question, answer),
             title=format_title(question.query, _read_event(entry.answer or b"")),
@@ -301,6 +300,22 @@ class StudyReporter:
             miss = self._explain_miss(number)
             described = replace(described, at=None, state="missed", error=miss)
         return add_provenance(described, self.log, number, self._list_names)
+
+    def _advise_on_question(self, number: int) -> _Advice:
+        """Return why a question waits. One that follows a refresh waits for the same sites."""
+        if self.log.entries[number].is_finished:
+            return self._describe_wait(None)
+        refresh = self.log.find_awaited_refresh(number)
+        if refresh is None:
+            return self._describe_wait(self._explain_wait(number))
+        wait = self._explain_wait(refresh)
+        if wait is None:
+            return self._describe_wait(None)
+        advice = self._describe_wait(wait._replace(can_skip=None))
+        why = f"This question follows a refresh. {advice.why}"
+        if self.analyst is not None:
+            why += f" To use the earlier rows: chinwag study cancel {self.reference} {refresh}"
+        return advice._replace(why=why)
 
     def _was_missed(self, number: int) -> bool:
         members = self.log.entries[number].members
@@ -565,7 +580,7 @@ def describe_columns(columns: Iterable[StudyColumn]) -> list[StudyColumnSummary]
             name=column.name,
             is_numeric=column.is_numeric,
             unit=column.unit,
-            levels=[*(column.levels or ()), *[OTHER] * bool(column.has_other)],
+            levels=[*(column.levels or ()), *[OTHER] * bool(column.levels and column.has_other)],
             low=column.low,
             high=column.high,
         )

@@ -449,6 +449,7 @@ class StudyApi:
             study.list_asked(),
             study.list_sites(),
             study.list_revisions(),
+            log.record.binary_columns,
         )
         with _convert_study_errors():
             question = await asyncio.to_thread(build_question, *arguments)
@@ -482,7 +483,13 @@ class StudyApi:
             study.get_unclaimed_share(),
             lambda new: (new.query, new.share) in repeats,
         )
-        context = study.list_asked(), study.list_sites(), study.list_revisions(), allowance
+        context = (
+            study.list_asked(),
+            study.list_sites(),
+            study.list_revisions(),
+            allowance,
+            log.record.binary_columns,
+        )
         errors = await asyncio.to_thread(
             check_requests, log.id, log.card, study.get_schema(), params.questions, *context
         )

@@ -1,5 +1,7 @@
 """Intervals of medians, the note on overdispersion, third codes, and slips in Python calls."""
 
+from contextlib import nullcontext
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -56,11 +58,36 @@ def test_overdispersion_has_a_note(study, outcome, options, is_noted):
     assert any("--cov-type HC0" in note for note in notes) == is_noted
 
 
-def test_only_answers_that_read_a_third_code_warn_of_it(study):
-    assert not study.mean("days").answer.warnings
-    for result in (study.mean("male"), study.where("male == 1").mean("days")):
-        [warning] = result.answer.warnings
-        assert warning.startswith("male ")
+@pytest.mark.parametrize(
+    "ask",
+    [
+        lambda study: study.mean("male"),
+        lambda study: study.glm("days ~ male"),
+        lambda study: study.where("male == 0").mean("days"),
+        lambda study: study.km("days", "male", event=1),
+        lambda study: study.define(ps="propensity((even > 2) ~ male)"),
+    ],
+)
+def test_question_that_assumes_two_codes_is_refused(study, ask):
+    with pytest.raises(StudyError, match=r"male has two values.*0, 1, 2.*C\(male\)"):
+        ask(study)
+
+
+def test_question_that_shows_or_explains_every_code_is_answered(study, rows):
+    assert len(study.mean("days", by="male").answer.table) == 3
+    assert len(study.glm("days ~ C(male)").params) == 3
+    assert [row[1] for row in study.describe("male").answer.table] == ["", "0", "1", "2"]
+    assert study.count(where="male in (0, 2)").answer.rows == (rows.male != 1).sum()
+    study.define(man="recode(male, 1 = 1, else = 0)")
+    assert study.mean("man").to_frame()["mean"].iloc[0] == 0.5
+
+
+@pytest.mark.parametrize(("levels", "is_refused"), [([0, 1], True), ([0, 1, 2], False)])
+def test_only_declaring_the_third_code_confirms_it(rows, levels, is_refused):
+    sites = [rows[:100], rows[100:200], rows[200:]]
+    study = Study.local(sites, columns=["male"], categories={"male": levels})
+    with pytest.raises(StudyError, match="two values") if is_refused else nullcontext():
+        assert study.mean("male").answer.rows == 300
 
 
 def test_minimum_of_dates_is_refused_with_an_expression_that_works(study, rows):

@@ -39,7 +39,8 @@ def ask_questions(trial):
         warnings.simplefilter("ignore")
         study = Study.local(trial.sites, updates="per-site", exact_times=trial.has_exact_times)
     study.define(**{name: text for name, (text, _) in DEFINITIONS.items()})
-    study.define(ps="propensity(arm ~ bmi + sex)")
+    treatment = "(arm == 'B')" if trial.treated == "B" else "arm"
+    study.define(ps=f"propensity({treatment} ~ bmi + sex)")
     outcomes = []
     for question in trial.questions:
         view = study.where(question["where"][0]) if question["where"] else study

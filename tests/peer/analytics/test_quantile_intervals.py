@@ -1,4 +1,4 @@
-"""The intervals of differentially private quantiles."""
+"""The errors of differentially private quantiles and means."""
 
 import numpy as np
 import pandas as pd
@@ -24,10 +24,53 @@ def test_skewed_column_gets_a_wide_interval_and_advice_that_narrows_it():
     [warning] = coarse.answer.warnings
     assert "--bins" in warning
     fine = study.describe(bins=256, spend=0.5)
-    assert not fine.answer.warnings
     for result, width in ((coarse, 5000), (fine, 500)):
         row = result.to_frame().iloc[0]
         assert row.median_low <= np.median(COSTS) <= row.median_high == row.median_low + width
+
+
+@pytest.mark.parametrize(("start", "is_shown"), [(10.0, False), (20.0, True)])
+def test_quantile_is_shown_only_if_its_interval_is_narrower_than_half_of_it(start, is_shown):
+    edges = start + np.array([-10.0, 0.0, 10.0, 20.0])
+    result = _read_histogram(edges, np.full(3, 500.0), np.array([0.5]), 1.0)
+    assert result.bounds == [start, start + 10]
+    assert np.isnan(result.values[0]) != is_shown
+    assert (result.advice is None) == is_shown
+
+
+def test_table_one_shows_the_noise_of_its_means():
+    result = start_study(COSTS).describe("cost", by="ward")
+    row = result.to_frame().iloc[0]
+    assert row.mean_low < COSTS[::2].mean() < row.mean_high
+    assert 0 < row.mean_noise < (row.mean_high - row.mean_low) / 3.9
+    assert "intervals of the means" in repr(result)
+
+
+@pytest.mark.parametrize("sign", [1, -1])
+def test_mean_whose_estimated_range_cuts_off_a_long_tail_asks_for_a_range_for_free(sign):
+    study = start_study(sign * COSTS, epsilon=1, ranges={})
+    budget = study.budget_left
+    with pytest.raises(chinwag.StudyError, match="--range cost="):
+        study.mean("cost")
+    assert study.budget_left == budget
+    table = study.describe("cost", spend=0.5)
+    assert np.isnan(table.to_frame()["mean"].iloc[0])
+    assert any("--range cost=LOW" in warning for warning in table.answer.warnings)
+
+
+@pytest.mark.parametrize(
+    "draw",
+    [
+        lambda random: random.normal(3000, 600, 6000),
+        lambda random: random.normal(0, 1, 6000),
+        lambda random: random.uniform(0, 100, 6000),
+        lambda random: random.integers(0, 2, 6000),
+    ],
+)
+def test_mean_without_a_long_tail_needs_no_range(draw):
+    values = draw(np.random.default_rng(4))
+    row = start_study(values, epsilon=1, ranges={}).mean("cost", spend=0.1).to_frame().iloc[0]
+    assert row.ci_low < values.mean() < row.ci_high
 
 
 def test_well_resolved_column_gets_no_warning():
@@ -59,7 +102,7 @@ def test_interval_covers_the_quantile_where_the_noise_dominates(probability):
         noisy = counts + random.normal(0, 20, len(counts))
         result = _read_histogram(edges, noisy, np.array([probability]), 20)
         low, high = result.bounds
-        assert low <= result.values[0] <= high
+        assert np.isnan(result.values[0]) or low <= result.values[0] <= high
         n_covered += low <= truth <= high
     assert n_covered >= 0.93 * 400
 

@@ -12,7 +12,7 @@ from peer.analytics.negative_ages import find_negative_ages
 from peer.analytics.queries.query_builder import build_card
 from peer.analytics.queries.request_schemas import StudyOptions
 from peer.analytics.spellings import count_labels, list_binary_columns
-from peer.analytics.third_codes import describe_third_codes
+from peer.analytics.third_codes import find_third_codes
 from peer.cli.studies.doubts import ask_about_doubts
 from peer.core.studies.jobs import NegativeAge
 from peer.learning.errors import DataError
@@ -248,4 +248,4 @@ def test_binary_column_has_two_frequent_values(read, cells, is_numeric, is_binar
 def test_third_code_is_a_few_more_levels_of_a_binary_column(n_levels, n_warnings):
     levels = tuple(map(str, range(n_levels)))
     columns = [StudyColumn(name, True, levels=levels) for name in ("x", "y")]
-    assert len(describe_third_codes(columns, ["x"])) == n_warnings
+    assert len(find_third_codes(columns, ["x"])) == n_warnings

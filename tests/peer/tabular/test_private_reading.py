@@ -65,7 +65,7 @@ QUESTIONS = (
     QuestionRequest(kind="mean", columns=["age", "level"], by=["outcome"]),
     QuestionRequest(kind="histogram", columns=["level"]),
     QuestionRequest(kind="corr", columns=["age", "level"]),
-    QuestionRequest(kind="glm", formula="outcome ~ age + ward", family="binomial"),
+    QuestionRequest(kind="glm", formula="outcome ~ age + ward", family="binomial", event="ill"),
     QuestionRequest(kind="crosstab", columns=["ward", "outcome"], where=["age > 30"]),
     QuestionRequest(kind="quantiles", columns=["age", "level"], by=["ward"]),
     QuestionRequest(kind="describe", columns=["age", "ward"], by=["outcome"]),

@@ -114,7 +114,6 @@ export function renderQuestionForm(study, path, onAsked) {
 			times: parseTimes(read("times")),
 			spend: spend.value ? spend.value / 100 : undefined,
 			partial: partial.checked,
-			asks_for_event: true,
 			recognizes_reference: true,
 		};
 	}

@@ -120,6 +120,30 @@ def test_question_asked_during_a_refresh_uses_the_new_categories():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_question_waits_for_an_earlier_refresh_and_names_the_site_that_holds_it_up(is_cancelled):
+    world, study = start_study(3, updates="per-site")
+    before = [SimpleNamespace(rows=device.rows) for device in world.devices]
+    answered = study.ask(**MEAN, partial=True)
+    study.wait(answered)
+    world.edit(world.devices[1], add=30)
+    world.devices[2].power_off(is_silent=False)
+    refresh = study.start()
+    number = study.ask(**MEAN, partial=True)
+    assert number == refresh + 1
+    assert study.wait(number, 8.0) is None
+    described = describe(study, number)
+    assert described["wait"]["devices"] == ["c"]
+    assert described["why"].endswith(f"chinwag study cancel study {refresh}")
+    if is_cancelled:
+        study.command(study.analyst, "cancel", number=refresh)
+        assert_pooled_mean(study.wait(number), before[:2])
+    else:
+        study.start(is_partial=True)
+        assert_pooled_mean(study.wait(number), world.devices[:2])
+
+
+@pytest.mark.slow
 def test_refresh_keeps_the_earlier_rows_of_a_site_whose_correction_is_not_approved():
     world, study = start_study(3, updates="per-site")
     corrected = world.devices[2]
