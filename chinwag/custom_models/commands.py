@@ -190,6 +190,9 @@ def _take_scripts(
     is_flag=True,
     help="Continue a finished task up to --rounds, as a new task that the others accept.",
 )
+@click.option(
+    "--restart", is_flag=True, help="If the task is closed, create or await a new one of its name."
+)
 @click.option("--cluster", metavar="NAME", help="This device's cluster, if it creates the task.")
 @_add_setting_options
 def run(
@@ -237,6 +240,7 @@ def run(
         initial=options.pop("initial"),
         local=options.pop("local"),
         extend=options.pop("extend"),
+        restart=options.pop("restart"),
         is_open=options.pop("is_open"),
         has_open_metrics=options.pop("has_open_metrics"),
         seed=options.pop("seed"),

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from peer.client.model_adapters import ModelError
+from peer.home.model_checkpoints import locate_checkpoint
 from peer.local_api.training_script_client import RETRY_S
 from peer.text.errors import Exit
 from protocol.custom_models.task_definition import APP
@@ -20,7 +21,16 @@ from .flower_apps.project import Project
 from .flower_apps.runner import AppOptions, create_app_task, run_app
 from .flower_apps.script_commands import ScriptExited, ScriptOptions
 from .run_results import FlowerResult
-from .task_lookup import Reporter, fetch_peer_id, find_task, resolve_settings
+from .task_lookup import (
+    CLOSED_ADVICE,
+    FoundTask,
+    Reporter,
+    describe_closed,
+    fetch_peer_id,
+    fetch_run_status,
+    find_task,
+    resolve_settings,
+)
 
 APP_SETTINGS: Final = {
     "quorum",
@@ -46,6 +56,7 @@ class RunOptions(AppOptions):
     """
 
     verbose: bool
+    restart: bool
     # These apply only if the client runs without its ServerApp.
     train_config: tuple[str, ...]
     initial: str | None
@@ -110,7 +121,8 @@ def _launch(home: Path, name: str, project: Project, options: RunOptions) -> Flo
     options = replace(options, settings=settings)
     replacing = [f"--{key.replace('_', '-')}" for key in settings if key not in APP_SETTINGS]
     replacing += options.list_client_flags()
-    while (found := find_task(home, name)) is None and not may_create:
+    with_closed = not options.restart
+    while (found := find_task(home, name, with_closed=with_closed)) is None and not may_create:
         reporter.wait("waiting for another device to create the task")
         time.sleep(RETRY_S)
     if found is not None:
@@ -120,6 +132,8 @@ def _launch(home: Path, name: str, project: Project, options: RunOptions) -> Flo
     if not is_whole:
         reasons = replacing or ["a task that has Chinwag's own rounds"]
         return _run_client(home, name, project, options, reasons, reporter)
+    if found is not None and found.is_closed:
+        return _report_closed_app(home, found, reporter)
     if project.server is None:
         raise ModelError(
             f"The task {name!r} runs a whole app, but this project has no ServerApp.",
@@ -135,6 +149,17 @@ def _launch(home: Path, name: str, project: Project, options: RunOptions) -> Flo
     adaptations.check_flower_version()
     task_id = found.id if found else create_app_task(home, name, project, options, reporter)
     return run_app(home, task_id, project, options, reporter)
+
+
+def _report_closed_app(home: Path, task: FoundTask, reporter: Reporter) -> FlowerResult:
+    """Return the history of a closed app. Raises ModelError if this device has no model of it."""
+    if not locate_checkpoint(home, bytes.fromhex(task.id), "model").exists():
+        raise ModelError(f"This device has no model of the task {task.id[:8]}. {CLOSED_ADVICE}")
+    reporter.warn(describe_closed(task))
+    reporter.report(
+        f"write the model with: chinwag model export {task.id[:8]} -o model.safetensors"
+    )
+    return {"history": fetch_run_status(home, task.id)["history"], "evaluation": {}}
 
 
 def _run_client(
@@ -174,6 +199,7 @@ def _run_client(
         verbose=options.verbose,
         local=options.local,
         extend=options.extend,
+        restart=options.restart,
         cluster=options.cluster,
         **options.settings,
     )

@@ -14,6 +14,7 @@ from typing import Any, Final
 from peer.client.model_adapters import ModelError
 from peer.core.tasks.activity_kinds import group_tasks
 from peer.core.tasks.owner_decision import OwnerDecision
+from peer.drafting.network_view import MIN_MASKED_DEVICES
 from peer.local_api.api_client import Control, check_task_supported
 from peer.local_api.script_instructions import Instruction
 from peer.text.errors import ControlError, Exit
@@ -30,6 +31,17 @@ settings.
 MAX_TWIN_GAP_S: Final = 60
 """Seconds between the creation of two equal tasks within which a script may join either."""
 
+RESTART_ADVICE: Final = (
+    "To start a new run of this name, pass restart=True, or --restart to `chinwag run`."
+)
+CLOSED_ADVICE: Final = f"That task is closed. {RESTART_ADVICE}"
+
+WAITING_FOR_MASKS_WARNING: Final = (
+    "the updates are masked, so training waits for a third device. If none will join, close the "
+    'task, and run the script with restart=True and protocol="gossip", or a whole Flower app with '
+    "--restart --open"
+)
+
 
 @dataclass(frozen=True, slots=True)
 class FoundTask:
@@ -37,6 +49,7 @@ class FoundTask:
 
     id: str
     protocol: str
+    is_closed: bool
 
 
 class Reporter:
@@ -104,9 +117,11 @@ def resolve_settings(settings: Mapping[str, Any], *, create: bool) -> tuple[Task
         raise ModelError(f"Invalid setting: {error}.") from None
 
 
-def find_task(home: Path, name: str) -> FoundTask | None:
+def find_task(home: Path, name: str, *, with_closed: bool = False) -> FoundTask | None:
     """Return the open custom task with this name or id prefix, or None. Raises ModelError if it is
     ambiguous.
+
+    With `with_closed`, a closed task keeps its name until an open one takes it.
     """
     cards = Control.of(home).get("/tasks")["tasks"]
     matches = [card for card in cards if card["name"] == name and not card["is_closed"]]
@@ -132,6 +147,8 @@ def find_task(home: Path, name: str) -> FoundTask | None:
         raise ModelError(
             f"Several tasks are called {name!r}: {ids}. Pass an id, or run `chinwag leave ID` for the others."
         )
+    if not matches and with_closed:
+        matches = _list_last_closed(home, name, cards)
     if not matches:
         return None
     [card] = matches
@@ -140,7 +157,34 @@ def find_task(home: Path, name: str) -> FoundTask | None:
         raise ModelError(
             f"The task {name!r} trains the built-in model {card['model']}. Choose another name."
         )
-    return FoundTask(card["id"], card["custom"]["protocol"])
+    return FoundTask(card["id"], card["custom"]["protocol"], card["is_closed"])
+
+
+def _list_last_closed(home: Path, name: str, cards: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the newest closed custom task of this name, if there is one. A task without a round,
+    such as an abandoned twin, yields to a trained one.
+    """
+    namesakes = [card for card in group_tasks(cards)["custom"] if card["name"] == name]
+
+    def rank(card: Mapping[str, Any]) -> tuple[bool, int, int]:
+        is_trained = bool(fetch_run_status(home, card["id"]).get("round"))
+        return is_trained, card["created"], card["custom"]["earlier_rounds"] or 0
+
+    return sorted(namesakes, key=rank)[-1:]
+
+
+def describe_closed(task: FoundTask) -> str:
+    """Return the message of a script that starts after its task was closed."""
+    return (
+        f"the task {task.id[:8]} is closed, so nothing is trained, and its final model stays in "
+        f"use. {RESTART_ADVICE}"
+    )
+
+
+def fetch_run_status(home: Path, task_id: str) -> dict[str, Any]:
+    """Return the rounds, history and devices of a custom task, or {} if the daemon lacks it."""
+    tasks = Control.of(home).get("/status")["tasks"]
+    return next((task["custom"] for task in tasks if task["id"] == task_id), {})
 
 
 def _may_be_twins(card: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
@@ -154,31 +198,19 @@ def fetch_peer_id(home: Path) -> bytes:
     return bytes.fromhex(Control.of(home).get("/status")["peer"])
 
 
-def count_members(home: Path) -> int:
-    """Return the size of the network. Sleeping members count, so that a task's masking does not
-    depend on when it was created.
-    """
-    return int(Control.of(home).get("/status")["known_peers"]) + 1
-
-
 def create_task(
     home: Path, request: Mapping[str, Any], cluster: str | None, reporter: Reporter
 ) -> str:
     """Create a custom task, accept it on this device, and return its id."""
     control = Control.of(home)
-    closed = [card for card in control.get("/tasks")["tasks"] if card["is_closed"]]
-    namesakes = [card for card in closed if card["name"] == request["name"]]
-    if namesakes and not request["settings"].get("earlier_rounds"):
-        reference = max(namesakes, key=lambda card: card["created"])["id"][:8]
-        reporter.warn(
-            "the task of this name is closed, so this script starts a new one from its initial "
-            f"weights. The closed model stays: chinwag model export {reference} -o FILE"
-        )
     task_id: str = control.post("/custom-tasks?newest=true&exact=true", dict(request))["id"]
     control.post(f"/tasks/{task_id}/accept", {"cluster": cluster})
     card = next(card for card in control.get("/tasks")["tasks"] if card["id"] == task_id)
     reporter.report(
         f"created the task with the {card['custom']['protocol']} protocol. This device sends: {card['leaves']}"
     )
+    n_members = 1 + control.get("/status")["known_peers"]
+    if card["privacy"] == "sums" and n_members < MIN_MASKED_DEVICES:
+        reporter.warn(WAITING_FOR_MASKS_WARNING)
     reporter.report(f"the other owners take part with: chinwag task accept {task_id[:8]}")
     return task_id

@@ -29,13 +29,8 @@ from peer.privacy.accounting import DELTA
 from peer.text.errors import ControlError, Exit
 from protocol.custom_models import tensor_groups
 from protocol.custom_models.messages import MAX_EXAMPLES, MAX_MAGNITUDE, MAX_METRICS, MAX_ROUNDS
-from protocol.custom_models.task_builder import (
-    TaskSettings,
-    check_settings,
-    draft_custom_task,
-    list_settings,
-)
-from protocol.custom_models.task_definition import CustomTask, compute_min_quorum, open_custom_task
+from protocol.custom_models.task_builder import TaskSettings, draft_custom_task
+from protocol.custom_models.task_definition import CustomTask, open_custom_task
 from protocol.wire import WireError
 
 from .equal_steps import (
@@ -57,39 +52,33 @@ from .stored_tensors import (
     save_reported_round,
     save_tensor_list,
 )
-from .task_lookup import SETTINGS_VARIABLE as SETTINGS_VARIABLE
 from .task_lookup import (
+    CLOSED_ADVICE,
+    RESTART_ADVICE,
     Reporter,
-    count_members,
     create_task,
+    describe_closed,
     fetch_peer_id,
+    fetch_run_status,
     find_task,
     resolve_settings,
 )
+from .task_lookup import SETTINGS_VARIABLE as SETTINGS_VARIABLE
+from .task_settings import choose_continuation_settings, choose_settings, compare_settings
 from .twin_tasks import list_twins
 from .update_encoding import NOT_FINITE_ADVICE as NOT_FINITE_ADVICE
 from .update_encoding import UpdateEncoder
 
 RoundCallback = Callable[[dict[str, Any]], object]
 
-PRIVACY_SETTINGS = (
-    "protocol",
-    "quorum",
-    "colluders",
-    "fixed_roster",
-    "clip_norm",
-    "noise_multiplier",
-)
-"""The settings in which a script must not differ from an existing task."""
-
 SKIPPED_ROUNDS_WARNING = (
     "this script has restarted or skipped rounds; if it has a learning-rate schedule, derive that "
     "from round.number, because scheduler.step() falls behind the other devices"
 )
 
-UNFINISHED_LOOP_WARNING = (
-    "the loop was left after its last submit, so the model holds this device's own weights and not "
-    "the final ones; let the loop over run.rounds() end, for example with zip(..., strict=True)"
+EARLY_EXIT_WARNING = (
+    "the loop was left before the task's last round, so the model holds the shared weights with "
+    "which round {number} started; to stop after a completed round, pass its number to run.rounds()"
 )
 
 
@@ -104,6 +93,7 @@ def participate(
     timeout: float | None = None,
     verbose: bool = True,
     extend: bool = False,
+    restart: bool = False,
     on_round: RoundCallback | None = None,
     n_features: int | None = None,
     classes: Sequence[Any] | None = None,
@@ -145,6 +135,9 @@ def participate(
         If True and `run.rounds` asks for more rounds than the task has, continue from its final
         weights. The author's script creates a new task of the same name, which the other owners
         must accept.
+    restart : bool
+        If True and the task is closed, create or await a new one of that name. By default, the
+        script loads the closed task's final model, and its loop yields no round.
     on_round : callable
         Called once for each completed round with a dict of its `round`, `devices`, `examples` and
         averaged `metrics`. A restarted script receives only the rounds that it has not received
@@ -160,7 +153,8 @@ def participate(
     Raises
     ------
     chinwag.ModelError
-        If the model or a setting does not fit. It is a ValueError.
+        If the model or a setting does not fit, or the task is closed and left no model. It is a
+        ValueError.
     chinwag.ControlError
         If the daemon is not running or refuses the request.
     """
@@ -178,6 +172,7 @@ def participate(
         create=create,
         cluster=cluster,
         extend=extend,
+        restart=restart,
         on_round=on_round,
         is_synthetic=is_synthetic,
     )
@@ -251,7 +246,8 @@ class Round:
         measured. Raises ValueError, and sends nothing, if a tensor has the wrong shape or a value
         is not finite.
 
-        `model` is the result of training `run.model`, if that is a tree of JAX arrays.
+        `model` is the result of training `run.model`, if that is a tree of JAX arrays. In the last
+        round, the call waits for the final weights and loads them.
         """
         if self.state == "submitted":
             raise ModelError(f"Round {self.number} has already been submitted.")
@@ -262,6 +258,7 @@ class Round:
         measured = _convert_metrics(metrics or {}, int(examples))
         self._run.send_update(self._turn, int(examples), measured)
         self.state = "submitted"
+        self._run.load_final_weights()
 
 
 class TrainingRun:
@@ -281,6 +278,7 @@ class TrainingRun:
         create: bool,
         cluster: str | None,
         extend: bool,
+        restart: bool,
         on_round: RoundCallback | None,
         is_synthetic: bool = False,
     ) -> None:
@@ -290,6 +288,7 @@ class TrainingRun:
         self._settings = settings
         self._may_create = create
         self._may_extend = extend
+        self._may_restart = restart
         self._cluster = cluster
         self._on_round = on_round
         self._reporter = reporter
@@ -301,8 +300,10 @@ class TrainingRun:
         self._local_layers = LocalLayers(home, adapter, reporter)
         self._is_synthetic = is_synthetic
         """True while an estimator has been fitted only on synthetic rows."""
-        self._is_last_submitted = False
-        """True from the last round's `submit` until the model receives shared weights."""
+        self._has_own_weights = False
+        """True from a `submit` until the model receives shared weights."""
+        self._next_turn: Instruction | None = None
+        """The instruction that followed the last round's `submit`, until the loop takes it."""
         self._count: int | None = None
         self._shared, self._change = np.empty((2, self._layout.size), np.float32)
         self._is_model_read = False
@@ -317,8 +318,7 @@ class TrainingRun:
         self._examples = 0
         self.cycles: dict[int, BatchCycle[Any]] = {}
         """The loaders from which the last round that used any has taken batches."""
-        if (found := find_task(home, name)) is not None:
-            self._attach(found.id)
+        self._find_task()
 
     def __enter__(self) -> TrainingRun:
         return self
@@ -327,8 +327,13 @@ class TrainingRun:
         self.close()
         if self._is_synthetic:
             explain_failed_fit(self._adapter.framework.model, error)
-        if self._is_last_submitted and error is None:
-            self._reporter.warn(UNFINISHED_LOOP_WARNING)
+        if error is not None:
+            return
+        if self._next_turn is not None:
+            self._finish(self._next_turn)
+        elif self._has_own_weights:
+            self._adapter.write(self._layout.split(self._shared))
+            self._reporter.warn(EARLY_EXIT_WARNING.format(number=self._last_number))
 
     def close(self) -> None:
         self.cycles = {}
@@ -359,25 +364,38 @@ class TrainingRun:
     def _iterate_rounds(self, count: int | None) -> Iterator[Round]:
         self._count = count
         self._reporter.start_waiting()
-        while self._client is None:
-            if (found := find_task(self._home, self._name)) is not None:
-                self._attach(found.id)
-            elif self._may_create:
+        while self._client is None and not self._find_task():
+            if self._may_create:
                 self._attach(self._create_task(self._choose_settings(count)))
             else:
                 self._reporter.wait("waiting for another device to create the task")
                 time.sleep(RETRY_S)
         while True:
-            turn = self._wait_for_turn(count)
+            turn = self._next_turn or self._wait_for_turn(count)
+            self._next_turn = None
             if turn.action == "train":
                 yield from self._run_round(turn)
             elif not self._continue_task(turn, count):
                 break
+        self._finish(turn)
+
+    def _finish(self, turn: Instruction) -> None:
+        """Say why training has ended. Raises ControlError unless the model holds its result."""
+        if turn.action == "train":
+            raise ModelError(
+                "The last round must be repeated, but the loop was left, so there is no final "
+                "model. Run the script again, and let the loop over run.rounds() end."
+            )
         if turn.state == "left":
             raise ControlError(
                 f"This device has left the task {self._name!r}.",
                 "chinwag task accept TASK",
                 Exit.REFUSED,
+            )
+        if turn.state == "ended" and not (turn.has_weights and self._earlier_rounds + turn.round):
+            raise ModelError(
+                f"The task {self._name!r} has ended before it completed a round here, so there is "
+                f"no final model: {turn.why}. {RESTART_ADVICE}"
             )
         self._adapter.check_unshared(is_thorough=True)
         self._check_pace(turn)
@@ -386,7 +404,7 @@ class TrainingRun:
             if turn.warning:
                 self._reporter.warn(turn.warning)
         else:
-            self._reporter.report(f"this script stops after round {count}")
+            self._reporter.report(f"this script stops after round {self._count}")
 
     @property
     def model(self) -> Any:
@@ -434,7 +452,7 @@ class TrainingRun:
         self._adapter.write(self._layout.split(checkpoint.state[0]))
         self._local_layers.load_best(self._task, checkpoint.progress)
         self._version = ""
-        self._is_last_submitted = False
+        self._has_own_weights = False
         return self._earlier_rounds + checkpoint.progress.round
 
     def accept_model(self, model: Any) -> None:
@@ -494,28 +512,42 @@ class TrainingRun:
             statistics = b"".join(values.tobytes() for values in delta.exact.values())
         self._client.submit_update(header, delta.words.data, statistics)
         self._is_synthetic = False
+        self._has_own_weights = True
+
+    def load_final_weights(self) -> None:
+        """Wait for the result of the submitted round if it is the last, because a loop such as
+        `zip` may never ask for another. Scripts call `Round.submit` instead.
+        """
         last = min(self._count or MAX_ROUNDS, self._earlier_rounds + self._task.training.rounds)
-        self._is_last_submitted = self._last_number >= last
+        if self._last_number >= last:
+            self._next_turn = self._wait_for_turn(self._count)
 
     def _show_model_warnings(self) -> None:
         for warning in self._adapter.warnings:
             self._reporter.warn(warning)
 
     def _read_status(self) -> dict[str, Any]:
-        tasks = Control.of(self._home).get("/status")["tasks"]
-        return next((task["custom"] for task in tasks if task["id"] == self._task_id), {})
+        return fetch_run_status(self._home, self._task_id)
 
     # Creating and joining a task
 
+    def _find_task(self) -> bool:
+        """Attach to the task that the script names, and return False if it does not exist yet."""
+        found = find_task(self._home, self._name, with_closed=not self._may_restart)
+        if found is None:
+            return False
+        try:
+            self._attach(found.id)
+        except ModelError as error:
+            if not found.is_closed:
+                raise
+            raise ModelError(f"{error} {CLOSED_ADVICE}") from None
+        if found.is_closed:
+            self._reporter.warn(describe_closed(found))
+        return True
+
     def _choose_settings(self, rounds: int | None) -> TaskSettings:
-        settings = self._settings.copy()
-        if rounds is not None:
-            settings["rounds"] = rounds
-        is_pair = (
-            count_members(self._home) < compute_min_quorum(1, 0)
-            and "noise_multiplier" not in settings
-        )
-        settings.setdefault("protocol", "gossip" if is_pair else "synchronous")
+        settings = choose_settings(self._home, self._settings, rounds)
         if settings["protocol"] == "synchronous" and self._adapter.framework.is_network:
             settings.setdefault("optimizer", "auto")
         return settings
@@ -577,7 +609,7 @@ class TrainingRun:
                     Exit.USAGE,
                 )
             self._adapter.check_against(task, load_tensor_list(self._home, task_id))
-            self._compare_settings(task)
+            compare_settings(task, self._settings, self._reporter)
             self._card_layout = Layout(task.tensors)
             if is_grouped:
                 self._layout = Layout(tensor_groups.sort_by_role(self._adapter.shared))
@@ -610,21 +642,6 @@ class TrainingRun:
         if epsilon is not None:  # The daemon of an earlier release does not report it.
             self._reporter.report(
                 f"epsilon will be {epsilon:g} in total at delta {DELTA:g} for this device's data as a whole"
-            )
-
-    def _compare_settings(self, task: CustomTask) -> None:
-        """Warn about script settings that differ from those of the existing task. Raises ModelError
-        if one affects privacy.
-        """
-        for name, value in list_settings(task).items():
-            if self._settings.get(name, value) == value or name in ("rounds", "about"):
-                continue
-            if name in PRIVACY_SETTINGS:
-                raise ModelError(
-                    f"The task {task.name!r} already exists with {name}={value!r}. Omit the setting, or choose another name."
-                )
-            self._reporter.report(
-                f"the existing task has {name}={value!r}, so this script's value is ignored"
             )
 
     # Giving a finished task more rounds
@@ -674,7 +691,10 @@ class TrainingRun:
                 self._name = self._task.name
                 self._cluster = self._read_status()["cluster"]
                 rounds = count if count == MAX_ROUNDS else count - completed
-                self._create_task(self._choose_continuation_settings(rounds, completed))
+                settings = choose_continuation_settings(
+                    self._home, self._task, self._settings, rounds, completed
+                )
+                self._create_task(settings)
                 control.post(f"/tasks/{finished_id}/close")
             else:
                 self._reporter.wait("waiting for the task's author to add more rounds")
@@ -682,23 +702,14 @@ class TrainingRun:
         self._attach(found.id)
         return True
 
-    def _choose_continuation_settings(self, rounds: int, completed: int) -> TaskSettings:
-        inherited = list_settings(self._task)
-        if not inherited["control_variates"]:
-            del inherited["control_variates"]
-        settings = check_settings(
-            {**inherited, **self._settings, "earlier_rounds": completed or None}
-        )
-        settings["rounds"] = rounds
-        return settings
-
     # Rounds
 
     def _run_round(self, turn: Instruction) -> Iterator[Round]:
         if turn.notice:
             self._reporter.report(turn.notice)
         current = Round(self, turn, self._earlier_rounds)
-        if current.number > self._last_number + 1:
+        is_sampled = self._task.training.fraction < 1.0
+        if current.number > self._last_number + 1 and not is_sampled:
             self._reporter.warn(SKIPPED_ROUNDS_WARNING)
         self._last_number = current.number
         self._n_turns += 1
@@ -707,7 +718,6 @@ class TrainingRun:
             self._check_pace(turn)
         self._local_layers.start_round(turn)
         yield current
-        self._is_last_submitted = False
         self._keep_cycles(current.cycles or self.cycles)
         if current.state == "open":
             raise ModelError(
@@ -762,6 +772,7 @@ class TrainingRun:
             self._shared, self._change = self._change, self._shared
             self._adapter.write(self._layout.split(self._shared))
             self._local_layers.undo_best()
+            self._has_own_weights = False
             self._is_model_read = False
             self._version = turn.version
             if turn.round:

@@ -10,6 +10,7 @@ import safetensors.numpy
 from chinwag.custom_models.local_test_network import run_scripts, start_local_peers
 from peer.local_api.api_client import Control
 from peer.text.errors import ControlError
+from scenarios.testbed.devices import until
 from tests.examples.flower_projects import MEAN_STEP, OLDER_API, PRIVATE, STEERING, write_project
 
 pytestmark = pytest.mark.timeout(300)
@@ -110,6 +111,24 @@ def test_median_is_refused_under_masks_and_exact_in_the_open_mode(run_app, peers
     ]
     assert "including raw rows" in run_app("--open")
     assert set(np.load("final.npy")) == {6.0}
+
+
+def test_closed_app_trains_again_only_with_restart(run_app, peers, tmp_path):
+    def list_cards(peer):
+        cards = Control.of(peer.home).get("/tasks")["tasks"]
+        return [card for card in cards if card["name"] == tmp_path.name]
+
+    write_project(tmp_path, "start(FedAvg(), grid, rounds=1)")
+    run_app()
+    Control.of(peers[0].home).post(f"/tasks/{list_cards(peers[0])[0]['id']}/close")
+    until(lambda: all(list_cards(peer)[0]["is_closed"] for peer in peers), list)
+    (tmp_path / "final.npy").unlink()
+    assert run_app().count("is closed, so nothing is trained") == 3
+    assert len(list_cards(peers[1])) == 1
+    assert not (tmp_path / "final.npy").exists()
+    run_app("--restart")
+    assert len(list_cards(peers[1])) == 2
+    assert np.load("final.npy") == pytest.approx(MEAN_STEP, abs=1e-5)
 
 
 def test_queries_can_be_pushed_and_pulled_in_the_open_mode(run_app, tmp_path):

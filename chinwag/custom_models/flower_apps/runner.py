@@ -27,11 +27,11 @@ from ..stored_tensors import save_task_file
 from ..task_lookup import (
     SETTINGS_VARIABLE,
     Reporter,
-    count_members,
     create_task,
     fetch_peer_id,
     find_task,
 )
+from ..task_settings import needs_masks
 from . import adaptations
 from .aggregation_probe import Verdict, probe_app
 from .dry_run import AppPlan, make_plan
@@ -53,7 +53,6 @@ strategies.
 OPEN_ADVICE: Final = "add --open to send every reply, unmasked, to every device"
 OPEN_METRICS_ADVICE: Final = "add --open-metrics, which keeps the weights masked and shows every device's metrics and number of examples"
 
-MIN_MASKED_DEVICES: Final = 3
 
 INITIAL_ARRAYS_SLOT: Final = "initial"
 """The suffix of the file in which the author keeps the initial arrays until the app has ended."""
@@ -98,7 +97,8 @@ def create_app_task(
     reporter.report("checking the ServerApp in a dry run")
     import_torch_if_used(project.folder)
     seed = secrets.randbits(32) if options.seed is None else options.seed
-    members = count_members(home)
+    members = 1 + Control.of(home).get("/status")["known_peers"]
+    can_mask = needs_masks(home)
     n_nodes = min(
         max(members, options.settings.get("min_devices", 0), options.settings.get("quorum", 0), 2),
         MAX_ROSTER,
@@ -113,11 +113,11 @@ def create_app_task(
         quorum = settings.get("quorum", _compute_masked_quorum(settings))
         probe_settings = ProbeSettings(seed, max(n_nodes, quorum), quorum, plan.initial_arrays)
         verdict = probe_app(project, options.mode, probe_settings)
-        _check_verdict(verdict, settings, members, reporter)
+        _check_verdict(verdict, settings, reporter, can_mask=can_mask)
     found = find_task(home, name)
     if found is not None and found.protocol == APP:
         return found.id
-    mode = _choose_mode(options, settings, members, reporter)
+    mode = _choose_mode(options, settings, reporter, can_mask=can_mask)
     settings.setdefault("quorum", 2 if mode is Mode.OPEN else _compute_masked_quorum(settings))
     min_nodes = max(settings["quorum"], plan.min_nodes)
     settings["min_devices"] = max(settings.get("min_devices", min(members, 3)), min_nodes)
@@ -181,7 +181,7 @@ def _compute_masked_quorum(settings: TaskSettings) -> int:
 
 
 def _check_verdict(
-    verdict: Verdict, settings: TaskSettings, members: int, reporter: Reporter
+    verdict: Verdict, settings: TaskSettings, reporter: Reporter, *, can_mask: bool
 ) -> None:
     """Act on the probe of the app's own code. Raises ModelError, which names the next mode that
     suffices, if it behaves differently in the requested mode.
@@ -195,7 +195,7 @@ def _check_verdict(
     advice: str | None = OPEN_ADVICE
     if "noise_multiplier" in settings:
         advice = None
-    elif verdict.mode is Mode.OPEN_METRICS and members >= MIN_MASKED_DEVICES:
+    elif verdict.mode is Mode.OPEN_METRICS and can_mask:
         advice = OPEN_METRICS_ADVICE
     raise ModelError(
         f"This app cannot run under masks, because {verdict.obstacle}.", advice, Exit.REFUSED
@@ -203,7 +203,7 @@ def _check_verdict(
 
 
 def _choose_mode(
-    options: AppOptions, settings: TaskSettings, members: int, reporter: Reporter
+    options: AppOptions, settings: TaskSettings, reporter: Reporter, *, can_mask: bool
 ) -> Mode:
     """Return the task's mode. Raises ModelError if the network or differential privacy rules out
     the requested one.
@@ -219,12 +219,7 @@ def _choose_mode(
             "Differential privacy needs masked metrics: open ones would describe single devices.",
             "omit --open-metrics",
         )
-    if (
-        options.is_open
-        or members >= MIN_MASKED_DEVICES
-        or is_private
-        or settings.keys() & {"quorum", "colluders"}
-    ):
+    if options.is_open or can_mask or is_private or settings.keys() & {"quorum", "colluders"}:
         return options.mode
     problem = "Masks need three devices, and this network has fewer."
     if options.has_open_metrics:

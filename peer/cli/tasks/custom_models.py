@@ -159,8 +159,15 @@ def export_custom(
         tensors, facts = _read_app_model(out.home, task_id, name, is_best=is_best)
     else:
         tensors, completed = _read_shared_tensors(out, task_id, task, is_best=is_best)
+        if not completed and is_best:
+            sentence = f"The best weights of {task.name} on this device are the untrained ones."
+            raise ControlError(sentence, "omit --best", Exit.FAILED)
         if not completed:
-            _warn(f"{task.name} has completed no round here, so these are its untrained weights")
+            raise ControlError(
+                f"{task.name} has completed no round here, so its weights are untrained.",
+                "chinwag status",
+                Exit.FAILED,
+            )
         facts = {
             "task": task.name,
             "id": task_id.hex(),

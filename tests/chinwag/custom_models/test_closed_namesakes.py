@@ -10,6 +10,7 @@ import chinwag
 from chinwag.custom_models.local_test_network import start_local_peers
 from peer.local_api.api_client import Control
 from peer.text.errors import ControlError
+from scenarios.testbed.devices import until
 from tests.chinwag.custom_models.harness import train_together
 
 pytestmark = pytest.mark.slow
@@ -20,33 +21,73 @@ def add_one(index, model, current):
     current.submit(examples=10)
 
 
-def test_export_takes_the_trained_namesake_and_never_untrained_weights_in_silence(tmp_path, capsys):
+@pytest.fixture(scope="module")
+def peers():
+    with start_local_peers(2) as running:
+        yield running
+
+
+def train_and_close(peers, name):
+    """Return the id of a task whose final weights are 2, once all peers have seen it close."""
+    run = train_together(peers, name, [{"w": np.zeros(2)} for _ in peers], add_one)
+    Control.of(peers[0].home).post(f"/tasks/{run._task_id}/close")
+    until(lambda: all(list_cards(peer, name)[0]["is_closed"] for peer in peers), list)
+    return run._task_id
+
+
+def list_cards(peer, name):
+    return [card for card in Control.of(peer.home).get("/tasks")["tasks"] if card["name"] == name]
+
+
+def start_untrained(peer, name, **options):
+    """Create a task whose first round never completes."""
+    run = chinwag.participate(name, {"w": np.zeros(2)}, home=peer.home, timeout=0.5, **options)
+    with run, pytest.raises(ControlError, match="No round started"):
+        [current.submit(examples=10) for current in run.rounds(3)]
+    return run._task_id
+
+
+def test_script_of_a_closed_task_loads_the_final_model_and_ends(peers, capsys):
+    trained = train_and_close(peers, "ended")
+    for peer in peers:
+        model = {"w": np.zeros(2)}
+        with chinwag.participate("ended", model, home=peer.home, verbose=False) as run:
+            assert list(run.rounds(2)) == []
+        assert model["w"][0] == pytest.approx(2.0, abs=0.01)
+        assert f"{trained[:8]} is closed" in capsys.readouterr().err
+        assert len(list_cards(peer, "ended")) == 1
+    with pytest.raises(chinwag.ModelError, match=r"shape.*restart=True"):
+        chinwag.participate("ended", {"w": np.zeros(3)}, home=peers[0].home)
+
+    options = {"home": peers[1].home, "create": False, "restart": True, "timeout": 0.1}
+    with pytest.raises(ControlError, match="waiting for another device to create"):
+        list(chinwag.participate("ended", {"w": np.zeros(3)}, **options).rounds())
+
+
+def test_script_of_a_closed_task_without_a_model_raises(peers):
+    untrained = start_untrained(peers[0], "empty")
+    Control.of(peers[0].home).post(f"/tasks/{untrained}/close")
+    until(lambda: any(card["is_closed"] for card in list_cards(peers[1], "empty")), list)
+    for peer in peers:
+        run = chinwag.participate("empty", {"w": np.zeros(2)}, home=peer.home, timeout=30)
+        with run, pytest.raises(chinwag.ModelError, match=r"no final model.*restart=True"):
+            list(run.rounds(3))
+
+
+def test_export_takes_the_trained_namesake_and_refuses_untrained_weights(peers, tmp_path, capsys):
     def export(reference):
-        path = tmp_path / "model.safetensors"
-        chinwag.main(
-            ["--home", str(home), "--quiet", "model", "export", reference, "-o", str(path)]
-        )
-        return safetensors.numpy.load_file(path)["w"][0], capsys.readouterr().err
+        arguments = ["--quiet", "model", "export", reference, "-o", str(path)]
+        return chinwag.main(["--home", str(peers[0].home), *arguments])
 
-    with start_local_peers(2) as peers:
-        home = peers[0].home
-        control = Control.of(home)
-        train_together(peers, "level", [{"w": np.zeros(2)} for _ in peers], add_one)
-        assert "closed" not in capsys.readouterr().err
-        [trained] = [card["id"] for card in control.get("/tasks")["tasks"]]
-        control.post(f"/tasks/{trained}/close")
-        assert export("level") == (pytest.approx(2.0, abs=0.01), "")
+    path = tmp_path / "model.safetensors"
+    train_and_close(peers, "level")
+    time.sleep(1.0)  # A card's time has whole seconds.
+    untrained = start_untrained(peers[0], "level", restart=True)
+    capsys.readouterr()
 
-        time.sleep(1.0)  # A card's time has whole seconds.
-        run = chinwag.participate("level", {"w": np.zeros(2)}, home=home, timeout=0.5)
-        with run, pytest.raises(ControlError):
-            [current.submit(examples=10) for current in run.rounds(3)]
-        assert f"chinwag model export {trained[:8]}" in capsys.readouterr().err
-        [untrained] = {card["id"] for card in control.get("/tasks")["tasks"]} - {trained}
-
-        weight, warning = export("level")
-        assert weight == pytest.approx(2.0, abs=0.01)
-        assert untrained[:8] in warning
-        weight, warning = export(untrained[:8])
-        assert weight == 0.0
-        assert "untrained" in warning
+    assert export(untrained[:8]) == 1
+    assert "untrained" in capsys.readouterr().err
+    assert not path.exists()
+    export("level")
+    assert safetensors.numpy.load_file(path)["w"][0] == pytest.approx(2.0, abs=0.01)
+    assert untrained[:8] in capsys.readouterr().err

@@ -12,9 +12,10 @@ from sklearn.preprocessing import StandardScaler
 
 import chinwag
 from chinwag.custom_models.local_test_network import accept_offers, start_local_peers
-from chinwag.custom_models.training_loop import UNFINISHED_LOOP_WARNING
+from chinwag.custom_models.training_loop import EARLY_EXIT_WARNING, TrainingRun
 from peer.client.model_adapters import ModelAdapter
 from peer.local_api.api_client import Control
+from peer.local_api.script_instructions import Instruction
 from protocol.custom_models.task_builder import draft_custom_task
 from scenarios.testbed.devices import until
 from tests.chinwag.custom_models.harness import train_together
@@ -163,7 +164,7 @@ def test_harmed_statistic_is_named(peers, capsys, largest, settings, is_harmed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("left_after", [1, 2, None])
-def test_loop_that_is_left_after_its_last_round_is_warned_of(peers, capsys, left_after):
+def test_loop_that_is_left_after_a_submit_has_shared_weights(peers, capsys, left_after):
     name = f"left after {left_after}"
     model = {"w": np.zeros(1)}
     options = {"protocol": "gossip", "timeout": 100}
@@ -182,9 +183,25 @@ def test_loop_that_is_left_after_its_last_round_is_warned_of(peers, capsys, left
                 current.submit(examples=5)
                 if current.number == left_after:
                     break
+            in_block = model["w"][0]
         partner.result()
-    assert (model["w"][0] == 7) == (left_after is not None)
-    assert capsys.readouterr().err.count(UNFINISHED_LOOP_WARNING) == (left_after == 2)
+    is_warned = EARLY_EXIT_WARNING.format(number=1) in capsys.readouterr().err
+    assert is_warned == (left_after == 1)
+    if left_after == 1:
+        assert model["w"][0] == 0
+    else:
+        assert 3 < in_block == model["w"][0] < 7
+
+
+@pytest.mark.slow
+def test_loop_that_is_left_before_its_last_round_is_repeated_raises(peers, monkeypatch):
+    def repeat_last_round(run):
+        run._next_turn = Instruction(action="train")
+
+    monkeypatch.setattr(TrainingRun, "load_final_weights", repeat_last_round)
+    run = chinwag.participate("repeated", {"w": np.zeros(1)}, home=peers[0].home, timeout=100)
+    with pytest.raises(chinwag.ModelError, match="must be repeated"), run:
+        next(run.rounds(1)).submit(examples=5)
 
 
 @pytest.mark.slow
@@ -204,4 +221,4 @@ def test_loop_that_is_left_for_the_best_weights_is_not_warned_of(peers, capsys):
             until(lambda peer=peer: "best" in accept_offers(Control.of(peer.home)), list)
         for script in scripts:
             script.result()
-    assert UNFINISHED_LOOP_WARNING not in capsys.readouterr().err
+    assert "the loop was left" not in capsys.readouterr().err

@@ -114,8 +114,10 @@ def test_other_weights_than_the_best_come_with_a_warning(peers, trained, tmp_pat
     best = read_checkpoint(home, task_id, "best")
     older = Checkpoint(Progress(0, best.progress.digest, ()), best.state)
     write_checkpoint(home, StoreCheckpoint(task_id, "best", older))
-    assert chinwag.main(["--home", str(home), *export]) == 0
-    assert "missed the best weights" in capsys.readouterr().err
+    assert chinwag.main(["--home", str(home), *export]) == 1
+    said = capsys.readouterr().err
+    assert "missed the best weights" in said
+    assert "untrained" in said
     with chinwag.participate("arrays", make_model(), home=home, local=["head"]) as run:
         assert run.load_best() == 0
     assert "missed the best weights" in capsys.readouterr().err
