@@ -64,6 +64,7 @@ FLAGGED_CAPABILITIES: Final[tuple[str, ...]] = (
     "single-class",
     "tail-bins",
     "precise-rounds",
+    "study-units",
 )
 """The later capabilities. The position of each is its bit, so new ones are appended and none is
 removed.

@@ -16,7 +16,7 @@ import msgspec
 import numpy as np
 
 from peer.analytics.dataset_snapshots import clean_label
-from peer.analytics.local_simulation import LocalStudy
+from peer.analytics.local_simulation import LocalStudy, order_mappings
 from peer.analytics.plans.plan_file import read_plan
 from peer.analytics.plans.plan_run import RunningStudy, run_plan
 from peer.analytics.plans.rehearsal import Rehearsal
@@ -103,6 +103,7 @@ class Study:
         frames: Iterable[Any] | Mapping[Any, Any],
         *,
         random_state: int | None = None,
+        mappings: Mapping[int | str, Mapping[str, str]] | None = None,
         **terms: Any,
     ) -> Study:
         """Simulate federated analytics on local data, with the small-count suppression and privacy
@@ -115,6 +116,9 @@ class Study:
             mapping, or the stems of the files, name the sites.
         random_state : int, optional
             The seed of the noise. Seeded noise protects nothing.
+        mappings : mapping, optional
+            The entries of `chinwag study accept --map` for some sites, by their name or their
+            number from 1, such as `{3: {"chol:0": "NA"}}`.
         **terms
             `columns`, `min_cell`, `questions`, `colluders`, `exact_times`, `epsilon`, `categories`,
             `ranges`, `unit`, `units`, `updates` and `max_sites`, as in `chinwag study new`. With
@@ -138,17 +142,21 @@ class Study:
         if len(sites) > MAX_DEVICES:
             terms.setdefault("max_sites", MAX_SITES)
         options = _convert({"name": "local", **terms}, StudyOptions)
+        site_mappings = order_mappings(mappings or {}, len(sites), names)
         try:
             columns = infer_site_columns(sites, options.columns, options.unit)
             card = build_card(options, columns, bytes(32), bytes(32), bytes(16))
-            site_frames = [read_site(card, site, number) for number, site in enumerate(sites, 1)]
+            site_frames = [
+                read_site(card, site, number, site_mappings[number - 1])
+                for number, site in enumerate(sites, 1)
+            ]
         except DataError as error:
             raise SiteFileError(error.sentence, error.next) from None
         random_bytes = (
             os.urandom if random_state is None else np.random.default_rng(random_state).bytes
         )
         study = cls.__new__(cls)
-        backend = LocalStudy(card, site_frames, random_bytes)
+        backend = LocalStudy(card, site_frames, random_bytes, site_mappings)
         if len({name.casefold() for name in names}) == len(sites):
             with convert_wire_errors("name of a site"):
                 backend.sites = [

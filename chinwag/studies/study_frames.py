@@ -4,7 +4,7 @@ that a device uses.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -67,18 +67,18 @@ def _infer_column(name: str, frames: Sequence[Any]) -> StudyColumn:
         return StudyColumn(name, False)
 
 
-def read_site(card: StudyCard, site: Any, number: int) -> Frame:
+def read_site(card: StudyCard, site: Any, number: int, mapping: Mapping[str, str]) -> Frame:
     """Read the study's columns from the data frame or file of the site with the given number, and
     warn of the reader's assumptions.
     """
     if isinstance(site, str | Path):
-        frame, notes = read_frame(card, str(site), {})
+        frame, notes = read_frame(card, str(site), mapping)
     else:
         source = _open_frame(
             site, [*(column.name for column in card.columns), *filter(None, [card.person])], number
         )
         try:
-            frame, notes = read_frame(card, source, {})
+            frame, notes = read_frame(card, source, mapping)
         except DataError as error:
             raise StudyError(error.sentence) from None
     for note in notes:

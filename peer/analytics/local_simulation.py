@@ -6,7 +6,8 @@ It suppresses small counts and adds noise, but sums in the clear.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+import shlex
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -21,6 +22,7 @@ from ..expressions.local_table import OTHER, Frame
 from ..expressions.query_text import format_query
 from ..learning.secagg.multi_step_algorithm import Algorithm, run_locally
 from ..privacy.mechanism import GaussianMechanism
+from ..text.reading_doubt import ReadingDoubt
 from .disclosure.local_suppression import create_suppressor, explain_local_rule
 from .display import format_display
 from .queries.category_discovery import read_schema
@@ -28,13 +30,43 @@ from .queries.query_builder import Asked, build_discovery, build_question
 from .queries.query_execution import answer_question
 from .queries.query_results import Answer
 from .queries.request_schemas import QuestionRequest
+from .queries.unit_check import UnitReview
 from .spellings import list_binary_columns
 from .titles import format_title
 
 
+def order_mappings(
+    mappings: Mapping[int | str, Mapping[str, str]], n_sites: int, names: Sequence[str]
+) -> list[dict[str, str]]:
+    """Return each site's mapping, given some by the site's name or its number from 1."""
+    numbers: dict[int | str, int] = {number: number for number in range(1, n_sites + 1)}
+    if len(names) == n_sites:
+        numbers |= {name: number for number, name in enumerate(names, 1)}
+    ordered: list[dict[str, str]] = [{} for _ in range(n_sites)]
+    for site, entries in mappings.items():
+        if site not in numbers:
+            raise StudyError(f"There is no site {site!r}. Give a number from 1 to {n_sites}.")
+        ordered[numbers[site] - 1] |= {str(key): str(value) for key, value in entries.items()}
+    return ordered
+
+
+def require_site_answers(number: int, doubts: Sequence[ReadingDoubt]) -> None:
+    """Raise StudyError if the site with this number in a rehearsal has an open doubt."""
+
+    def format_answer(entries: Mapping[str, str]) -> str:
+        words = [
+            f"--map {number} {shlex.quote(f'{key}={value}')}" for key, value in entries.items()
+        ]
+        return f"mappings={ {number: dict(entries)} } (or {' '.join(words)})"
+
+    if doubts:
+        notes = [f"Site {number}: {doubt.describe(format_answer)}" for doubt in doubts]
+        raise StudyError("\n".join(notes))
+
+
 class LocalStudy:
     """An in-process simulation of federated analytics, with one table per device. `spent` is the
-    used fraction of the privacy budget.
+    used fraction of the privacy budget, and `mappings` holds each site's answers about its file.
     """
 
     def __init__(
@@ -42,6 +74,7 @@ class LocalStudy:
         card: StudyCard,
         frames: Sequence[Frame],
         random_bytes: Callable[[int], bytes] = os.urandom,
+        mappings: Sequence[Mapping[str, str]] = (),
     ) -> None:
         if (
             len(frames) == 2
@@ -59,6 +92,7 @@ class LocalStudy:
         self.card, self.frames, self.spent = card, frames, 0.0
         self.sites = [Site(bytes([role]) * 32, f"site {role + 1}") for role in range(len(frames))]
         self._random_bytes = random_bytes
+        self._mappings = mappings or [{}] * len(frames)
         # The first site stands for the analyst.
         self.binary_columns = [] if card.epsilon else list_binary_columns(frames[0])
         self._answers: dict[tuple[Query, float | None], Answer] = {}
@@ -146,19 +180,34 @@ class LocalStudy:
                 )
             self.spent += share
             secret = self._random_bytes(32)
-            answer = run_locally(
-                [self._run_member(question, role, secret) for role in range(len(self.frames))]
-            )[0]
-            self._answers[key] = answer
+            reviews = list(map(UnitReview.from_mapping, self._mappings))
+            members = [
+                self._run_member(question, role, secret, each) for role, each in enumerate(reviews)
+            ]
+            try:
+                self._answers[key] = run_locally(members)[0]
+            except StudyError:
+                # One person holds all files of a rehearsal, so the site can be named.
+                for number, review in enumerate(reviews, 1):
+                    require_site_answers(number, review.doubts)
+                raise
         return self._answers[key]
 
-    def _run_member(self, question: Question, role: int, secret: bytes) -> Algorithm[Answer]:
+    def _run_member(
+        self, question: Question, role: int, secret: bytes, review: UnitReview
+    ) -> Algorithm[Answer]:
         devices = len(self.frames)
         suppressor = create_suppressor(
             devices, self.card.min_cell, role, secret, self._random_bytes
         )
         answering = answer_question(
-            self.card, question, self.frames[role], devices, suppressor, self.sites[role].peer
+            self.card,
+            question,
+            self.frames[role],
+            devices,
+            suppressor,
+            self.sites[role].peer,
+            review,
         )
         algorithm = explain_local_rule(answering, suppressor)
         try:

@@ -107,6 +107,7 @@ _KNOWN_TASK_FIELDS: Final = frozenset(
 _KNOWN_STUDY_FIELDS: Final = frozenset({
     "analyst", "columns", "person", "epsilon", "updates", "min_cell", "has_exact_times",
     "network", "nonce", "name", "about", "questions", "colluders", "max_sites", "plan",
+    "checks_units",
 })  # fmt: skip
 
 

@@ -61,6 +61,12 @@ def _list_exact_disclosures(card: StudyCard) -> list[Disclosure]:
                 "Every member sees the names of the frequent categories in these columns.",
             )
         )
+    if card.checks_units:
+        detail = (
+            "To notice a site in another unit, every member also gets the rough count, mean and "
+            "spread, over all rows of all sites, of each numeric column that a question reads."
+        )
+        disclosures.append(Disclosure(Kind.ANSWERS, detail, "unit checks"))
     if card.has_exact_times:
         detail = "Survival curves reveal each event time and the censoring between event times, for every group."
         disclosures.append(

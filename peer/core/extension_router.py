@@ -11,7 +11,7 @@ from protocol.membership.identity import PeerId
 from protocol.membership.membership_messages import SETTLED_REVOCATIONS
 from protocol.messages import Message
 from protocol.secagg.attendance import AWAY_DEVICES, RESTORED_DEVICES
-from protocol.studies.messages import LARGE_STUDIES, STUDIES_2, STUDIES_3, STUDIES_4
+from protocol.studies.messages import LARGE_STUDIES, STUDIES_2, STUDIES_3, STUDIES_4, STUDY_UNITS
 
 from .events import Action, ExtensionCommand, Seconds, Trained
 from .jobs import Job, JobResult
@@ -54,6 +54,7 @@ class ExtensionRouter:
             STUDIES_2,
             STUDIES_3,
             STUDIES_4,
+            STUDY_UNITS,
             LARGE_STUDIES,
             CONTROL_VARIATES,
             PACED_GOSSIP,

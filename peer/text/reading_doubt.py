@@ -25,7 +25,7 @@ class YearQuestion(Struct, frozen=True):
 class ReadingDoubt(Struct, frozen=True):
     """A reading of a column that may be wrong.
 
-    The mapping entries `if_yes` correct the reading, and `if_no` confirm it. Either ends the doubt.
+    The mapping entries `if_yes` and `if_no` state either answer, and so end the doubt.
     If the file itself shows that the answer to the `question` is yes, `proof` says so. Prompts and
     the page ask for the `year` instead, if there is one, because yes only supplies a likely year.
     """

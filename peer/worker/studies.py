@@ -32,6 +32,7 @@ from ..analytics.dataset_snapshots import (
 from ..analytics.disclosure.local_suppression import create_suppressor, explain_local_rule
 from ..analytics.negative_ages import find_negative_ages
 from ..analytics.queries.query_execution import answer_question
+from ..analytics.queries.unit_check import UnitReview
 from ..analytics.spellings import (
     count_labels,
     has_doubtful_labels,
@@ -247,11 +248,12 @@ def run_question(
     """
     question = decode(Question, job.question)
     suppressor = create_suppressor(job.devices, card.min_cell, job.role, job.key, random_bytes)
-    algorithm = answer_question(card, question, rows, job.devices, suppressor, job.peer)
+    review = UnitReview.from_mapping({} if job.file is None else job.file.mapping)
+    algorithm = answer_question(card, question, rows, job.devices, suppressor, job.peer, review)
     try:
         answer = msgspec.json.encode((yield from explain_local_rule(algorithm, suppressor)))
     except StudyError as error:
-        return {}, QuestionAnswered(error=str(error))
+        return {}, QuestionAnswered(error=str(error), doubts=review.doubts)
     if len(answer) > MAX_ANSWER_BYTES:
         return {}, QuestionAnswered(error="The answer is too large. Use fewer groups or bins.")
     return {}, QuestionAnswered(answer)

@@ -42,6 +42,9 @@ STUDIES_3: Final = "studies-3"
 STUDIES_4: Final = "studies-4"
 """The HELLO capability of a peer that answers questions of revision 4 (SPEC 13.11)."""
 
+STUDY_UNITS: Final = "study-units"
+"""The HELLO capability of a peer that knows `StudyCard.checks_units` (SPEC 13.12)."""
+
 CIRCUIT_ID_PREFIX: Final = b"rev3"
 """The start of the circuit ids of an analyst that knows revision 3. A circuit has no HELLO that
 could carry the capability.

@@ -76,7 +76,8 @@ class StudyCard(Structure):
     With `epsilon`, answers are differentially private for one row, or for all rows on a device that
     share a value in the column `person`. With `max_sites`, the study is *large*: its messages
     travel over circuits, and the analyst adds up the masked inputs. `plan` is the text of the
-    analyst's analysis plan. It informs the owners, and does not limit the questions.
+    analyst's analysis plan. It informs the owners, and does not limit the questions. With
+    `checks_units`, the sites compare their scales before they answer (SPEC 13.12).
     """
 
     network: bytes = wire(DIGEST)
@@ -94,10 +95,13 @@ class StudyCard(Structure):
     updates: str | None = optional(Choice(("immediate", "per-site")))
     max_sites: int | None = optional(UInt(MAX_DEVICES + 1, MAX_SITES))
     plan: bytes | None = optional(Bytes(1, MAX_PLAN_BYTES))
+    checks_units: bool | None = optional(Bool())
 
     def validate(self) -> None:
         if self.epsilon and self.updates:
             raise OutOfBounds("a study with an epsilon has no update policy")
+        if self.epsilon and self.checks_units:
+            raise OutOfBounds("a study with an epsilon compares no units")
         if len({self.person, *(column.name for column in self.columns)}) <= len(self.columns):
             raise OutOfBounds("a column is named twice")
         if self.has_exact_times if self.epsilon else self.person:

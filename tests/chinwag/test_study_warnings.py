@@ -25,9 +25,12 @@ def sites():
     }
 
 
-def test_site_with_another_unit_is_named_wherever_the_column_is_read(sites, tmp_path):
+CONFIRMED = {"albumin: scale": "same"}
+
+
+def test_distant_site_is_named_wherever_the_column_is_read(sites, tmp_path):
     sites["east"]["albumin"] /= 10
-    study = Study.local(sites, updates="per-site")
+    study = Study.local(sites, updates="per-site", mappings=dict.fromkeys(sites, CONFIRMED))
     result = study.glm("score ~ log(albumin) + age")
     (warning,) = result.answer.warnings
     assert "albumin" in warning
@@ -43,7 +46,9 @@ def test_site_with_another_unit_is_named_wherever_the_column_is_read(sites, tmp_
 def test_both_of_two_sites_are_named_even_beside_a_column_called_site(sites):
     sites["east"]["albumin"] /= 10
     study = Study.local(
-        {name: sites[name].assign(site="arm") for name in ("north", "east")}, updates="per-site"
+        {name: sites[name].assign(site="arm") for name in ("north", "east")},
+        updates="per-site",
+        mappings={1: CONFIRMED, 2: CONFIRMED},
     )
     (warning,) = study.mean("albumin", by="site").answer.warnings
     assert "at north" in warning
@@ -56,7 +61,8 @@ def test_no_scale_is_published_without_consent_to_site_totals(sites, monkeypatch
         scale_check, "summarize_scale", lambda *_: pytest.fail("a site's scale was computed")
     )
     sites["east"]["albumin"] /= 10
-    assert Study.local(sites, columns=["albumin"], **terms).mean("albumin").answer.warnings == []
+    study = Study.local(sites, columns=["albumin"], mappings={"east": CONFIRMED}, **terms)
+    assert study.mean("albumin").answer.warnings == []
 
 
 def test_published_scale_is_rounded_and_never_describes_a_few_rows():

@@ -253,6 +253,28 @@ def make_study(mode: int) -> LocalStudy:
     )
 
 
+def fuzz_units(data: bytes) -> None:
+    """Check that the comparison of units ends in an answer or a StudyError, whatever the sites
+    hold.
+    """
+    provider = InputProvider(data)
+    card = build_card(
+        StudyOptions(name="fuzz", categories={"x": ["0", "1", "2"]}),
+        [StudyColumn("x", True)],
+        bytes(32),
+        bytes(32),
+        bytes(16),
+    )
+    frames = []
+    for _ in range(3):
+        scale = provider.choose([1.0, 2.2, -10.0, 0.0, 1e-300, 1e20, np.nan])
+        values = provider.choose([0.0, 5.0, 1e4]) + np.sin(np.arange(provider.draw_int(40)))
+        frames.append(Frame({}, {"x": scale * values}))
+    with suppress(StudyError):
+        study = LocalStudy(card, frames, np.random.default_rng(0).bytes)
+        assert study.answer(study.plan(QuestionRequest(kind="mean", columns=["x"]))).table
+
+
 def fuzz_questions(data: bytes) -> None:
     """Check that every question about degenerate rows gets a displayable answer or a StudyError."""
     provider = InputProvider(data)

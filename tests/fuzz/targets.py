@@ -64,6 +64,7 @@ from .studies import (
     fuzz_expressions,
     fuzz_questions,
     fuzz_studies,
+    fuzz_units,
     fuzz_unreadable_files,
 )
 from .sums import fuzz_sums
@@ -394,6 +395,7 @@ TARGETS: dict[str, Callable[[bytes], None]] = {
     "unreadable": fuzz_unreadable_files,
     "circuits": fuzz_circuits,
     "questions": fuzz_questions,
+    "units": fuzz_units,
     "expressions": fuzz_expressions,
     "vertical": fuzz_vertical,
     "releases": fuzz_releases,

@@ -173,6 +173,15 @@ def test_unit_that_only_the_table_states_is_asked_for_and_a_wrong_factor_is_noti
     sites.window.wait_for_text("Change the file or the options")
 
     assert main([*analyst, "study", "start", "trial", "--yes"]) == 0
+    assert main([*analyst, "ask", "mean", "creatinine"]) == 4
+    page.reload()
+    sites.window.wait_for_text("so questions on it are refused")
+    page.get_by_text("Change the file or the options").click()
+    page.get_by_label("Is it in the study's unit?").select_option("Yes")
+    page.get_by_role("button", name="Accept", exact=True).click()
+    sites.wait_until(lambda: not sites.controls[1].get("/studies")["studies"][0]["warnings"])
+    confirmation = ["study", "accept", "trial", "--map", "creatinine: scale=same", "--yes"]
+    assert main([*analyst, *confirmation]) == 0
     page.goto("about:blank")
     (study,) = sites.controls[0].get("/studies")["studies"]
     page.goto(f"{sites.controls[0].post('/links')['url']}/studies/{study['id']}")

@@ -13,7 +13,7 @@ import numpy as np
 from ...expressions.errors import StudyError
 from ...text.user_messages import get_plain_text
 from ..dataset_snapshots import clean_label, infer_columns, read_frame
-from ..local_simulation import LocalStudy
+from ..local_simulation import LocalStudy, order_mappings
 from ..queries.query_builder import build_card
 from ..queries.request_schemas import QuestionRequest, StudyOptions
 from .plan_check import Allowance, check_requests
@@ -61,7 +61,10 @@ class Rehearsal:
 
 
 def start_rehearsal(
-    plan: Plan, sources: Sequence[str], on_note: Callable[[str], None]
+    plan: Plan,
+    sources: Sequence[str],
+    on_note: Callable[[str], None],
+    mappings: Mapping[int | str, Mapping[str, str]] | None = None,
 ) -> Rehearsal:
     """Simulate the study of a plan with one site per file. A single file is dealt out to several.
     Raises DataError or StudyError.
@@ -74,9 +77,10 @@ def start_rehearsal(
         bytes(32),
         bytes(16),
     )
+    site_mappings = order_mappings(mappings or {}, len(sources), ())
     frames = []
-    for source in sources:
-        frame, notes = read_frame(card, source, {})
+    for source, mapping in zip(sources, site_mappings, strict=True):
+        frame, notes = read_frame(card, source, mapping)
         frames.append(frame)
         for note in notes:
             # The commands that the notes suggest apply only to real devices.
@@ -84,6 +88,7 @@ def start_rehearsal(
     names = [clean_label(Path(source).stem) for source in sources]
     if len(frames) == 1:
         n_sites = max(card.quorum, 3)
+        site_mappings *= n_sites
         on_note(f"The rows of {sources[0]} are dealt out to {n_sites} simulated sites.")
         frames = [
             frames[0].select(np.arange(len(frames[0])) % n_sites == index)
@@ -93,7 +98,7 @@ def start_rehearsal(
         raise StudyError(
             f"This study needs {card.quorum} sites. Give that many files, or one file to deal out."
         )
-    study = LocalStudy(card, frames)
+    study = LocalStudy(card, frames, mappings=site_mappings)
     if len({name.casefold() for name in names if name}) == len(frames):
         study.sites = [
             replace(site, name=name) for site, name in zip(study.sites, names, strict=True)

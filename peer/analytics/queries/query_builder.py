@@ -104,6 +104,7 @@ def build_card(
         )
     with convert_wire_errors("study"):
         declared = tuple(_declare_column(column, options) for column in columns)
+        has_measurements = any(column.is_numeric and not column.is_date for column in declared)
         plan = options.plan.encode(errors="replace") if options.plan else None
         terms = (
             options.min_cell,
@@ -124,6 +125,7 @@ def build_card(
             updates,
             options.max_sites,
             plan,
+            checks_units=(options.epsilon is None and has_measurements) or None,
         )
 
 

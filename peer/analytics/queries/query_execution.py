@@ -47,7 +47,8 @@ from .query_validation import (
     decode_compared,
 )
 from .row_accounting import account_for_rows
-from .scale_check import check_scales
+from .scale_check import check_scales, list_measurements
+from .unit_check import UnitReview, check_units
 
 EXACT: Final[Mapping[str, Callable[[Frame, Query, Suppressor], Algorithm[Answer]]]] = {
     "discover": lambda frame, query, suppressor: discover_levels(frame, suppressor),
@@ -91,12 +92,14 @@ def answer_question(
     devices: int,
     suppressor: Suppressor,
     peer: bytes = b"",
+    review: UnitReview | None = None,
 ) -> Algorithm[Answer]:
     """Run one device's side of the secure aggregation rounds that answer a statistical query, and
     return the result table.
 
     `devices` is the number of contributing devices, and `peer` the id of this one. If the query
-    cannot be answered, all of them raise StudyError in the same round.
+    cannot be answered, all of them raise StudyError in the same round. `review` then holds the
+    columns whose unit this device's owner must check.
     """
     check_question(card, question)
     if card.epsilon is not None:
@@ -106,9 +109,11 @@ def answer_question(
     elif question.query.kind == "define":
         answer = tabulate_definition(build_frame(card, question), question.query)
     else:
-        answer = yield from _answer_exactly(
-            card, question, build_study_frame(card, question, rows, peer), devices, suppressor, peer
-        )
+        frame = build_study_frame(card, question, rows, peer)
+        if card.checks_units:
+            names = list_measurements(card, question, frame)
+            yield from check_units(frame, names, suppressor, review or UnitReview())
+        answer = yield from _answer_exactly(card, question, frame, devices, suppressor, peer)
     answer.kind = question.query.kind
     answer.devices = devices
     add_level_notes(answer, build_frame(card, question), question.query)

@@ -39,7 +39,7 @@ def check_scales(
     """Return a warning for each column of a question in which a site lies far from the others.
     `frame` is not filtered.
     """
-    names = _list_measurements(card, question, frame)
+    names = list_measurements(card, question, frame)
     if not names or not question.sites:
         return []
     assert card.is_per_site
@@ -66,7 +66,7 @@ def check_scales(
     return warnings
 
 
-def _list_measurements(card: StudyCard, question: Question, frame: Frame) -> list[str]:
+def list_measurements(card: StudyCard, question: Question, frame: Frame) -> list[str]:
     """Return the numeric columns that a question reads, except for dates, identifiers and those
     with two values.
     """
@@ -84,15 +84,20 @@ def _list_measurements(card: StudyCard, question: Question, frame: Frame) -> lis
     return names
 
 
+def has_shareable_scale(values: Floats, min_cell: int) -> bool:
+    """Return False if the moments of a site's non-missing values would describe only a few rows."""
+    _, counts = np.unique(values, return_counts=True)
+    # If nearly all rows have the same value, the mean and the deviation are those of the few
+    # others.
+    return bool(len(values) >= MIN_VALUES and len(values) - counts.max() >= min_cell)
+
+
 def summarize_scale(values: Floats, min_cell: int) -> Scale:
     """Return the rounded scale that a site publishes for a column, or zeros if it would describe
     only a few rows.
     """
     values = values[~np.isnan(values)]
-    _, counts = np.unique(values, return_counts=True)
-    # If nearly all rows have the same value, the mean and the deviation are those of the few
-    # others.
-    if len(values) < MIN_VALUES or len(values) - counts.max() < min_cell:
+    if not has_shareable_scale(values, min_cell):
         return Scale(0.0, 0.0)
     mean = float(values.mean())
     deviation = float(values.std())

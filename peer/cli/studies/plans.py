@@ -53,6 +53,14 @@ def _convert_study_errors() -> Iterator[None]:
     is_flag=True,
     help="Simulate the study on the FILEs, one per site or one for all. Nothing is shared.",
 )
+@click.option(
+    "--map",
+    "entries",
+    type=(click.IntRange(min=1), str),
+    metavar="SITE ENTRY",
+    multiple=True,
+    help="In a rehearsal, map a value or unit of the file with this number, as in study accept.",
+)
 @click.option("--output", "-o", type=OUTPUT_FILE, help="The report (default: PLAN-report.html).")
 @click.option(
     "--items",
@@ -70,6 +78,7 @@ def run(
     path: Path,
     files: tuple[str, ...],
     rehearse: bool,
+    entries: tuple[tuple[int, str], ...],
     output: Path | None,
     items: Path | None,
     is_rounded: bool,
@@ -91,6 +100,12 @@ def run(
 
     if rehearse != bool(files):
         raise click.UsageError("A rehearsal needs both: chinwag study run PLAN --rehearse FILE...")
+    mappings: dict[int | str, dict[str, str]] = {}
+    for site, entry in entries:
+        key, _, value = entry.rpartition("=")
+        if not key or not rehearse:
+            raise click.UsageError("--map needs --rehearse and an entry such as 3 chol:0=NA.")
+        mappings.setdefault(site, {})[key] = value
     out = get_output()
     writer = OutputWriter(out.home, [path], files)
     if output is None:
@@ -105,7 +120,7 @@ def run(
         if rehearse:
             from ...analytics.plans.rehearsal import start_rehearsal
 
-            target = start_rehearsal(plan, files, out.note)
+            target = start_rehearsal(plan, files, out.note, mappings)
         else:
             client = connect(out, study or plan.terms.get("name"))
             target = RunningStudy(

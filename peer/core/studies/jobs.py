@@ -116,10 +116,14 @@ class ReadStudyRows(Job[StudyViewTaken | StudyFileRegistered], frozen=True):
 
 
 class QuestionAnswered(JobResult, frozen=True):
-    """The answer as JSON, or the reason why there is none."""
+    """The answer as JSON, or the reason why there is none.
+
+    `doubts` concern the units of this device's columns, and are only for its owner.
+    """
 
     answer: bytes | None = None
     error: str | None = None
+    doubts: Sequence[ReadingDoubt] = ()
 
 
 class AnswerQuestion(AlgorithmJob[QuestionAnswered], frozen=True, kw_only=True):

@@ -152,7 +152,7 @@ class QuerySession:
                 return self._contribute(step, now)
             case Failed(reason):
                 return self.on_abort(reason, now)
-            case Finished(_, QuestionAnswered(answer, error)):
+            case Finished(_, QuestionAnswered(answer, error, doubts)):
                 log, actions = self._log, self._close(now)
                 if (
                     answer is not None
@@ -162,6 +162,7 @@ class QuerySession:
                     log.record.version = self.id
                     actions += log.persist()
                 log.entries[self.attempt.number].held_back = self.attempt.held_back or ()
+                log.entries[self.attempt.number].doubts = tuple(doubts)
                 actions += log.finish(
                     self.attempt.number,
                     answer,

@@ -16,6 +16,7 @@ from protocol.wire import decode
 
 from ...consent.consent_changes import ConsentRecord
 from ...consent.grants import Grant
+from ...text.reading_doubt import ReadingDoubt
 from ..events import Action, Persist, TaskId
 from ..notifications import StudyChanged
 from ..persisted_records import StoreValue
@@ -145,6 +146,7 @@ class LogEntry(msgspec.Struct):
     it is the one for which the analyst planned it. `absent` lists the members of that snapshot that
     did not answer. `replaced_by` is the number under which the analyst asked the question again,
     after a refresh had changed its categories. `held_back` is the field of a discovery's `Attempt`.
+    `doubts` are those about this device's units for which the question was refused.
     """
 
     signed: bytes
@@ -159,6 +161,7 @@ class LogEntry(msgspec.Struct):
     absent: tuple[bytes, ...] = ()
     replaced_by: int | None = None
     held_back: tuple[bytes, ...] = ()
+    doubts: tuple[ReadingDoubt, ...] = ()
 
     @property
     def is_finished(self) -> bool:
@@ -216,6 +219,18 @@ class StudyLog:
             return None
         since_snapshot = range((self.snapshot or 0) + 1, number)
         return refresh if any(map(self.is_discovery, since_snapshot)) else None
+
+    def list_unit_doubts(self, mapping: Mapping[str, str]) -> list[ReadingDoubt]:
+        """Return the doubts about this device's units that the current rows have raised, unless
+        the owner's `mapping` confirms the unit.
+        """
+        doubts = {
+            doubt.statement: doubt
+            for entry in self.entries.values()
+            for doubt in entry.doubts
+            if entry.version == self.record.version
+        }
+        return [doubt for doubt in doubts.values() if not doubt.if_yes.items() <= mapping.items()]
 
     def follow_replacements(self, number: int) -> int:
         """Return the number of the question that stands for the question `number`, which may have

@@ -3,6 +3,7 @@ another unit or an undeclared code.
 
 `benchmarks/scale_check.py` measures its false alarms and its misses on tables with real sites.
 Tasks use the stricter `suggest_other_unit`, because their devices often cover different ranges.
+A study refuses questions, so it also demands a known conversion (`match_known_units`).
 """
 
 from __future__ import annotations
@@ -47,6 +48,15 @@ MAX_SPREAD_ERROR: Final = 0.35
 
 TEMPERATURE_SCALES: Final = ((1.8, 32.0), (1.0, 273.15))
 """The factors and offsets from degrees Celsius to Fahrenheit and to kelvins."""
+
+UNIT_FACTORS: Final = (2.20462, 2.54, 3.28084, 7.50062, 10.0, 12.0)
+"""The factors of pounds, inches, feet, kilopascals, a metric prefix and years."""
+
+MAX_FACTOR_ERROR: Final = 1.1
+"""Ratio by which two sites' means may differ once they are in the same unit."""
+
+ANY_FACTOR_RATIO: Final = 15.0
+"""Ratio of two means above which every factor counts, because laboratory units have so many."""
 
 MAX_NAMED_SITES: Final = 6
 
@@ -102,6 +112,25 @@ def suggest_other_unit(first: Scale, second: Scale, *, has_other_ranges: bool = 
     if high > DISTANT_SCALES * low and ratio > DISTANT_SCALES / 2:
         return True
     return larger < MAX_SHAPE_RATIO * smaller and not has_other_ranges
+
+
+def match_known_units(first: Scale, second: Scale) -> bool:
+    """Return True if two sets of values suggest another unit, and a usual conversion would make
+    them alike. Values that are spread more widely than their mean, such as counts and amounts of
+    money, differ by any factor between sound sites.
+    """
+    if not suggest_other_unit(first, second):
+        return False
+    if _are_temperatures(first, second):
+        return True
+    smaller, larger = sorted(abs(scale.mean) / scale.deviation for scale in (first, second))
+    if first.mean * second.mean <= 0.0 or smaller <= 1.0 or larger >= MAX_SHAPE_RATIO * smaller:
+        return False
+    ratio = max(first.mean / second.mean, second.mean / first.mean)
+    is_known = any(
+        max(ratio / factor, factor / ratio) < MAX_FACTOR_ERROR for factor in UNIT_FACTORS
+    )
+    return is_known or ratio > ANY_FACTOR_RATIO
 
 
 def _are_temperatures(first: Scale, second: Scale) -> bool:

@@ -103,6 +103,8 @@ class FileReviews:
         _, _, reading, deadline = self._reads[log.id]
         await asyncio.wait([reading], timeout=max(deadline - time.monotonic(), 0.0))
         summary = study.describe()
+        units = describe_doubts(study, log.list_unit_doubts(file.mapping))
+        summary = replace(summary, warnings=[*summary.warnings, *units])
         preview = reading.result() if reading.done() else None
         if preview is None:
             return summary

@@ -8,6 +8,7 @@ The mapping of a task or study has these entries, keyed by the card's column nam
     "kwh: readings": "total"  the kind of a forecast's series, keyed by the series' name
     "kwh: outliers": "keep"   no value of the column is clipped
     "born: latest year": "2026"  two-digit years stand for 1927 to 2026
+    "weight: scale": "same"   the values are in the unit of a study's other sites
 
 The daemon and the commands use this module too, so it imports nothing from the reader.
 """
@@ -34,6 +35,12 @@ never start with a space.
 
 KIND_KEY_SUFFIX: Final = ": readings"
 """Suffix of the key that says whether a series is a level, an amount, a total or an angle."""
+
+SCALE_KEY_SUFFIX: Final = ": scale"
+SAME_SCALE: Final = "same"
+"""The entry that confirms a column's unit in one study. The next may use another unit, so a dataset
+does not propose it again.
+"""
 
 LEGACY_KEY: Final = "(legacy reading)"
 """A key that the store of snapshots adds to a mapping while it reads rows that version 0.8 or an

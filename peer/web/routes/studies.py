@@ -19,7 +19,7 @@ from starlette.responses import Response
 from protocol.cards.task_record import PER_SITE
 from protocol.cards.tasks import DEFAULT_MIN_ROWS
 from protocol.signed_envelopes import card_id, sign_card
-from protocol.studies.messages import STUDIES_3
+from protocol.studies.messages import STUDIES_3, STUDY_UNITS
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import STUDY, Question, StudyCard
 from protocol.versions import parse_version
@@ -61,6 +61,7 @@ from ...schemas import study_schemas as schemas
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
 from ...schemas.responses.base import MessageDetails
+from ...tabular.mapping.column_names import SCALE_KEY_SUFFIX
 from ...text.errors import ControlError, Exit
 from ...text.reading_doubt import ReadingDoubt
 from ...text.user_messages import UserMessage, add_hint, describe_message, get_error_message
@@ -293,6 +294,7 @@ class StudyApi:
         ):
             notes.append(SPELLINGS_NOTE.format(min_cell=card.min_cell))
         notes += self._list_plan_notes(terms)
+        notes += self._list_unit_check_notes(card)
         notes += describe_size(card, 1 + len(self._studies.context.view.neighbours))
         view = self._studies.context.view
         analyst = view.name(identity.peer)
@@ -331,6 +333,11 @@ class StudyApi:
                 "unmatched": [],
                 **report.to_json(),
             }
+        unit_doubts = [
+            doubt
+            for doubt in study.log.list_unit_doubts(mapping)
+            if doubt.if_no.keys().isdisjoint(params.map)
+        ]
         notes = [
             *self._describe_mapping(study, mapping, params.map),
             *report.notes,
@@ -343,7 +350,7 @@ class StudyApi:
             "map": mapping,
             "unmatched": report.unmatched,
             "unconfirmed_units": report.unconfirmed_units,
-            "doubts": msgspec.to_builtins(report.doubts),
+            "doubts": msgspec.to_builtins([*report.doubts, *unit_doubts]),
         }
 
     async def accept(
@@ -600,6 +607,9 @@ class StudyApi:
         has such consent.
         """
         summary = await self._reviews.describe(study)
+        if summary.is_analyst and summary.state == "enrolling":
+            warnings = [*summary.warnings, *self._list_unit_check_notes(study.log.card)]
+            summary = msgspec.structs.replace(summary, warnings=warnings)
         reason = self._acceptor.reasons.get(study.log.id)
         if reason is not None and summary.decision == "offered" and summary.why is None:
             why = f"Your standing consent does not cover this study. {reason}"
@@ -709,6 +719,13 @@ class StudyApi:
                 Exit.REFUSED,
             )
 
+    def _list_unit_check_notes(self, card: StudyCard) -> list[str]:
+        """Return a warning about the members that cannot read a study which compares units."""
+        outdated = self._list_members_without(STUDY_UNITS) if card.checks_units else []
+        if not outdated:
+            return []
+        return [f"Too old to see this study: {', '.join(outdated)}. Update Chinwag there."]
+
     def _list_plan_notes(self, terms: StudyOptions) -> list[str]:
         """Return a warning about the members that cannot read a study with an attached plan."""
         outdated = self._list_members_without(STUDIES_3)
@@ -725,6 +742,13 @@ class StudyApi:
         the entries that the dataset has saved.
         """
         columns = list_study_columns(study.log.card)
+        enrolment = study.log.record.enrolment
+        if enrolment is not None and enrolment.source == source:
+            # Confirming the unit of one column must not undo the confirmation of another.
+            entries = enrolment.mapping.items()
+            given = {key: value for key, value in entries if key.endswith(SCALE_KEY_SUFFIX)} | dict(
+                given
+            )
         change = ConsentChange(mapping=given, columns=self._list_unmapped(study))
         record = change_consent(_get_consent(study), change, self._daemon.clock.now())
         return self._daemon.datasets.complete_mapping(source, columns, record.mapping)

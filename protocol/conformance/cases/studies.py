@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+import msgspec
+
 from protocol.cards.task_record import PER_SITE
 from protocol.membership.identity import Identity
 from protocol.secagg.fixed_cohort_sessions import STEPS, SumKey
@@ -14,6 +16,7 @@ from protocol.studies.messages import (
     STUDIES_2,
     STUDIES_3,
     STUDIES_4,
+    STUDY_UNITS,
     Attempt,
     ColumnSpellings,
     StudyAnswer,
@@ -154,4 +157,29 @@ def revision_4_without_consent(t: Trial) -> None:
     )
     question = Question(study, 1, query, (), (), False, 0.5, revision=4)
     check_question_ignored(wire, me, question)
+    close_study(wire, offer)
+
+
+@case("13.12.1", "only an exact study may compare units", profile=RECORDS)
+def units_are_compared_only_without_noise(t: Trial) -> None:
+    wire = t.handshake(me := t.borrow_member(), needs=(STUDIES, STUDY_UNITS))
+    exact = StudyCard(
+        me.network,
+        me.peer,
+        bytes(16),
+        "units",
+        "",
+        (StudyColumn("age", True),),
+        5,
+        10,
+        1,
+        False,
+        checks_units=True,
+    )
+    private = msgspec.msgpack.decode(exact.encode()) | {"epsilon": 1.0}
+    wire.send_messages(StudyOffer(sign_card(STUDY, msgspec.msgpack.encode(private), me.key)))
+    wire.expect_silence(SILENCE_S, [StudyReport])
+    offer = StudyOffer(sign_card(STUDY, exact.encode(), me.key))
+    wire.send_messages(offer)
+    wire.expect(StudyReport, study=card_id(offer.card), decision="offered")
     close_study(wire, offer)

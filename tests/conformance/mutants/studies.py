@@ -52,6 +52,13 @@ STUDY_MUTANTS = (
         ("13.10.4",),
     ),
     Mutant(
+        "private-study-compares-units",
+        "protocol/studies/study_definition.py",
+        "if self.epsilon and self.checks_units:",
+        "if False:",
+        ("13.12.1",),
+    ),
+    Mutant(
         "study-uses-any-channel",
         COORDINATOR,
         "isinstance(channel, Circuit) == card.is_large",

@@ -90,6 +90,7 @@ STUDY_OPTIONS = {
     "person": ("patient", "one patient"),
     "updates": ("per-site", "this site's totals"),
     "max_sites": (100, "Up to 100 sites"),
+    "checks_units": (True, "another unit"),
 }
 
 OTHER_STUDY_FIELDS = {
@@ -181,7 +182,7 @@ def test_task_details_name_everything_that_is_sent(model):
 def test_study_details_name_everything_that_is_sent(names):
     is_private = "epsilon" in names
     terms = {name: STUDY_OPTIONS[name][0] for name in names}
-    excluded = {"has_exact_times", "updates"} if is_private else {"person"}
+    excluded = {"has_exact_times", "updates", "checks_units"} if is_private else {"person"}
     if excluded & set(names):
         with pytest.raises(WireError):
             make_study(LONG_ABOUT, **terms)
