@@ -508,7 +508,7 @@ class _Testbed:
                 case "approve" if (
                     self.devices[k].is_up and self.clients[k].get("/approvals")["approvals"]
                 ):
-                    self.clients[k].post(f"/approvals/{self.task}", {})
+                    self.clients[k].post(f"/approvals/{self.task}", {"waive": True})
                 case "cut":
                     self._host(k).link(False)
                     self._isolated.append(frozenset((k,)))

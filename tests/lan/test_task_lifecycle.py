@@ -101,7 +101,7 @@ def test_first_task_of_four_different_sites(sites, tmp_path):
 
     accept(3)
     wait_for_task(late, next="chinwag approve risk")
-    assert run(3, "approve", "risk")["kind"] == "waiver"
+    assert run(3, "approve", "risk", "--waive")["kind"] == "waiver"
     wait_for_task(author, peers=4, blocked=None)
     notebook = author.host.run(
         [sys.executable, "-c", NOTEBOOK, str(author.home), *files], timeout=300

@@ -46,13 +46,18 @@ POLL_S: Final = 0.25
 @click.command(cls=Command, short_help="Approve an update that waits for you.")
 @click.argument("task", required=False)
 @click.option(
+    "--waive",
+    is_flag=True,
+    help="Also approve a waiver, or going on without a lost device. --yes alone never does.",
+)
+@click.option(
     "--per-site",
     "is_per_site",
     is_flag=True,
     help="Instead of a waiver, expose this site's totals, and keep mixing edits with new rows.",
 )
 @yes_option
-def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
+def approve(task: str | None, waive: bool, is_per_site: bool, is_sure: bool) -> None:
     """Approve the update of TASK that waits for this device. Without TASK, list the requests.
 
     This also approves a study's held questions, like `study review`, and a vertical task's request
@@ -69,8 +74,8 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
     response = routes.APPROVALS.call(control)
     requests = response.approvals
     if task is None:
-        if is_per_site:
-            raise click.UsageError("--per-site needs the name of a task or study.")
+        if waive or is_per_site:
+            raise click.UsageError("--waive and --per-site need the name of a task or study.")
         lines = [line for request in requests for line in _summarize_request(out, request)]
         optional = response.optional or []
         others = list_other_requests(out.home)
@@ -117,10 +122,10 @@ def approve(task: str | None, is_per_site: bool, is_sure: bool) -> None:
             Exit.REFUSED,
         )
     warn_of_departures(out, control)
-    can_choose = out.is_terminal and not is_per_site and not is_sure
-    if can_choose and request.kind == "waiver":
-        out.print_info(*_summarize_request(out, request))
-        request = _offer_waiting_rows(control, request)
+    is_named = waive or is_per_site
+    can_choose = out.is_terminal and not is_named and not is_sure
+    if request.kind != "correction" and not is_named:
+        request = _choose_narrow_approval(out, control, request, can_ask=can_choose)
     if can_choose and request.per_site:
         is_per_site = click.confirm(
             "Move this dataset to per-site updates instead of exposing every edit?", default=True
@@ -147,19 +152,32 @@ def offer_approval(out: CommandOutput, control: Control, task: str) -> None:
         click.get_current_context().invoke(approve, task=task, is_per_site=False, is_sure=False)
 
 
-def _offer_waiting_rows(control: Control, waiver: OpenApproval) -> OpenApproval:
-    """Return the approval of the task's waiting rows if there are any and the owner prefers it.
-    Otherwise, return the waiver.
+def _choose_narrow_approval(
+    out: CommandOutput, control: Control, waiver: OpenApproval, *, can_ask: bool
+) -> OpenApproval:
+    """Return the approval of the task's waiting rows instead of a waiver that no option names.
+
+    At a prompt, the owner may prefer the waiver. Without one, this raises ControlError if no rows
+    wait.
     """
-    offers = []
-    with suppress(ControlError):  # The daemon may run an earlier release, which lacks this route.
-        response = routes.REFRESH_APPROVALS.call(control)
-        offers = match_entries(response.optional or [], waiver.id)
-    corrections = [offer for offer in offers if offer.kind == "correction"]
-    question = "Share only this device's waiting rows, and leave the waiver unanswered?"
-    if corrections and click.confirm(question, default=True):
-        return corrections[0]
-    return waiver
+    offers = match_entries(routes.REFRESH_APPROVALS.call(control).optional or [], waiver.id)
+    correction = next((offer for offer in offers if offer.kind == "correction"), None)
+    out.print_info(*_summarize_request(out, waiver))
+    if can_ask:
+        question = "Share only this device's waiting rows, and leave the waiver unanswered?"
+        if correction is not None and click.confirm(question, default=True):
+            return correction
+        return waiver
+    command = out.settings.extend_command("--waive")
+    if correction is not None:
+        out.note(f"This shares only the waiting rows. To approve the request too, run: {command}")
+        return correction
+    problem = f"{waiver.name} needs {KIND_LABELS[waiver.kind]}, which is permanent. --yes alone does not approve it."
+    if waiver.per_site:
+        problem += (
+            f" To expose only this site's totals, run: {out.settings.extend_command('--per-site')}"
+        )
+    raise ControlError(problem, command, Exit.USAGE)
 
 
 def _find_candidates(response: OpenApprovals, task: str) -> list[OpenApproval]:

@@ -87,10 +87,12 @@ class GivenApproval(RequestModel, frozen=True):
 
     `exposes` optionally repeats the risk description that the owner saw. The approval is rejected
     if that description has since changed. `per_site` answers a waiver request by moving the dataset
-    to the per-site policy, which keeps single edits hidden.
+    to the per-site policy, which keeps single edits hidden. A request with neither approves only
+    a correction, unless it sets `waive`.
     """
 
     exposes: str | None = None
+    waive: bool = False
     per_site: bool = False
 
 
@@ -127,6 +129,8 @@ def routes(daemon: Daemon) -> list[Route]:
         # An owner who is asked for a waiver may instead approve the form for their waiting rows.
         optional = _match_approvals(_list_approvals(daemon, is_requested=False), approval.id)
         approval = next((each for each in optional if each.exposes == params.exposes), approval)
+        if params.exposes is None and not (params.waive or params.per_site):
+            approval = _require_correction([approval, *optional])
         if params.per_site and approval.per_site is None:
             raise ControlError(
                 "Only a request for a waiver can be answered with the per-site policy.",
@@ -174,6 +178,17 @@ def routes(daemon: Daemon) -> list[Route]:
             "POST", "/tasks/{id}/delete-copy", delete_copy, command="chinwag task delete-copy"
         ),
     ]
+
+
+def _require_correction(approvals: list[OpenApproval]) -> OpenApproval:
+    """Return the correction among one task's approvals. Raises ControlError if there is none."""
+    for approval in approvals:
+        if approval.kind == "correction":
+            return approval
+    problem = (
+        f'This approval for {approvals[0].name} is permanent, so the request must set "waive".'
+    )
+    raise ControlError(problem, f"{approvals[0].next} --waive", Exit.USAGE)
 
 
 async def _compare_appended_rows(daemon: Daemon) -> None:

@@ -198,6 +198,20 @@ def test_owner_who_is_asked_for_a_waiver_releases_only_waiting_rows(tmp_path, mo
             assert "Approved a correction" in output
             await wait_for_rows(north, 158)
 
+            # A script shares the waiting rows, and gives the waiver only if it names it.
+            await use_rows(0, 62)
+            await until(north, lambda response: bool(response["optional"]), "/approvals")
+            await wait_for_request(north)
+            assert "Approved a correction" in await approve("", "--yes")
+            await wait_for_rows(north, 162)
+            await wait_for_request(north)
+            refusal = await approve("", "--yes")
+            assert "--yes --waive" in refusal
+            assert "--yes --per-site" in refusal
+            with pytest.raises(ControlError, match="waive"):
+                await post(north, "/approvals/dose")
+            assert "Approved a waiver" in await approve("", "--yes", "--waive")
+
             await use_rows(0, 62)
             await until(north, lambda response: bool(response["optional"]), "/approvals")
             await wait_for_request(north)
