@@ -21,9 +21,7 @@ def format_publication_problems(
     for entry in publications:
         if entry.broker not in brokers:
             lines.append(f"  {out.bad('warning')}: {describe_ending(entry.task, entry.broker)}")
-            lines += format_commands(
-                out, suggest_move(entry.task, brokers, is_asked=entry.is_asked)
-            )
+            lines += format_commands(out, suggest_move(entry.task, brokers))
         elif entry.trouble:
             lines.append(f"  publication {out.strong(entry.task)}   {entry.trouble}")
     return lines
@@ -49,7 +47,7 @@ def warn_of_ended_publications(out: CommandOutput) -> None:
         if target is not None and target.broker not in brokers:
             name = open_task(stored.card).name
             out.note(f"warning: {describe_ending(name, target.broker)}")
-            for command in suggest_move(name, brokers, is_asked=target.is_asked):
+            for command in suggest_move(name, brokers):
                 out.next(command)
 
 
@@ -57,10 +55,10 @@ def describe_ending(task: str, broker: str) -> str:
     return f"{task} is no longer published, because this device has stopped using {broker}."
 
 
-def suggest_move(task: str, brokers: Sequence[str], *, is_asked: bool) -> list[str]:
+def suggest_move(task: str, brokers: Sequence[str]) -> list[str]:
     """Return the commands that move a publication to the newest broker, if there is one, or end
     it. Only the owner may move it, because another broker has other readers.
     """
     words = ["chinwag", "publish", task]
-    moves = [[*words, "--broker", url, *["--listen"] * is_asked] for url in brokers[-1:]]
+    moves = [[*words, "--broker", url] for url in brokers[-1:]]
     return [shlex.join(command) for command in (*moves, [*words, "--stop"])]

@@ -99,7 +99,7 @@ def test_dropped_broker_is_reported_with_the_command_that_moves(device, tmp_path
     request.addfinalizer(other.kill)
     [old] = device.control.get("/status")["relays"]
     assert " publish " not in device.type_in("relay", "use", other.url).out
-    command = f"publish asked --broker {other.url} --listen"
+    command = f"publish asked --broker {other.url}"
     assert command in device.type_in("relay", "leave", old["url"]).out
     assert command in device.type_in("status").out
     published = device.control.get("/status")["published"]

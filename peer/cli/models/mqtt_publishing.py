@@ -32,19 +32,19 @@ READING_TIMEOUT_S: Final = 30.0
 @click.option(
     "--topic",
     metavar="TOPIC",
-    help="MQTT topic (default: chinwag/TASK/DEVICE-ID; an existing publication keeps its topic).",
+    help="MQTT topic (default: chinwag/TASK/DEVICE-ID).",
 )
 @click.option(
     "--broker", metavar="URL", help="Broker to publish to. Optional if only one is configured."
 )
 @click.option(
-    "--listen",
-    is_flag=True,
+    "--listen/--no-listen",
+    default=None,
     help="Predict for JSON rows sent to TOPIC/rows instead of the newest row of the local file.",
 )
 @click.option("--stop", is_flag=True, help="Stop publishing for TASK.")
 def publish(
-    task: str | None, topic: str | None, broker: str | None, listen: bool, stop: bool
+    task: str | None, topic: str | None, broker: str | None, listen: bool | None, stop: bool
 ) -> None:
     """Publish the prediction of TASK for the newest row of the local file to the MQTT broker that
     `chinwag relay` shows. Home Assistant discovers it automatically as a device with sensors. A
@@ -54,7 +54,8 @@ def publish(
     Anyone with access to the broker can read the predictions, so publishing is off by default and
     subject to the terms of `chinwag grant`. They also see when inputs are missing: an answer is
     flagged if some were imputed or a value is doubtful, and withdrawn if it is no longer current.
-    Without TASK, list the current publications.
+    An existing publication keeps the options that you omit. Without TASK, list the current
+    publications.
     """
     from ...home.mqtt_settings import EXAMPLE, BadUrl, parse_broker_url
     from ..consent.grants import extract_terms, fetch_grant
@@ -91,18 +92,21 @@ def publish(
             f"chinwag relay use {shlex.quote(url)}",
             Exit.REFUSED,
         )
+    earlier = before.publish
+    if url is None and earlier and not stop:
+        url = earlier.broker
+        if url not in brokers:
+            # Another broker has other readers, so the owner must name it.
+            advice = out.settings.extend_command("--broker", brokers[-1])
+            raise ControlError(f"This device no longer uses {url}.", advice, Exit.USAGE)
     if not stop and url is None and len(brokers) > 1:
-        advice = ["chinwag", "publish", task, "--broker", brokers[0]]
-        if topic:
-            advice += ["--topic", topic]
-        if listen:
-            advice.append("--listen")
-        raise ControlError(
-            f"Several brokers are used: {', '.join(brokers)}.", shlex.join(advice), Exit.USAGE
-        )
+        advice = out.settings.extend_command("--broker", brokers[0])
+        raise ControlError(f"Several brokers are used: {', '.join(brokers)}.", advice, Exit.USAGE)
     level = before.name.replace("+", "_").replace("#", "_")  # MQTT reserves these as wildcards.
-    if not topic and before.publish:
-        topic = before.publish.topic
+    if not topic and earlier:
+        topic = earlier.topic
+    if listen is None:
+        listen = bool(earlier and earlier.is_asked)
     topic = topic or f"chinwag/{level}/{status.peer[:8]}"
     publisher = {"broker": url or brokers[0] if brokers else "", "topic": topic, "is_asked": listen}
     routes.SET_GRANT.call(
@@ -115,8 +119,8 @@ def publish(
         out.print_result(
             {"task": before.name, "publish": None}, f"Stopped publishing for {before.name}."
         )
-        if before.publish and before.publish.broker not in brokers:
-            out.note(f"Its last messages stay on {before.publish.broker}, which is no longer used.")
+        if earlier and earlier.broker not in brokers:
+            out.note(f"Its last messages stay on {earlier.broker}, which is no longer used.")
         return
     if (warning := _wait_for_delivery(control, before.name)) is not None:
         out.note(f"warning: {warning}")
@@ -190,5 +194,5 @@ def _print_publications(out: CommandOutput, grants: list[GrantTold], status: Sta
     brokers = [entry.url for entry in status.relays]
     for entry in publications:
         if entry.broker not in brokers:
-            for command in suggest_move(entry.task, brokers, is_asked=entry.is_asked):
+            for command in suggest_move(entry.task, brokers):
                 out.next(command)

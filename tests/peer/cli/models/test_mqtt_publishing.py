@@ -42,6 +42,27 @@ def test_publish_updates_grant_and_keeps_other_terms(
     assert (sent["publish"], sent["hours"]) == (outlet, ["22:00", "06:00"])
 
 
+@pytest.mark.parametrize(
+    ("words", "changes"),
+    [
+        (["--topic", "cellar"], {"topic": "cellar"}),
+        (["--broker", NAS], {"broker": NAS}),
+        (["--no-listen"], {"is_asked": False}),
+    ],
+)
+def test_publication_keeps_omitted_options(chinwag, daemon, words, changes):
+    earlier = {"broker": AWAY, "topic": "attic", "is_asked": True}
+    daemon.respond("GET /tasks", {"tasks": [grant()]})
+    daemon.respond("GET /grants", {"grants": [grant(publish=earlier)]})
+    daemon.respond("GET /status", relays(NAS, AWAY))
+    daemon.respond("POST /tasks/pumps/grant", {"id": "12" * 32})
+    assert chinwag("publish", "pumps", *words).code == 0
+    assert daemon.body_of("POST /tasks/pumps/grant")["publish"] == earlier | changes
+
+    daemon.respond("GET /status", relays(NAS))
+    assert (chinwag("publish", "pumps", *words).code == 0) == ("--broker" in words)
+
+
 @pytest.mark.parametrize("where", [None, [{"column": "consented"}]])
 def test_publish_says_that_it_covers_excluded_rows(chinwag, daemon, where):
     daemon.respond("GET /tasks", {"tasks": [grant(definitions={"where": where})]})
@@ -56,7 +77,7 @@ def test_publish_says_that_it_covers_excluded_rows(chinwag, daemon, where):
     [
         (["pumps"], [], 4, "No broker is used"),
         (["pumps"], [NAS, AWAY], 2, "Several brokers"),
-        (["pumps", "--listen", "--topic", "a/b"], [NAS, AWAY], 2, "--topic a/b --listen"),
+        (["pumps", "--listen", "--topic", "a/b"], [NAS, AWAY], 2, "--listen --topic a/b --broker"),
         (["pumps", "--broker", "elsewhere"], [NAS], 4, "does not use mqtt://elsewhere:1883"),
         (["pumps", "--broker", "http://nas"], [NAS], 2, "mqtt://"),
         (["boilers"], [NAS], 2, "takes part in no task boilers"),
