@@ -260,25 +260,25 @@ def _move_grants(
 ) -> list[StandingGrantSummary]:
     """Show the terms of each standing grant, move those that the owner confirms to the device
     `founder`, and return the new grants.
-    """
 
+    A grant that `founder` has for the same dataset may be narrower, so it stays, and the other one
+    only ends.
+    """
     with out.busy("connecting …"):
         wait_for_name(control, founder)
     active = [grant.terms for grant in _list_active_grants(control)]
-    allowed_datasets = {terms.dataset for terms in active if terms.device == founder}
+    kept = {terms.dataset: terms for terms in active if terms.device == founder}
     moved = []
     for grant in grants:
+        if grant.terms.dataset in kept:
+            _end_grant(out, control, grant, kept[grant.terms.dataset].device_name, is_sure)
+            continue
         draft = routes.MOVE_STANDING_GRANT.call(
             control, grant.id, body={"device": founder, "dry_run": True}
         )
         terms = draft.terms
         out.print_info("")
         print_draft(out, draft, details="chinwag grants --details")
-        if terms.dataset in allowed_datasets:
-            out.note(
-                f"This replaces the standing consent that {terms.device_name} already has for "
-                f"{terms.dataset_name}, even if that one is narrower."
-            )
         question = (
             f"Move this standing consent from {grant.terms.device_name} to {terms.device_name}?"
         )
@@ -287,3 +287,18 @@ def _move_grants(
                 routes.MOVE_STANDING_GRANT.call(control, grant.id, body={"device": founder})
             )
     return moved
+
+
+def _end_grant(
+    out: CommandOutput, control: Control, grant: StandingGrantSummary, founder: str, is_sure: bool
+) -> None:
+    """End a former founder's standing grant, because the new founder has one of its own."""
+    terms = grant.terms
+    command = shlex.join(["chinwag", "allow", founder, "--data", terms.dataset_name])
+    out.note(
+        f"{founder} keeps the standing consent that it has for {terms.dataset_name}. "
+        f"To change it, run: {command}"
+    )
+    if is_sure or click.confirm(f"End that of {terms.device_name}?", default=True):
+        routes.REVOKE_STANDING_GRANT.call(control, grant.id, body={})
+        out.note(f"The standing consent of {terms.device_name} for {terms.dataset_name} has ended.")

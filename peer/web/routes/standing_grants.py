@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Final
@@ -163,7 +164,8 @@ class StandingGrantApi:
 
     async def move(self, request: Request, params: StandingMove) -> StandingGrantSummary:
         """Revoke a standing grant and give another device one with the same limits, as after a
-        recovery. Accepted tasks go on.
+        recovery. Accepted tasks go on. A grant that the device has for the same dataset is never
+        replaced.
         """
         if request.path_params["id"] not in [grant.id for grant in self._acceptor.list_active()]:
             raise NotFound("No such standing grant is in force.", "chinwag grants")
@@ -176,6 +178,12 @@ class StandingGrantApi:
         )
         if params.dry_run:
             return self._describe_draft(grant)
+        terms = grant.statement.terms
+        others = [other for other in self._acceptor.list_active() if other.id != earlier.id]
+        if any(other.has_subject_of(terms) for other in others):
+            problem = f"{terms.device_name} already has standing consent for {terms.dataset_name}."
+            command = ["chinwag", "allow", terms.device_name, "--data", terms.dataset_name]
+            raise ControlError(problem, shlex.join(command), Exit.REFUSED)
         grant.refused_names = list(earlier.refused_names)
         earlier.revoked_at = grant.statement.at
         return await self._add(grant, grants)

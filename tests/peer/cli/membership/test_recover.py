@@ -45,12 +45,16 @@ def test_named_consent_is_moved(chinwag, follower):
     assert follower.body_of("POST /standing-grants/g/move") == {"device": FOUNDER}
 
 
-@pytest.mark.parametrize(("dataset", "is_replaced"), [("a", True), ("b", False)])
-def test_move_says_whether_it_replaces_a_consent(chinwag, follower, dataset, is_replaced):
+@pytest.mark.parametrize(("dataset", "is_kept"), [("a", True), ("b", False)])
+def test_move_keeps_the_founders_own_consent(chinwag, follower, dataset, is_kept):
     terms = GRANT["terms"] | {"device": FOUNDER, "device_name": "barn", "dataset": dataset}
     follower.respond("GET /standing-grants", {"grants": [GRANT, GRANT | {"terms": terms}]})
+    follower.respond("POST /standing-grants/g/revoke", GRANT)
     ran = chinwag("recover", RECOVERY_LINK, "--move-consent", "attic", "--yes")
-    assert ("This replaces" in ran.err) == is_replaced
+    assert ran.code == 0
+    assert ("chinwag allow barn --data air" in ran.err) == is_kept
+    assert ("/standing-grants/g/revoke" in list_posts(follower)) == is_kept
+    assert ("/standing-grants/g/move" in list_posts(follower)) != is_kept
 
 
 @pytest.mark.parametrize("options", [("shed", "--yes"), ("attic",), ("attic", "--allow", "--yes")])
