@@ -108,6 +108,7 @@ def create_parts(context: NodeContext, saved: Saved) -> NodeParts:
     )
     cards = CardSync(context, connections)
     commands = OwnerCommands(context, connections, exchanges, cards)
+    cards.on_restored = commands.leave_omitted
     lifecycle = TaskLifecycle(context, saved, exchanges, commands, cards)
     ledger = LedgerCoordinator(context, saved)
     exchanges.secagg.attach_ledger(ledger, saved)

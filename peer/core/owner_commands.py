@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from protocol.cards.tasks import TASK
 from protocol.membership.identity import PeerId
+from protocol.membership.peer_records import PeerRecord
 from protocol.membership.revocations import MayNotRevoke
 from protocol.messages import CloseCode
 
@@ -51,6 +52,11 @@ class OwnerCommands:
         self._exchanges = exchanges
         self._cards = cards
         self._me = context.me
+        self._accepted_at_start = {
+            known.task_id
+            for known in self._table.list_runnable()
+            if known.decision == OwnerDecision.ACCEPTED
+        }
 
     def accept(
         self, task: TaskId, now: Seconds, *, at_once: bool, grant: Grant | None = None
@@ -111,6 +117,21 @@ class OwnerCommands:
             self._exchanges.gossip.forget(task)
         notice = TaskLeft(known.task.name, erased=erase)
         return merge_persists([*actions, Persist(tuple(records)), notice])
+
+    def leave_omitted(self, record: PeerRecord, now: Seconds) -> list[Action]:
+        """Leave the tasks of a restored backup that this device's later record omits (SPEC 6.5.9).
+
+        The record may name an earlier revision of a task. It also omits the tasks that have ended,
+        and predates those that the owner has accepted since the restore.
+        """
+        actions: list[Action] = []
+        for known in self._table.list_runnable():
+            if known.decision != OwnerDecision.ACCEPTED or known.is_over(now):
+                continue
+            ids = [known.task_id, *self._table.lineage.list_former(known.task_id)]
+            if self._accepted_at_start.intersection(ids) and all(map(record.excludes, ids)):
+                actions += self.leave(known.task_id, False, now)
+        return actions
 
     def pause(self, now: Seconds) -> list[Action]:
         """Suspend all disclosures. Other peers continue as if this device had left every task."""

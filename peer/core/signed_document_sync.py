@@ -4,13 +4,14 @@ definitions.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple
 
 from protocol.backward_compat import is_offence
 from protocol.cards.tasks import TASK, Task, UnsupportedTask
 from protocol.membership.identity import PeerId, raw_public_key
-from protocol.membership.peer_records import RECORD, is_newer, open_record
+from protocol.membership.peer_records import RECORD, PeerRecord, is_newer, open_record
 from protocol.membership.revocations import REVOCATION
 from protocol.messages import (
     CloseCode,
@@ -32,6 +33,7 @@ from .notifications import (
 from .overlay.clone_detection import CloneVerdict
 from .overlay.connection_table import Link
 from .overlay.membership import SELF_REVOKED
+from .overlay.partial_view import Neighbour
 from .overlay.reputation import RECORDS_PER_S
 from .persisted_records import KeepName, KeepRecord, KeepTask, Saved
 from .protocol_extension import NodeContext
@@ -84,6 +86,8 @@ class CardSync:
         self._key = raw_public_key(context.membership.identity.key)
         self._orphans: dict[TaskId, bytes] = {}
         self._held_records: dict[PeerId, _HeldRecord] = {}
+        self.on_restored: Callable[[PeerRecord, Seconds], list[Action]] = lambda record, now: []
+        """The handler of a record that this device signed after the backup that it runs from."""
 
     def receive(self, kind: str, card: bytes, source: Link, now: Seconds) -> list[Action]:
         """Process a neighbour's signed peer record, revocation or task definition. Raises WireError
@@ -169,7 +173,23 @@ class CardSync:
             if shared := self._table.supported.get(task):
                 shared.on_partner_seen(now, is_new=old is None or task not in old.tasks)
         self._dissemination.add(card, neighbour.peer, source, now)
-        return self._deferred.defer(Persist((KeepRecord(neighbour.peer, card),)))
+        returned = self._return_former_record(neighbour, source)
+        return returned + self._deferred.defer(Persist((KeepRecord(neighbour.peer, card),)))
+
+    def _return_former_record(self, neighbour: Neighbour, source: Link) -> list[Action]:
+        """Send its former record to a neighbour that has connected with further tasks.
+
+        The neighbour may run from a backup, and have left those tasks since. An offer of the record
+        would tell it so only after it had answered this device's requests.
+        """
+        former = neighbour.greeted_card
+        if former is None or neighbour.former is None or source.peer != neighbour.peer:
+            return []
+        assert neighbour.record is not None
+        has_further_tasks = any(map(neighbour.former.excludes, neighbour.record.tasks))
+        if not has_further_tasks or open_record(former)[1] != neighbour.former:
+            return []
+        return self._links.send_cards(source, RECORD, (former,))
 
     def _check_own_record(self, card: bytes, now: Seconds) -> list[Action]:
         """Handle a peer advertisement signed with this device's key, which may reveal a cloned
@@ -178,7 +198,8 @@ class CardSync:
         In either case averaging restarts, because local data may be missing or counted twice. One
         of two clones also disconnects.
         """
-        if open_record(card)[1].sequence > LATEST_S:
+        record = open_record(card)[1]
+        if record.sequence > LATEST_S:
             return []
         verdict = self._membership.check_own_record(card, now)
         clone = self._membership.clones.status(now)
@@ -190,6 +211,8 @@ class CardSync:
             else:
                 participation.request_own_epoch(now)
         actions = self._membership.close_restored_invites(now)
+        if verdict is CloneVerdict.PAST:
+            actions += self.on_restored(record, now)
         if verdict is CloneVerdict.PAST or clone is None:
             self._membership.restored_at = now
             return [*actions, IdentityRestored()]

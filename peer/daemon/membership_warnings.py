@@ -78,8 +78,8 @@ def find_membership_warnings(status: Mapping[str, Any], now: float) -> list[Memb
     restored_at = membership["restored_at"]
     if restored_at is not None and now - restored_at < DAY_S:
         message = (
-            "This device was restored from a backup, and catches up by itself. Nothing needs doing, "
-            "unless you have accepted, limited or left a task since the backup: those choices were lost."
+            "This device was restored from a backup, and catches up by itself. It has left any task for which it had "
+            "stopped sharing. Tasks that you accepted and limits that you set since the backup were lost."
         )
         warnings.append(
             MembershipWarning("restored", message, "chinwag grants", "shows what it shares now")
