@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlencode
 
+from ..home.local_hosts import is_loopback_host
 from ..text.errors import ControlError, Exit
 from .storage import SqlSettings
 
@@ -48,6 +49,9 @@ AUTHORITY_SCHEMES: Final = (
     "mysql",
     "mysql+pymysql",
 )
+
+SSLMODE_SCHEMES: Final = (*AUTHORITY_SCHEMES, "postgresql+psycopg2")
+"""The schemes whose drivers can be made to insist on TLS by the option `sslmode`."""
 
 
 def split_database_url(text: str) -> tuple[str, str | None, str | None]:
@@ -109,6 +113,35 @@ def resolve_tls_files(url: str, authority: str | None) -> str:
     if options == given:
         return url
     return f"{address}?{urlencode(options)}"
+
+
+def is_remote_database(url: str) -> bool:
+    """Return True if a URL without a password names a server on another computer."""
+    address, _, query = url.partition("?")
+    location = LOCATION.fullmatch(address.partition("://")[2].rpartition("@")[2])
+    if location is None or url.startswith("sqlite"):
+        return False
+    hosts = [unquote(location[1]).strip("[]")]
+    hosts += [value for name, value in parse_qsl(query) if name in ("host", "hostaddr")]
+    # A host that begins with a slash is the folder of a Unix socket.
+    return any(host and not host.startswith("/") and not is_loopback_host(host) for host in hosts)
+
+
+def require_tls(url: str) -> str:
+    """Return a URL that insists on TLS, unless its options already decide about TLS.
+
+    The drivers otherwise log in without TLS if the server offers none. The certificate is not
+    verified, because that needs an authority.
+    """
+    names = {name for name, _ in parse_qsl(url.partition("?")[2])}
+    if url.startswith("postgresql"):
+        is_decided = "sslmode" in names
+    else:
+        is_decided = any(name.startswith("ssl") for name in names)
+    if is_decided:
+        return url
+    separator = "&" if "?" in url else "?"
+    return f"{url}{separator}sslmode=require"
 
 
 def list_secrets(settings: SqlSettings) -> list[str]:

@@ -22,7 +22,13 @@ import click
 from msgspec.structs import replace
 
 from ...feeds.mqtt_columns import check_topic_filter
-from ...feeds.sql_addresses import resolve_tls_files, split_database_url
+from ...feeds.sql_addresses import (
+    SSLMODE_SCHEMES,
+    is_remote_database,
+    require_tls,
+    resolve_tls_files,
+    split_database_url,
+)
 from ...feeds.sql_feed import UpdateFailed, normalize_query, update_table
 from ...feeds.storage import (
     Feed,
@@ -39,12 +45,14 @@ from ...home.config import Home
 from ...home.datasets import Dataset, DatasetRegistry, find_by_source
 from ...home.mqtt_settings import BadUrl, parse_broker_url
 from ...local_api.api_client import reload_daemon
+from ...relay.password_risk import find_password_risk
 from ...relay.web_proxy import remember_proxy
 from ...tabular.io.file_validation import source_id
 from ...terminal.output import CommandOutput
 from ...text.errors import ControlError, Exit
 from ...text.formatting import format_duration, plural
 from ...worker.dataset_registration import MAX_NAME_CHARS, NAME_PATTERN
+from ..unencrypted_option import confirm_unencrypted
 
 PASSWORD_VARIABLE: Final = "CHINWAG_FEED_PASSWORD"
 
@@ -77,6 +85,7 @@ class FeedOptions:
     ca: str | None
     every: int | None
     password_file: str | None
+    unencrypted: bool | None
 
     def reject(self, names: tuple[str, ...], kind: str) -> None:
         """Raise UsageError if one of the named options was given."""
@@ -248,6 +257,12 @@ def _build_sql_settings(out: CommandOutput, text: str, options: FeedOptions) -> 
     url, user, password = split_database_url(text)
     url = resolve_tls_files(url, options.ca)
     password = _read_password(out, options.password_file, password, user)
+    if is_remote_database(url) and not options.unencrypted:
+        if url.partition(":")[0] in SSLMODE_SCHEMES:
+            url = require_tls(url)
+        elif password is not None:
+            risk = "Chinwag cannot make this driver use TLS, so the password may be readable on the way."
+            confirm_unencrypted(out, risk, "give the address without a driver, if Chinwag has one")
     return SqlSettings(
         url=url,
         password=password,
@@ -286,6 +301,9 @@ def _build_mqtt_settings(out: CommandOutput, text: str, options: FeedOptions) ->
     broker = replace(
         broker, password=password, authority=options.ca and str(Path(options.ca).absolute())
     )
+    risk = find_password_risk(broker)
+    if risk and not options.unencrypted:
+        confirm_unencrypted(out, risk, "use mqtts://")
     max_bytes = (options.max_size or DEFAULT_LOG_MIB) * 2**20
     return MqttSettings(
         broker=remember_proxy(broker),
@@ -420,6 +438,8 @@ def _update(
     except UpdateFailed as failure:
         if failure.kind == "login" and settings.password is None:
             failure.next = f"give the password in {PASSWORD_VARIABLE} or with --password-file"
+        elif failure.kind == "tls" and not name and settings.url.endswith("sslmode=require"):
+            failure.next = "turn on TLS at the server; or, on a network that you trust, add --unencrypted or ?sslmode=disable"
         raise
 
 

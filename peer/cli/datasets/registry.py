@@ -22,6 +22,7 @@ from ...text.formatting import plural
 from ..duration_option import DurationOption
 from ..feed_status import format_feed
 from ..root_command import EXISTING_FILE, Command, yes_option
+from ..unencrypted_option import unencrypted_option
 from .media_options import describe_unread_media
 from .options import select_sheet, sheet_option
 
@@ -84,6 +85,7 @@ password_file_option = click.option(
     help="Time between queries (default: 1h), or period whose MQTT messages make one row.",
 )
 @password_file_option
+@unencrypted_option
 def add(
     file: str,
     name: str | None,

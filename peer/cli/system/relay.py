@@ -13,12 +13,14 @@ import click
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...local_api.api_client import Control, reload_daemon
+from ...relay.password_risk import find_password_risk
 from ...terminal.output import CommandOutput, get_output
 from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ...text.user_messages import get_cause
 from ..publication_status import warn_of_ended_publications
 from ..root_command import EXISTING_FILE, Group
+from ..unencrypted_option import confirm_unencrypted, unencrypted_option
 
 if TYPE_CHECKING:
     from ...home.mqtt_settings import BrokerSettings
@@ -72,6 +74,7 @@ def relay(context: click.Context) -> None:
     metavar="HASH",
     help="SHA-256 fingerprint that the broker's certificate must match, as printed by `relay serve`.",
 )
+@unencrypted_option
 def use(
     url: str,
     user: str | None,
@@ -80,18 +83,17 @@ def use(
     cert: str | None,
     key: str | None,
     pin: str | None,
+    unencrypted: bool | None,
 ) -> None:
     """Test and add the broker at URL.
 
     An example URL is mqtts://homeassistant.local:8883. Run the same command on each device. Where
     only web traffic is allowed, use wss://HOST, which goes through the proxy in HTTPS_PROXY.
     """
-    import asyncio
-
     import msgspec
 
     from ...home.mqtt_settings import BadUrl, parse_broker_url
-    from ...relay.broker_probe import probe_broker, save_probed_broker
+    from ...relay.broker_probe import save_probed_broker
     from ...relay.web_proxy import describe_proxy, find_proxy
 
     out = get_output()
@@ -109,12 +111,10 @@ def use(
         )
     elif broker.user and broker.password is None and out.is_terminal:
         broker = _prompt_credentials(broker)
-    with out.busy("trying the broker …"):
-        failure = asyncio.run(probe_broker(broker))
+    failure = _try_broker(out, broker, unencrypted)
     if get_cause(failure) == "login" and broker.password is None and out.is_terminal:
         broker = _prompt_credentials(broker)
-        with out.busy("trying the broker …"):
-            failure = asyncio.run(probe_broker(broker))
+        failure = _try_broker(out, broker, unencrypted)
     save_probed_broker(out.home, broker, failure)
     lines = [f"This device can be reached through {broker.url}, and reaches others there."]
     if (proxy := find_proxy(broker)) is not None:
@@ -130,7 +130,25 @@ def use(
     warn_of_ended_publications(out)
     options = {"--user": broker.user, "--ca": ca and Path(ca).name, "--pin": pin}
     words = [word for option, value in options.items() if value for word in (option, value)]
+    if find_password_risk(broker):
+        words.append("--unencrypted")
     out.next(shlex.join(["chinwag", "relay", "use", broker.url, *words]), "on your other devices")
+
+
+def _try_broker(out: CommandOutput, broker: BrokerSettings, unencrypted: bool | None) -> str | None:
+    """Return the broker's first failure, if any. A password travels without TLS only if the owner
+    says so.
+    """
+    import asyncio
+
+    from ...home.mqtt_settings import load_brokers
+    from ...relay.broker_probe import probe_broker
+
+    risk = find_password_risk(broker, load_brokers(out.home))
+    if risk and not unencrypted:
+        confirm_unencrypted(out, risk, "use mqtts://")
+    with out.busy("trying the broker …"):
+        return asyncio.run(probe_broker(broker))
 
 
 @relay.command()

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 import msgspec
 from starlette.requests import Request
 
-from ...home.mqtt_settings import BadUrl, BrokerSettings, parse_broker_url
+from ...home.mqtt_settings import BadUrl, BrokerSettings, load_brokers, parse_broker_url
+from ...relay.password_risk import find_password_risk
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
 from ...text.errors import ControlError, Exit
@@ -21,7 +22,8 @@ class NewRelay(RequestModel, frozen=True):
     """A broker to add, with a URL such as mqtts://host:8883 and optional credentials.
 
     `authority` is the local path of the CA certificate. `certificate` and `key` are the paths of a
-    client certificate and its key.
+    client certificate and its key. `unencrypted` allows the password to reach another computer
+    without TLS.
     """
 
     url: str
@@ -30,6 +32,7 @@ class NewRelay(RequestModel, frozen=True):
     authority: str | None = None
     certificate: str | None = None
     key: str | None = None
+    unencrypted: bool = False
 
 
 class OldRelay(RequestModel, frozen=True):
@@ -57,6 +60,10 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
             password=params.password or broker.password,
             **files,
         )
+        risk = find_password_risk(broker, load_brokers(daemon.home.path))
+        if risk and not params.unencrypted:
+            problem = f"{risk} Use mqtts://, or allow an unencrypted password."
+            raise ControlError(problem, "chinwag relay use URL --unencrypted", Exit.USAGE)
         save_probed_broker(daemon.home.path, broker, await probe_broker(broker))
         await daemon.reload()
         return RelayNamed(url=broker.url)

@@ -51,6 +51,7 @@ function renderRelayForm() {
 		field("Broker", "url", { placeholder: "mqtt://192.168.1.10", required: true }),
 		field("User", "user", {}),
 		field("Password", "password", { type: "password" }),
+		h("label", { class: "tick" }, h("input", { name: "unencrypted", type: "checkbox" }), "Allow an unencrypted password"),
 		h(
 			"details",
 			{},
@@ -64,7 +65,7 @@ function renderRelayForm() {
 	const use = async () => {
 		const details = Object.fromEntries([...new FormData(fields)].filter(([, value]) => value));
 		if (!details.url) throw new Error("Enter the broker’s address.");
-		await addRelay(details);
+		await addRelay({ ...details, unencrypted: "unencrypted" in details });
 		draft = null;
 	};
 	fields.append(h("div", { class: "acts" }, actionButton("Use this broker", "Devices on other networks can be reached now.", use)));
