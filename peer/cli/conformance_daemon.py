@@ -66,7 +66,9 @@ class DaemonProcess:
     ) -> None:
         self.home = home
         self._waits_for_rows = waits_for_rows
-        self.host = HOST  # A daemon listens on all addresses, so it needs no setting for this.
+        self.host = (
+            HOST  # A daemon listens on all loopback addresses, so it needs no setting for this.
+        )
         self.port = 0
         # The user's own defaults must not change the cards that the daemon makes.
         self._environment = {

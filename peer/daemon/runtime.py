@@ -74,7 +74,7 @@ from .core_event_loop import Driver, MonotonicWallClock
 from .data_sources import DataSources
 from .data_watcher import POLL_S
 from .device_conditions import DeviceConditionMonitor
-from .listening_port import listen
+from .listening_port import is_listed_address, listen
 from .model_update_times import ModelUpdateTimes
 from .software_updater import UpdateAgent
 from .trainer_jobs import Publish, TrainerJobs
@@ -229,7 +229,7 @@ class PeerRuntime:
         if self._is_isolated:
             self.port = await self._transport.listen("127.0.0.1", port)
         else:
-            self.port = await listen(self._transport, port, self._home)
+            self.port = await listen(self._transport, port, self._home, self._is_listed_address)
         for text in config.peer.listen:
             await _listen_on_extra_address(self._transport, text)
 
@@ -410,6 +410,9 @@ class PeerRuntime:
         if hosts != self._hosts:
             self._hosts = hosts
             self._driver.enqueue(AddressesChanged(tuple((host, self.port) for host in hosts)))
+
+    def _is_listed_address(self, host: str) -> bool:
+        return is_listed_address(host, self._sources.config.peer.interfaces, self._interfaces)
 
     def _poll_interfaces(self) -> None:
         if choices := read_choices(self._sources.config.peer.interfaces):

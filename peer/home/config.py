@@ -62,7 +62,9 @@ class PeerTable(toml.Table, frozen=True):
     ] = ()
     interfaces: Annotated[
         Literal["auto"] | tuple[str, ...],
-        Meta(description='"auto", or a list of network interfaces'),
+        Meta(
+            description='"auto", or a list of network interfaces; the port then answers only there and on loopback'
+        ),
     ] = "auto"
     forward: Annotated[
         bool,

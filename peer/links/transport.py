@@ -35,6 +35,7 @@ from ..core.node import MAX_LINKS
 from .connection_errors import classify_handshake_error, clear_traceback, describe_connection_error
 from .handshake_limits import Admission, HandshakeSlot
 from .stream import Limits, TlsLink
+from .tcp import parse_sockaddr
 from .tls import (
     allow_unauthenticated,
     create_client_context,
@@ -77,6 +78,9 @@ fill a queue.
 
 CLOSE_S: Final = 2.0
 """Seconds allowed for flushing queued messages at shutdown."""
+
+AddressFilter = Callable[[str], bool]
+"""A predicate of a local IP address, which has its zone if it is link-local."""
 
 
 class Transport:
@@ -132,16 +136,17 @@ class Transport:
 
     # Listening
 
-    async def listen(self, host: str | None, port: int) -> int:
+    async def listen(self, host: str | None, port: int, admits: AddressFilter | None = None) -> int:
         """Start accepting connections at an address and return the bound port. Raises OSError.
 
         `host` is a host name, None for all IPv4 and IPv6 interfaces, or "scheme://rest". Port 0
-        selects a free port. Call the method repeatedly to listen at several addresses.
+        selects a free port. Call the method repeatedly to listen at several addresses. A
+        connection is closed unread unless `admits` is true of the local address that it reached.
         """
         opened = await carrier_of(host).listen(host, port)
         self._listeners += opened
         for listener in opened:
-            self._start_accepting(listener)
+            self._start_accepting(listener, admits)
         return opened[0].port
 
     async def add_carrier(self, kind: str, carrier: Carrier) -> None:
@@ -153,17 +158,21 @@ class Transport:
             self._listeners.append(listener)
             self._start_accepting(listener)
 
-    def _start_accepting(self, listener: Listener) -> None:
-        self._tasks.add(start_loop("incoming connections", partial(self._accept, listener)))
+    def _start_accepting(self, listener: Listener, admits: AddressFilter | None = None) -> None:
+        self._tasks.add(start_loop("incoming connections", partial(self._accept, listener, admits)))
 
-    async def _accept(self, listener: Listener) -> None:
+    async def _accept(self, listener: Listener, admits: AddressFilter | None) -> None:
         while True:
             try:
                 sock, remote = await listener.accept()
             except OSError:
                 await asyncio.sleep(ACCEPT_PAUSE_S)
                 continue
-            self._admit(sock, remote)
+            if admits is None or admits(parse_sockaddr(sock.getsockname())[0]):
+                self._admit(sock, remote)
+            else:
+                self.refused["unlisted interface"] += 1
+                sock.close()
             # Yield to other links, because accept never suspends while the backlog is full.
             await asyncio.sleep(0)
 

@@ -1,5 +1,7 @@
 """Real daemons join and stay connected across VPNs, NAT, address changes and unusual links."""
 
+import sys
+
 import pytest
 
 from peer.text.errors import Exit
@@ -22,6 +24,15 @@ nft add rule ip nat in tcp dport 9000 dnat to {address}:8786
 BLACK_HOLE = """
 nft add table inet mtu; nft 'add chain inet mtu in { type filter hook input priority 0; }'
 nft add rule inet mtu in meta l4proto tcp meta length gt 600 drop
+"""
+
+PROBE_PORT = """
+import socket, sys
+with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=2) as client:
+    try:
+        print("dropped" if client.recv(1) == b"" else "answered")
+    except TimeoutError:
+        print("awaits TLS")
 """
 
 
@@ -152,3 +163,21 @@ def test_second_user_of_a_computer_gets_another_port(lan, tmp_path):
     config = second.home / "config.toml"
     config.write_text(config.read_text().replace("[peer]\n", "[peer]\nport = 8786\n"))
     assert "Port 8786 cannot be used" in second.chinwag("start", code=Exit.FAILED).err
+
+
+@pytest.mark.parametrize(
+    ("interfaces", "outcome"), [(("127.0.0.1",), "dropped"), (("eth0",), "awaits TLS")]
+)
+def test_peer_port_answers_only_on_listed_interfaces(lan, tmp_path, interfaces, outcome):
+    device, neighbour = make_devices(lan(2).hosts, tmp_path)
+    address = device.host.address
+    provision_network([device], interfaces=interfaces, listen=(f"{address}:9000",))
+    start(device)
+
+    def probe(source, host, port):
+        command = [sys.executable, "-c", PROBE_PORT, host, str(port)]
+        return source.host.run(command, check=True).stdout.strip()
+
+    assert probe(neighbour, address, 8786) == outcome
+    assert probe(neighbour, address, 9000) == "awaits TLS"
+    assert probe(device, "127.0.0.1", 8786) == "awaits TLS"
