@@ -38,6 +38,7 @@ from .new_task_request import propose_card, warn_of_lost_gaps, with_secure_aggre
 from .profiling.column_inference import infer_definitions
 from .profiling.dataset_profile import DataReport, derive_card_fields, profile_source
 from .profiling.ignored_columns import describe_ignored_columns
+from .profiling.rare_classes import find_rare_classes, list_class_choices, omit_classes
 from .series.readings import years_to_seconds
 from .series.series_selection import find_selection
 
@@ -91,7 +92,7 @@ def inspect_source(
     try:
         if chosen is not None and obstacle is None:
             fields = derive_card_fields(profile, min_classes=1)
-            card = propose_card(fields)
+            card = propose_card(omit_classes(fields, find_rare_classes(fields, profile.classes)))
             profile = replace(profile, notes=(*profile.notes, *warn_of_lost_gaps(fields, profile)))
     except DataError as error:
         obstacle = error.sentence
@@ -135,6 +136,7 @@ def inspect_source(
         fields = derive_card_fields(profile, min_classes=1, keep_single_categories=True)
         extended = propose_card(fields)
         about["extensible_columns"] = extended["columns"][len(card["columns"]) :]
+        about["class_choices"] = list(map(asdict, list_class_choices(profile.classes)))
         about["tree_columns"] = _list_tree_columns(profile, card["model"])
     return (
         asdict(profile)

@@ -44,12 +44,14 @@ from .column_question import ask_for_columns
 from .evaluation_options import get_evaluation_fields
 from .forecast_options import check_forecast_options, infer_forecast_schema
 from .model_question import ask_for_network
+from .rare_classes import settle_rare_classes
 from .schema import (
     TableSchema,
     add_saved_choices,
     group_values,
     infer_extra_target,
     infer_schema,
+    list_named_classes,
     list_targets,
     parse_ranges,
     split_values,
@@ -99,12 +101,16 @@ def draft_card(
         apply_rules(options, FLAGS)  # Report contradictions before a large file is read.
     chosen = add_saved_choices(out, source, chosen)
     forecast = None
-    warnings = []
     if chosen.forecast is not None:
         table, forecast, questions = infer_forecast_schema(out, source, chosen)
         warnings = [f"{each.warning} {format_kind_advice(name, each.series)}" for each in questions]
     else:
         table = infer_schema(out, source, chosen)
+        named = list_named_classes(table.profile, chosen)
+        fields, warnings = settle_rare_classes(
+            out, name, table.profile, table.fields, named, chosen
+        )
+        table = replace(table, fields=fields)
     if options.model is None or table.definitions is not None:
         out.print_info(*table.profile.notes)
     out.print_info(*table.fields.notes)
@@ -112,11 +118,14 @@ def draft_card(
         warnings += warn_of_lost_gaps(table.fields, table.profile)
 
     network = fetch_network_view(control, out.home)
-    extra_targets = tuple(
-        infer_extra_target(out, source, target.name, chosen, table.definitions)
-        for target in options.extra_targets
-    )
-    options = replace(options, extra_targets=extra_targets)
+    extra_targets = []
+    for target in options.extra_targets:
+        inferred, omissions = infer_extra_target(
+            out, name, source, target.name, chosen, table.definitions
+        )
+        extra_targets.append(inferred)
+        warnings += omissions
+    options = replace(options, extra_targets=tuple(extra_targets))
     if chosen.expect:
         options = replace(
             options,

@@ -30,6 +30,7 @@ from ...worker.dataset_registration import load_saved_mapping
 from ...worker.remembered_headers import restore_header
 from ..datasets.profile_cache import load_profile
 from .evaluation_options import get_evaluation_fields
+from .rare_classes import settle_rare_classes
 
 if TYPE_CHECKING:
     from .option_records import NewOptions
@@ -97,7 +98,7 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
         profile,
         target,
         chosen.model,
-        split_values(chosen.classes),
+        list_named_classes(profile, chosen),
         chosen,
         min_classes=1,
         uncounted=uncounted,
@@ -145,17 +146,27 @@ def _list_leaking_columns(
 
 def infer_extra_target(
     out: CommandOutput,
+    task: str,
     source: str,
     name: str,
     chosen: NewOptions,
     definitions: TaskDefinitions | None = None,
-) -> NewTarget:
-    """Return the classes or the declared range of a further target column."""
+) -> tuple[NewTarget, list[str]]:
+    """Return the classes or the declared range of a further target column, and the warnings about
+    the classes that it omits.
+    """
     profile = _load_profile(out, source, name, None, chosen, definitions)
     classes = group_values(chosen.texts).get(name, [])
-    target = _derive_fields(profile, name, None, classes, chosen, min_classes=2).target
+    fields = _derive_fields(profile, name, None, classes, chosen, min_classes=2)
+    fields, warnings = settle_rare_classes(out, task, profile, fields, classes, chosen)
     low, high = parse_ranges(chosen.ranges).get(name, (None, None))
-    return NewTarget(name, tuple(target.classes), low, high)
+    return NewTarget(name, tuple(fields.target.classes), low, high), warnings
+
+
+def list_named_classes(profile: DataReport, chosen: NewOptions) -> list[str]:
+    """Return the classes that --class names. A label of the file may contain commas."""
+    labels = [text for text in chosen.classes if text in profile.classes]
+    return labels + split_values(text for text in chosen.classes if text not in labels)
 
 
 def list_targets(chosen: NewOptions) -> list[str]:

@@ -20,6 +20,7 @@ from ...operations.descriptions.noise_forecast import NoiseForecast, forecast_no
 from ...schemas.requests import Acceptance, RequestModel
 from ...schemas.responses import Number, ResponseModel
 from ...tabular.encoding.row_display import EMPTY_PREVIEW
+from ...tabular.profiling.rare_classes import ClassChoice
 from ...text.errors import ControlError, Exit
 from ..routing import json_route, resolve_task
 from . import dataset_registry, default_updates
@@ -218,6 +219,8 @@ class Report(ResponseModel, frozen=True):
     """
     tree_columns: list[CardColumn] | UnsetType = UNSET
     """Further columns for `card` with so many categories that only boosted trees use them."""
+    class_choices: list[ClassChoice] | UnsetType = UNSET
+    """The target's labels in the order of a card. `card` omits the rare ones."""
 
 
 class OwnData(ResponseModel, frozen=True):

@@ -30,6 +30,7 @@ from ...media.examples import detect_medium
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
 from ...tabular.io.label_text import find_spelling
+from ...tabular.profiling.rare_classes import ClassChoice, list_class_choices
 from ...text.cell_text import MISSING
 from ...text.errors import ControlError, Exit
 from ...text.formatting import format_bytes
@@ -117,6 +118,8 @@ class Preparation(ResponseModel, frozen=True):
     notes: list[str] = msgspec.field(default_factory=list)
     source: str | None = None
     card: dict[str, Any] | None = None
+    class_choices: list[ClassChoice] = msgspec.field(default_factory=list)
+    """The labels in the order of a card. `card` omits the rare ones."""
 
 
 def routes(daemon: Daemon) -> list[Route]:
@@ -196,9 +199,17 @@ class MediaDatasetEndpoints:
         notes = [*prepared.notes, located.warning]
         notes.append(describe_background_advice(medium, prepared.classes))
         n_examples = sum(prepared.classes.values())
-        card = _draft_task(settings, prepared).to_json()
+        choices = list_class_choices(_count_classes(prepared))
+        card = _draft_task(settings, prepared, choices).to_json()
         return Preparation(
-            "ready", name, n_examples, n_examples, list(filter(None, notes)), prepared.table, card
+            "ready",
+            name,
+            n_examples,
+            n_examples,
+            list(filter(None, notes)),
+            prepared.table,
+            card,
+            choices,
         )
 
     def _find_folder(self, params: NewMediaDataset) -> Path:
@@ -242,11 +253,19 @@ async def _find_medium(folder: Path, embedding: Embedding | None) -> Medium:
     return medium
 
 
-def _draft_task(settings: MediaSettings, prepared: Prepared) -> NewTask:
+def _count_classes(prepared: Prepared) -> dict[str, int]:
+    """Return the number of examples of each class, counting other spellings with it."""
+    counts: dict[str, int] = {}
+    for text in sorted(prepared.classes, key=spell_class):
+        label = spell_class(text)
+        if label.lower() not in MISSING:
+            label = find_spelling(label, list(counts)) or label
+            counts[label] = counts.get(label, 0) + prepared.classes[text]
+    return counts
+
+
+def _draft_task(settings: MediaSettings, prepared: Prepared, choices: list[ClassChoice]) -> NewTask:
     """Return the default task for a dataset, which the owner has yet to name."""
     columns = tuple(map(NewColumn, settings.embedding.name_columns(prepared.width)))
-    classes: list[str] = []
-    for label in sorted(map(spell_class, prepared.classes)):
-        if label.lower() not in MISSING and find_spelling(label, classes) is None:
-            classes.append(label)
-    return NewTask("", columns, "lda", NewTarget(settings.target, tuple(classes)))
+    classes = tuple(choice.label for choice in choices if not choice.is_rare)
+    return NewTask("", columns, "lda", NewTarget(settings.target, classes))

@@ -7,6 +7,7 @@ import { h } from "./dom.js";
 import { formatList, pluralize } from "./format.js";
 import { createExampleChoice } from "./media-dataset.js";
 import { getMedium, NOUNS } from "./media-files.js";
+import { createRareClassChoice } from "./rare-classes.js";
 import { refresh, state } from "./state.js";
 import { chooseName, createPublisher } from "./task-form.js";
 import { createTaskPlan } from "./task-plan.js";
@@ -24,13 +25,14 @@ export function renderMediaTaskForm() {
 	return form;
 }
 
-function renderTerms({ card, source, total, notes }, onBack) {
+function renderTerms({ card, class_choices: classes, source, total, notes }, onBack) {
 	const noun = NOUNS[getMedium(card.columns)];
 	const defaultName = chooseName(`${noun}s`);
 	const name = createInput("task-name", { maxlength: 60, value: defaultName, autocapitalize: "none", onchange: () => plan.update() });
 	const about = h("input", { id: "about", maxlength: 120, placeholder: "Which bird is this?", autocomplete: "off", onchange: () => plan.update() });
 	const getName = () => name.value.trim() || defaultName;
-	const plan = createTaskPlan(() => ({ card: { ...card, name: getName(), about: about.value.trim() } }), null, () => {});
+	const rareClasses = createRareClassChoice(classes);
+	const plan = createTaskPlan(() => ({ card: { ...rareClasses.apply(card), name: getName(), about: about.value.trim() } }), null, () => {});
 	const publish = createPublisher();
 	let isRetry = false;
 	async function send() {
@@ -46,10 +48,11 @@ function renderTerms({ card, source, total, notes }, onBack) {
 	const inputs = h(
 		"div",
 		{ class: "stack" },
-		h("p", {}, `${pluralize(total, noun)} of ${formatList(card.target.classes)}. `, h("button", { type: "button", class: "quiet", onclick: onBack }, "Change")),
+		h("p", {}, `${pluralize(total, noun)} of ${formatList(classes.map(({ label }) => label))}. `, h("button", { type: "button", class: "quiet", onclick: onBack }, "Change")),
 		renderParagraphs(notes, "soft"),
 		renderField("Name", name),
 		renderField("Purpose, for the other owners (optional)", about),
+		rareClasses.element && h("div", { onchange: () => plan.update() }, rareClasses.element),
 		renderFold("More options", plan.controls),
 	);
 	const summary = h("div", { class: "stack" }, plan.element, h("div", {}, actionButton("Create and ask the others", "Your request was sent.", send)));

@@ -6,6 +6,7 @@ import { createSelect, renderField, renderFold, VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
 import { getFamilies } from "./model-api.js";
 import { createModelQuestion } from "./model-question.js";
+import { createRareClassChoice } from "./rare-classes.js";
 import { refresh, state } from "./state.js";
 import { checkCluster, renderClusterChoice } from "./submodels.js";
 import { createModelSettings, createNoiseOptions, createRequirements, createSiteOptions } from "./task-options.js";
@@ -27,7 +28,7 @@ const getOrigin = (column) => column.source ?? column.name;
  * columns. `onCreated` is called once the task exists.
  */
 export function renderTaskForm(profile, tableChoices, definitions, onCreated) {
-	const key = JSON.stringify([profile.source, profile.card, profile.extensible_columns, profile.said]);
+	const key = JSON.stringify([profile.source, profile.card, profile.extensible_columns, profile.class_choices?.filter((choice) => choice.is_rare), profile.said]);
 	if (cached?.key === key && cached.definitions === definitions) cached.plan.update();
 	else cached = { key, definitions, ...createForm(profile, definitions, onCreated) };
 	cached.slot.replaceChildren(tableChoices);
@@ -40,6 +41,7 @@ function createForm(profile, definitions, onCreated) {
 		name = h("input", { id: "task-name", maxlength: MAX_NAME, value: chooseName(profile.target), autocomplete: "off" }),
 		slot = h("div"),
 		columns = createColumnChoice(profile),
+		rareClasses = createRareClassChoice(profile.class_choices),
 		model = createModelChoice(profile),
 		modelQuestion = createModelQuestion(),
 		local = createLocalChoices(profile, columns.exclude),
@@ -51,7 +53,7 @@ function createForm(profile, definitions, onCreated) {
 		const options = sites.read(),
 			used = columns.read(model.select.value, options.extra_targets),
 			question = truncate(about.value.trim(), MAX_ABOUT),
-			card = model.apply({ ...profile.card, columns: used, name: truncate(name.value.trim(), MAX_NAME) || chooseName(profile.target), about: question });
+			card = model.apply({ ...rareClasses.apply(profile.card), columns: used, name: truncate(name.value.trim(), MAX_NAME) || chooseName(profile.target), about: question });
 		if (!model.select.value) options.shared_model = modelQuestion.read();
 		return { ...options, noise: noise.read(used.map(getOrigin)), card: { ...card, ...settings.read(model.getFamily()), ...requirements.read() } };
 	}
@@ -84,6 +86,7 @@ function createForm(profile, definitions, onCreated) {
 		renderField("Name", name),
 		renderField("Purpose, for the other owners (optional)", about),
 		columns.element,
+		rareClasses.element,
 		modelQuestion.element,
 		renderFold("More options", ...options),
 		local.cluster,
@@ -156,9 +159,9 @@ export function chooseName(target, number = 1) {
 }
 
 /** Create the list of models that suit the table. `apply` returns a card for the chosen one. The first entry leaves the choice to the question. */
-function createModelChoice({ card, columns }) {
+function createModelChoice({ classes, columns }) {
 	const select = createSelect("model", [["", "The proposed model"]]),
-		does = card.target.classes.length ? "classifies" : "estimates",
+		does = Object.keys(classes).length ? "classifies" : "estimates",
 		fits = (family) => columns.every((c) => !c.is_used || ((family.has_gaps || !c.missing) && (family.has_negatives || !(c.low < 0))));
 	let families = [];
 	const list = ({ models }) => {
