@@ -33,11 +33,11 @@ from .consent.grant_display import format_study_grant
 from .consent.own_columns import fetch_mappings
 from .studies.display import format_budget
 from .tasks.display import (
+    confirm_withdrawal,
     describe_at_once,
     format_custom_card,
     format_task_card,
     is_own_task,
-    require_consent,
 )
 from .tasks.removal import Removal, describe_removal, warn_of_sleepers
 from .tasks.served_scores import fetch_served_scores
@@ -192,7 +192,7 @@ class TaskHandler(ActivityHandler):
     def _confirm_waiver(self, is_sure: bool) -> None:
         if self._card.privacy == "sums":
             self._out.print_info(describe_at_once(self._card))
-            require_consent(self._out, is_sure, "Leave anyway?")
+            confirm_withdrawal(self._out, is_sure, "Leave anyway?")
 
     def _describe_removal(self, at_once: bool) -> Removal:
         return describe_removal(self._control, self._card, at_once=at_once)
@@ -308,7 +308,7 @@ class StudyHandler(ActivityHandler):
         name = self._activity.name
         if erase or at_once:
             raise click.UsageError("--erase and --at-once do not apply to studies.")
-        require_consent(self._out, is_sure or not self._out.is_terminal, f"Leave the study {name}?")
+        confirm_withdrawal(self._out, is_sure, f"Leave the study {name}?")
         answer = routes.LEAVE_STUDY.call(self._control, self._activity.id, timeout_s=CALL_TIMEOUT_S)
         self._out.print_result(
             unwrap_response(answer),

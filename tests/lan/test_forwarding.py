@@ -106,7 +106,7 @@ def test_study_and_custom_model_cross_a_hub_that_takes_no_part(lan, tmp_path):
     for site, table in zip(sites[1:], tables[1:], strict=True):
         until(lambda site=site: site.read_events("study.offered"), site.read_log_tail)
         site.chinwag("study", "accept", "all", "--data", str(table.path), "--yes")
-    analyst.chinwag("study", "start", "all")
+    analyst.chinwag("study", "start", "all", "--yes")
     answer = analyst.chinwag("ask", "describe", "--json").json["answer"]
     assert answer["rows"] == sum(len(table.y) for table in tables)
 

@@ -56,7 +56,7 @@ def test_doubt_is_asked_in_the_page_and_stays_in_status_until_it_is_answered(win
         run(2, *shlex.split(command)[1:], "--yes")
         assert run(2, "study", "status", "trial")["warnings"] == []
 
-        run(0, "study", "start")
+        run(0, "study", "start", "--yes")
         answer = run(0, "ask", "mean", "year(born)")["answer"]
         assert answer["table"][0][answer["columns"].index("mean")] == pytest.approx(1962.5)
         asked = run(0, "ask", "glm", "dose ~ male")

@@ -74,7 +74,7 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
             == 200
         )
         # A queued start would leave out all but the first three sites.
-        assert run(1, "study", "start", "--timeout", "0")[0] == 4
+        assert run(1, "study", "start", "--timeout", "0", "--yes")[0] == 4
 
         open_studies(0)
         page.get_by_role("link", name="Home", exact=True).click()
@@ -85,7 +85,7 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
         page.get_by_role("button", name="Accept", exact=True).click()
         window.wait_for_text("Accept similar requests from")
         page.get_by_role("button", name="Decline").click()
-        assert run(1, "study", "start")[1]["state"] == "running"
+        assert run(1, "study", "start", "--yes")[1]["state"] == "running"
         assert run(1, "ask", "mean", "age", "--by", "sex", "--timeout", "0")[0] == 8
         window.wait_for_text("answer question")
         page.get_by_role("button", name="Accept", exact=True).click()
@@ -153,7 +153,7 @@ def test_study_from_creation_to_export(windows, tmp_path, capsys):
         page.goto("about:blank")
 
         assert list(network.folder.glob("*/studies/*/*"))
-        assert run(1, "study", "close", "<i>wards")[1]["state"] == "closed"
+        assert run(1, "study", "close", "<i>wards", "--yes")[1]["state"] == "closed"
         _wait_until(lambda: not list(network.folder.glob("*/studies/*")))
 
 
@@ -168,7 +168,7 @@ def test_site_approves_the_waiting_rows_of_a_study(windows, capsys):
         _wait_until(lambda: all(control.get("/studies")["studies"] for control in controls))
         for index in (1, 2):
             run(index, "study", "accept", "wards", "--data", str(sources[index]), "--yes")
-        run(0, "study", "start")
+        run(0, "study", "start", "--yes")
         text = sources[1].read_text()
         sources[1].write_text(text + sources[2].read_text().splitlines()[1] + "\n")
         run(0, "study", "refresh")

@@ -234,13 +234,12 @@ def map_columns(
 
 
 def _confirm_absent_columns(out: CommandOutput, updates: dict[str, str], *, is_sure: bool) -> None:
-    """Say what it costs to declare whole columns absent, and let an owner at a prompt decline."""
+    """Say what it costs to declare whole columns absent, and ask for confirmation."""
     absent = [name for name, local in updates.items() if local == ABSENT and ":" not in name]
     if not absent:
         return
     out.print_info(f"This declares {format_list(absent)} absent. {ABSENCE_COST}")
-    if out.is_terminal:
-        require_consent(out, is_sure, "Go on without the column?")
+    require_consent(out, is_sure, "Go on without the column?")
 
 
 def _offer_to_other_tasks(

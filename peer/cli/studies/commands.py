@@ -29,7 +29,7 @@ from ..datasets.options import (
     sheet_option,
 )
 from ..root_command import Group, yes_option
-from ..tasks.display import require_consent
+from ..tasks.display import confirm_withdrawal, require_consent
 from .analysis import ANALYSIS_COMMANDS
 from .display import (
     connect,
@@ -372,7 +372,7 @@ def start(name: str | None, partial: bool, timeout_s: float | None, is_sure: boo
         out.note(
             f"Not accepted yet on {', '.join(undecided)}. Adding a device later may need its owner to waive the release rule."
         )
-        require_consent(out, is_sure or not out.is_terminal, "Start anyway?")
+        require_consent(out, is_sure, "Start anyway?")
     _form_cohort(out, summary.id, partial, timeout_s, "Started")
 
 
@@ -498,7 +498,8 @@ def review(name: str | None, numbers: tuple[int, ...], decline: bool, is_sure: b
         else:
             question = routes.QUESTION.call(client.control, client.reference, number)
             out.print_info(f"{number:>3}  {question.text}")
-    require_consent(out, is_sure or not chosen, f"{verb} {plural(len(chosen), 'question')}?")
+    confirm = confirm_withdrawal if decline else require_consent
+    confirm(out, is_sure or not chosen, f"{verb} {plural(len(chosen), 'question')}?")
     entries = [
         routes.REVIEW_QUESTION.call(
             client.control, client.reference, number, body={"approve": not decline}
@@ -531,7 +532,7 @@ def leave(name: str, is_sure: bool) -> None:
     Earlier answers remain with the members.
     """
     out = get_output()
-    require_consent(out, is_sure or not out.is_terminal, f"Leave {name}?")
+    confirm_withdrawal(out, is_sure, f"Leave {name}?")
     client = connect(out, name)
     summary = routes.LEAVE_STUDY.call(client.control, client.reference)
     out.print_result(
@@ -549,7 +550,7 @@ def close(name: str, is_sure: bool) -> None:
     log.
     """
     out = get_output()
-    require_consent(out, is_sure or not out.is_terminal, f"Close {name} for good?")
+    require_consent(out, is_sure, f"Close {name} for good?")
     client = connect(out, name)
     summary = routes.CLOSE_STUDY.call(client.control, client.reference)
     out.print_result(unwrap_response(summary), f"Closed {name}.")

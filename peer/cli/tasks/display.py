@@ -323,3 +323,8 @@ def require_consent(out: CommandOutput, is_sure: bool, question: str) -> None:
         )
     if not click.confirm(question, default=False):
         raise ControlError("Nothing was changed.", None, Exit.REFUSED)
+
+
+def confirm_withdrawal(out: CommandOutput, is_sure: bool, question: str) -> None:
+    """Ask the question only at a terminal, because a script's withdrawal must never be refused."""
+    require_consent(out, is_sure or not out.is_terminal, question)

@@ -44,7 +44,7 @@ def start(name: str, is_sure: bool) -> None:
     out = get_output()
     control = Control.of(out.home)
     card = fetch_task(control, name)
-    if card.updates == "batched" and out.is_terminal:
+    if card.updates == "batched":
         out.print_info(
             "A device that joins later must wait until others have new rows, or approve exposing its own statistics."
         )

@@ -194,7 +194,7 @@ class Sites:
                 until(lambda: name in site(kind, "list").out, lambda: name)  # noqa: B023
                 site(kind, "accept", name, "--yes")
         until(lambda: run_command("--home", self.home, "validate", "risk").code == 0, str)
-        until(lambda: run_command("--home", self.home, "study", "start").code == 0, str)
+        until(lambda: run_command("--home", self.home, "study", "start", "--yes").code == 0, str)
         lead("study", "population", "all", "age > -9")
 
     def _make_inputs(self, lead):

@@ -103,7 +103,7 @@ def test_study_and_three_models_need_one_action_per_owner(capsys):
         for index, use in ((1, "shared"), (2, "best"), (4, "local")):
             tasks = controls[index].get("/status")["tasks"]
             assert {task["serving"]["use"] for task in tasks} == {use}
-        run(0, "study", "start", "cohort")
+        run(0, "study", "start", "cohort", "--yes")
         assert json.loads(run(0, "--json", "ask", "mean", "age"))["answer"]["rows"] == 1000
 
         grant = get_grant(1)
