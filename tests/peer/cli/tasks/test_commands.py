@@ -648,6 +648,7 @@ def test_kind_option_overrides_target_type(chinwag: Run, ready: Any) -> None:
             "rpm",
             "--kind",
             "rpm=category",
+            *(f"--class={rpm}" for rpm in range(1400, 1440)),
             "--kind",
             "temp=number",
         ).code

@@ -329,6 +329,7 @@ def test_preview_reports_missing_data_file(tmp_path: Path) -> None:
             "columns": [{"name": "temp"}],
             "target": {"name": "load"},
             "model": "ridge",
+            "privacy": "open",
         }
         seen = control.get(f"/tasks/{control.post('/tasks', card)['id']}/preview")
         assert (seen["source"], seen["three"]) == (None, [])

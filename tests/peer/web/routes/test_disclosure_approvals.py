@@ -77,7 +77,7 @@ def test_owners_answer_a_waiver_request_with_the_per_site_policy(tmp_path, capsy
             output = capsys.readouterr().out
             assert "Approved per-site updates for dose." in output
             assert "The update also needs approval on south." in output
-            await post(south, "/approvals/dose")
+            await post(south, "/approvals/dose", {"waive": True})
             await wait_for_rows(north, 130)
             policies = [(await get(daemon))["tasks"][0]["snapshot"]["policy"] for daemon in daemons]
             assert policies == ["per-site", "immediate", "per-site"]
@@ -211,10 +211,5 @@ def test_owner_who_is_asked_for_a_waiver_releases_only_waiting_rows(tmp_path, mo
             with pytest.raises(ControlError, match="waive"):
                 await post(north, "/approvals/dose")
             assert "Approved a waiver" in await approve("", "--yes", "--waive")
-
-            await use_rows(0, 62)
-            await until(north, lambda response: bool(response["optional"]), "/approvals")
-            await wait_for_request(north)
-            assert "Approved a waiver" in await approve("", "--yes")
 
     asyncio.run(run_scenario())

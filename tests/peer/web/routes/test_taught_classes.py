@@ -140,10 +140,10 @@ def test_renamed_class_can_be_approved_at_once(tmp_path, label):
             north = daemons[0]
             await share_birds(tmp_path, daemons)
             await run_command("north", "task", "classes", "birds", "--rename", "owl", label)
-            await run_command("north", "approve", "birds")
+            await run_command("north", "approve", "birds", "--waive")
             for name, daemon in zip(("south", "west"), daemons[1:], strict=True):
                 await until(daemon, lambda listed: bool(listed["approvals"]), "/approvals")
-                await run_command(name, "approve", "birds")
+                await run_command(name, "approve", "birds", "--waive")
             await until(north, lambda status: status["tasks"][0]["is_current"])
             assert (await list_classes(north))[label][1] == "shared"
 

@@ -58,6 +58,11 @@ async def upload(daemon, name, files):
 async def create_task(daemon, origin):
     ready = await post(daemon, "/media-datasets", origin)
     assert ready["state"] == "ready"
+    choices = ready["class_choices"]
+    frequent = [choice["label"] for choice in choices if choice["rows"] >= 5]
+    assert ready["card"]["target"]["classes"] == frequent
+    # The author ticks the rare classes too.
+    ready["card"]["target"]["classes"] = [choice["label"] for choice in choices]
     plan = await post(daemon, "/tasks/plan", {"card": ready["card"] | {"name": "birds"}})
     await post(daemon, "/tasks", plan["card"])
     await post(daemon, "/tasks/birds/accept", {"source": ready["source"], "use": "best"})
