@@ -78,9 +78,10 @@ def is_matching_txt(text: bytes, tag: str | None, instance: str) -> bool:
     while position < len(text):
         size = text[position]
         entry = text[position + 1 : position + 1 + size]
-        if len(entry) != size or not entry.isascii():
+        if len(entry) != size:
             return False
-        key, separator, value = entry.decode().partition("=")
+        # An unknown key may have any value (RFC 6763 section 6.5).
+        key, separator, value = entry.decode("ascii", "replace").partition("=")
         if separator:
             entries.setdefault(key.lower(), value)
         position += 1 + size

@@ -295,8 +295,8 @@ def list_multicast_sources(choices: Iterable[InterfaceChoice]) -> list[str]:
     """Return the multicast source addresses: one IPv4 and one IPv6 link-local address per
     interface.
 
-    A second address of the same family would duplicate every packet. Link-local addresses are
-    stable, unlike temporary ones.
+    A second address of the same family would duplicate every packet. The link-local address has
+    the interface's index as its zone, because a VLAN interface has the address of its parent.
     """
     chosen = []
     for choice in choices:
@@ -304,7 +304,8 @@ def list_multicast_sources(choices: Iterable[InterfaceChoice]) -> list[str]:
         ipv6 = [
             network for network in choice.networks if network.version == 6 and network.is_link_local
         ]
-        chosen += [str(networks[0].ip) for networks in (ipv4, ipv6) if networks]
+        chosen += [str(network.ip) for network in ipv4[:1]]
+        chosen += [f"{network.ip}%{choice.interface.index}" for network in ipv6[:1]]
     return chosen
 
 

@@ -80,7 +80,7 @@ class Multicast:
         errors = []
         for family in _split_by_family(addresses):
             try:
-                zeroconf = AsyncZeroconf(family)
+                zeroconf = AsyncZeroconf(_name_interfaces(family))
             except OSError as error:
                 errors.append(error)
                 continue
@@ -129,7 +129,7 @@ class Multicast:
             # The service is updated first, because rebinding announces whatever is registered.
             if describe is not None:
                 announcing.append(await zeroconf.async_update_service(describe()))
-            await zeroconf.async_update_interfaces(family)
+            await zeroconf.async_update_interfaces(_name_interfaces(family))
         return announcing
 
     async def retry_unbound_addresses(self) -> None:
@@ -138,7 +138,7 @@ class Multicast:
         """
         for zeroconf, addresses in self._open:
             if len(zeroconf.zeroconf.engine.senders) < len(addresses):
-                await zeroconf.async_update_interfaces(addresses)
+                await zeroconf.async_update_interfaces(_name_interfaces(addresses))
 
     def query(self, with_known_answers: bool) -> None:
         """Send a multicast query for Chinwag instances, optionally with known-answer
@@ -164,6 +164,13 @@ def _split_by_family(addresses: Sequence[str]) -> list[list[str]]:
     ipv4 = [address for address in addresses if ":" not in address]
     ipv6 = [address for address in addresses if ":" in address]
     return [family for family in (ipv4, ipv6) if family]
+
+
+def _name_interfaces(addresses: Sequence[str]) -> list[str | int]:
+    """Replace each address that has a zone by that index. zeroconf ignores the zone, and would take
+    the first interface with the address.
+    """
+    return [int(each.partition("%")[2]) if "%" in each else each for each in addresses]
 
 
 async def _close(zeroconf: AsyncZeroconf) -> None:

@@ -24,7 +24,7 @@ NAME = "a1" * 16
 
 
 def encode_txt_record(*entries: str) -> bytes:
-    return b"".join(bytes([len(entry)]) + entry.encode() for entry in entries)
+    return b"".join(bytes([len(entry.encode())]) + entry.encode() for entry in entries)
 
 
 def test_instance_names_are_unique_and_parseable() -> None:
@@ -89,13 +89,18 @@ def test_first_duplicate_txt_key_wins() -> None:
         encode_txt_record("v=1", f"n={TAG.upper()}", f"i={NAME}"),
         encode_txt_record("v=1", f"n={TAG}", f"i={NAME[::-1]}"),
         encode_txt_record("v=1", f"n={TAG}", f"i={NAME}", "x" * 200),
-        encode_txt_record("v=1", f"n={TAG}", f"i={NAME}", "ä"),
+        encode_txt_record("v=1", f"n={TAG}ä", f"i={NAME}"),
         encode_txt_record("v=1", f"n={TAG}", f"i={NAME}")[:-1],
         encode_txt_record("v=1", f"n={TAG}", f"i={NAME}") + b"\xff",
     ],
 )
 def test_malformed_and_foreign_txt_records_are_rejected(text: bytes) -> None:
     assert not is_matching_txt(text, TAG, NAME)
+
+
+def test_unknown_txt_entry_need_not_be_ascii() -> None:
+    text = encode_txt_record("room=Küche", "ä", "v=1", f"n={TAG}", f"i={NAME}")
+    assert is_matching_txt(text, TAG, NAME)
 
 
 @given(st.binary(max_size=300))

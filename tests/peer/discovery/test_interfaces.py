@@ -140,7 +140,7 @@ def test_no_interfaces_give_no_choices() -> None:
     [
         (["lo"], ["127.0.0.1"]),
         (["127.0.0.1"], ["127.0.0.1"]),
-        (["WLAN0"], ["10.0.5.7", "fe80::7"]),
+        (["WLAN0"], ["10.0.5.7", "fe80::7%3"]),
         (["docker0", "192.168.1.20"], ["192.168.1.20", "172.17.0.1"]),
         (["wg0"], ["10.8.0.2"]),
         (["eth9"], []),
@@ -178,8 +178,8 @@ def test_multicast_uses_one_source_per_family_and_interface() -> None:
     )
     assert list_multicast_sources(choose_interfaces([two, SIX], "auto")) == [
         "192.168.1.20",
-        "fe80::20",
-        "fe80::66",
+        "fe80::20%2",
+        "fe80::66%6",
     ]
 
 

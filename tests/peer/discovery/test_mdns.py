@@ -315,8 +315,8 @@ def test_address_families_use_separate_sockets(monkeypatch: pytest.MonkeyPatch) 
 
     monkeypatch.setattr(multicast, "AsyncZeroconf", refusing)
     with pytest.raises(OSError, match="refused"):
-        Multicast(["10.0.0.1", "fe80::1", "10.1.0.1"], lambda *_: None)
-    assert opened == [["10.0.0.1", "10.1.0.1"], ["fe80::1"]]
+        Multicast(["10.0.0.1", "fe80::1%2", "10.1.0.1", "fe80::1%3"], lambda *_: None)
+    assert opened == [["10.0.0.1", "10.1.0.1"], [2, 3]]
 
 
 @pytest.mark.parametrize("outcome", [True, False, OSError], ids=["answer", "timeout", "error"])
@@ -392,7 +392,7 @@ def test_change_is_reported_and_announced_despite_errors(tag, monkeypatch, move_
 
 def test_vanished_ipv6_address_is_an_ordinary_failure():
     async def work() -> None:
-        with pytest.raises(OSError, match="fe80::dead:beef"):
-            Multicast(["fe80::dead:beef"], lambda *_: None)
+        with pytest.raises(OSError, match="9999"):
+            Multicast(["fe80::dead:beef%9999"], lambda *_: None)
 
     run(work)
