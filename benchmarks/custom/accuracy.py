@@ -23,19 +23,19 @@ SEEDS = range(int(os.environ.get("SEEDS", "3")))
 def measure_optimizers() -> list[Row]:
     with start_local_peers(8) as peers:
         fedavg = train_together(peers, "fedavg", bits=16, optimizer="fedavg")
-        default = train_together(peers, "damped-momentum", bits=16, optimizer="damped-momentum")
+        damped = train_together(peers, "damped-momentum", bits=16, optimizer="damped-momentum")
     pooled = np.mean([train_pooled(seed) for seed in SEEDS])
     reached = next(
-        (str(number) for number, value in enumerate(default) if value >= fedavg.max()), "never"
+        (str(number) for number, value in enumerate(damped) if value >= fedavg.max()), "never"
     )
     return [
         Row(
-            f"CNN, 8 devices, {ROUNDS} rounds: pooled, default, FedAvg",
-            f"{pooled:.3f}, {default[-1]:.3f}, {fedavg[-1]:.3f}",
+            f"CNN, 8 devices, {ROUNDS} rounds: pooled, damped momentum, FedAvg",
+            f"{pooled:.3f}, {damped[-1]:.3f}, {fedavg[-1]:.3f}",
             "within 0.02",
         ),
         Row(
-            f"rounds to FedAvg's best accuracy of {fedavg.max():.3f}: default, FedAvg",
+            f"rounds to FedAvg's best accuracy of {fedavg.max():.3f}: damped momentum, FedAvg",
             f"{reached}, {fedavg.argmax()}",
             "half",
         ),

@@ -76,6 +76,11 @@ class BatchCycle(Generic[Batch]):
     def _take_batch(self) -> Batch:
         for batch in self._batches:
             return batch
+        # A Keras PyDataset shuffles in these hooks, which its iterator does not call.
+        if self._n_passes and hasattr(self._source, "on_epoch_end"):
+            self._source.on_epoch_end()
+        if hasattr(self._source, "on_epoch_begin"):
+            self._source.on_epoch_begin()
         self._batches = iter(self._source)
         self._n_passes += 1
         self._position = 0

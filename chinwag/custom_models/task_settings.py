@@ -44,6 +44,9 @@ def choose_settings(home: Path, requested: TaskSettings, rounds: int | None) -> 
         settings["rounds"] = rounds
     is_masked = "noise_multiplier" in settings or needs_masks(home)
     settings.setdefault("protocol", "synchronous" if is_masked else "gossip")
+    # Outer momentum is no default, because it oscillates with a script's own momentum.
+    if settings["protocol"] == "synchronous" and "momentum" in settings:
+        settings.setdefault("optimizer", "damped-momentum")
     return settings
 
 

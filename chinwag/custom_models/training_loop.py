@@ -18,6 +18,7 @@ from numpy.typing import DTypeLike
 
 from peer.client.frameworks.estimators import DataShape, explain_failed_fit, initialize_estimator
 from peer.client.model_adapters import ModelAdapter, ModelError
+from peer.client.tensor_treatments import format_treatments
 from peer.core.tasks.activity_kinds import group_tasks
 from peer.home.config import Home
 from peer.home.model_checkpoints import describe_missing_best, read_checkpoint
@@ -235,7 +236,8 @@ class Round:
         key = id(loader)
         if key not in self.cycles:
             self.cycles[key] = self._earlier_cycles.get(key) or BatchCycle(loader)
-        return islice(self.cycles[key], steps)
+        # Keras' fit() takes a generator, but no other iterator.
+        return (batch for batch in islice(self.cycles[key], steps))
 
     def submit(
         self, examples: int, metrics: Mapping[str, Any] | None = None, *, model: Any = None
@@ -366,7 +368,8 @@ class TrainingRun:
         self._reporter.start_waiting()
         while self._client is None and not self._find_task():
             if self._may_create:
-                self._attach(self._create_task(self._choose_settings(count)))
+                settings = choose_settings(self._home, self._settings, count)
+                self._attach(self._create_task(settings))
             else:
                 self._reporter.wait("waiting for another device to create the task")
                 time.sleep(RETRY_S)
@@ -481,11 +484,6 @@ class TrainingRun:
                 f"The task monitors the metric {monitor!r}, so every round must submit it."
             )
         self._adapter.check_unshared()
-        for name in self._adapter.list_changed_buffers():
-            self._reporter.warn(
-                f"training has changed the buffer {name!r}, which is never sent, so the devices' "
-                "models may differ; if that is intended, list it in local=[...]"
-            )
         self._adapter.read_change(
             self._layout.split(self._shared), self._layout.split(self._change)
         )
@@ -546,12 +544,6 @@ class TrainingRun:
             self._reporter.warn(describe_closed(found))
         return True
 
-    def _choose_settings(self, rounds: int | None) -> TaskSettings:
-        settings = choose_settings(self._home, self._settings, rounds)
-        if settings["protocol"] == "synchronous" and self._adapter.framework.is_network:
-            settings.setdefault("optimizer", "auto")
-        return settings
-
     def _create_task(self, settings: TaskSettings) -> str:
         if settings.get("rounds") == MAX_ROUNDS and "noise_multiplier" in settings:
             raise ModelError(
@@ -565,11 +557,8 @@ class TrainingRun:
             self._layout = Layout(tensor_groups.sort_by_role(tensors))
             frozen = tensor_groups.hash_grouped(tensors, frozen)
             tensors = tensor_groups.group_tensors(tensors)
-        drafted = settings.copy()
-        if drafted.get("optimizer") == "auto":
-            del drafted["optimizer"]  # The daemon chooses it.
         try:
-            draft_custom_task(self._name, tensors, drafted)
+            draft_custom_task(self._name, tensors, settings)
         except WireError as error:
             raise ModelError(f"The task cannot be created: {error}.") from None
         request = {
@@ -581,6 +570,9 @@ class TrainingRun:
         }
         if frozen_checksums := self._adapter.encode_checksums():
             request["frozen_checksums"] = frozen_checksums
+        self._reporter.report("the model's arrays:")
+        for line in format_treatments(self._adapter.treatments):
+            self._reporter.report(line)
         return create_task(self._home, request, self._cluster, self._reporter)
 
     def _read_initial_weights(self) -> str:

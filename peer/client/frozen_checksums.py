@@ -2,19 +2,19 @@
 the author's.
 
 The card's digest of all frozen tensors decides whether a model fits. These checksums only explain a
-mismatch. Integer and Boolean buffers follow them with a digest and checksums of their own. Released
-scripts know nothing of those, and could not reproduce a digest that covered both. An estimator has
-neither kind of tensor, and its only text covers the names of its columns.
+mismatch. Constant arrays and integer buffers follow them, each kind with a digest and checksums of
+its own, because a stored card may lack them. A further text covers the names of an estimator's
+columns, or of a Keras model's layers.
 """
 
 from __future__ import annotations
 
-import itertools
 import json
 import math
 import textwrap
 import zlib
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final, Literal
 
 from peer.text.formatting import format_list
@@ -31,7 +31,8 @@ DIGITS_PER_LINE: Final = 64
 MAX_LISTED: Final = 4
 
 BUFFERS_PREFIX: Final = "buffers "
-"""The start of the text with the digest of the buffers, which precedes their checksums."""
+CONSTANTS_PREFIX: Final = "constants "
+"""The start of the text with the digest of such arrays, which precedes their checksums."""
 
 COLUMNS_PREFIX: Final = "columns "
 """The start of the text with the checksums of an estimator's sorted and ordered column names."""
@@ -68,19 +69,34 @@ def encode_checksums(checksums: Mapping[str, int]) -> list[str]:
     return textwrap.wrap("".join(_shorten_checksums(checksums)), DIGITS_PER_LINE)
 
 
-def encode_buffer_checksums(checksums: Mapping[str, int]) -> list[str]:
-    """Return the card's texts for the CRC-32 of each integer or Boolean buffer."""
+def encode_section(prefix: str, checksums: Mapping[str, int]) -> list[str]:
+    """Return the card's texts for the CRC-32 of each integer buffer, or of each constant array."""
     if not checksums:
         return []
     digest = zlib.crc32(repr(dict(checksums)).encode())
-    return [f"{BUFFERS_PREFIX}{digest:08x}", *encode_checksums(checksums)]
+    return [f"{prefix}{digest:08x}", *encode_checksums(checksums)]
 
 
-def split_checksums(encoded: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Split a card's texts into those for frozen parameters and those for buffers."""
-    encoded = [text for text in encoded if not text.startswith(COLUMNS_PREFIX)]
-    frozen = list(itertools.takewhile(lambda text: not text.startswith(BUFFERS_PREFIX), encoded))
-    return frozen, list(encoded[len(frozen) :])
+@dataclass(frozen=True, slots=True)
+class CardChecksums:
+    """A card's texts for each kind of array. The last two start with their digests."""
+
+    frozen: list[str]
+    constants: list[str]
+    buffers: list[str]
+
+
+def split_checksums(encoded: Sequence[str]) -> CardChecksums:
+    sections = CardChecksums([], [], [])
+    current = sections.frozen
+    for text in encoded:
+        if text.startswith(CONSTANTS_PREFIX):
+            current = sections.constants
+        elif text.startswith(BUFFERS_PREFIX):
+            current = sections.buffers
+        if not text.startswith(COLUMNS_PREFIX):
+            current.append(text)
+    return sections
 
 
 def describe_differences(
@@ -108,6 +124,17 @@ def has_same_values(checksums: Mapping[str, int], encoded: Sequence[str]) -> boo
     """Return True if a card's texts show the same frozen tensors, under any names."""
     theirs = textwrap.wrap("".join(encoded), DIGITS)
     return sorted(_shorten_checksums(checksums)[1:]) == sorted(theirs[1:])
+
+
+def list_other_values(checksums: Mapping[str, int], encoded: Sequence[str]) -> list[str]:
+    """Return the tensors whose values a card's texts do not show under any name. Nothing can be
+    said if the texts describe another number of tensors, or groups of them.
+    """
+    theirs = textwrap.wrap("".join(encoded), DIGITS)[1:]
+    if len(theirs) != len(checksums):
+        return []
+    ours = _shorten_checksums(checksums)[1:]
+    return [name for name, own in zip(checksums, ours, strict=False) if own not in theirs]
 
 
 def _group_names(names: list[str]) -> list[list[str]]:

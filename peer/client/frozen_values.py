@@ -9,9 +9,12 @@ from __future__ import annotations
 
 import math
 import zlib
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import numpy as np
+
+from protocol.custom_models.messages import MAX_MAGNITUDE
 
 from .frameworks.interface import Array, Framework, ModelTensor
 
@@ -31,6 +34,30 @@ a change of up to three times that epsilon.
 
 def compute_checksum(values: Array) -> int:
     return zlib.crc32(np.ascontiguousarray(values, "<f4").data)
+
+
+def compute_fingerprints(
+    framework: Framework, tensors: Mapping[str, ModelTensor], names: Iterable[str]
+) -> dict[str, int]:
+    """Return a CRC-32 for each of the tensors `names`, which is exact for integers.
+
+    For other values, it covers five digits of a weighted sum, because processors differ in the last
+    bits of a computed table such as a positional encoding.
+    """
+    fingerprints = {}
+    for name in names:
+        tensor = tensors[name]
+        is_array = isinstance(tensor.handle, np.ndarray)
+        values = tensor.handle if is_array else framework.read(tensor)
+        if tensor.is_integer:
+            fingerprints[name] = zlib.crc32(np.ascontiguousarray(values, "<i8").data)
+            continue
+        real = values.real.astype(np.float64).ravel() + 2.0 * values.imag.ravel()
+        # The compression keeps a column with large values from hiding the others.
+        compressed = np.arcsinh(np.nan_to_num(real).clip(-MAX_MAGNITUDE, MAX_MAGNITUDE))
+        total = compressed @ (2.0 + np.cos(np.arange(len(compressed))))
+        fingerprints[name] = zlib.crc32(f"{total:.5g}".encode())
+    return fingerprints
 
 
 class FrozenValues:

@@ -1,51 +1,67 @@
 """The checks and transfers that the models of all frameworks share (see `frameworks/`).
 
-A tensor is shared, local (trained but never sent) or frozen (never sent, and equal on all devices).
-Integer and Boolean buffers cannot be averaged, so they too must be equal on all devices.
+Every array of a model is shared, verified to be equal on all devices, or kept on the device.
+`frameworks/interface.py` defines the treatments in detail.
 """
 
 from __future__ import annotations
 
 import hashlib
 import math
-import zlib
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 import numpy as np
 
-from protocol.custom_models.messages import MAX_MAGNITUDE
 from protocol.custom_models.task_definition import CustomTask, SharedTensor
 from protocol.custom_models.tensor_groups import hash_grouped, is_grouped
 from protocol.wire import WireError
 
 from ..text.formatting import format_list
 from .frameworks.array_trees import ArrayTree
-from .frameworks.interface import Array, Framework, Identities, ModelTensor, check_has_shape
+from .frameworks.interface import (
+    Array,
+    Framework,
+    Identities,
+    ModelTensor,
+    Treatment,
+    check_has_shape,
+    matches_pattern,
+)
 from .frameworks.interface import ModelError as ModelError
 from .frameworks.selection import select_framework
 from .frozen_checksums import (
+    BUFFERS_PREFIX,
+    CONSTANTS_PREFIX,
     MAX_LISTED,
     compare_columns,
     describe_differences,
-    encode_buffer_checksums,
     encode_checksums,
     encode_column_checksums,
+    encode_section,
     has_same_values,
     split_checksums,
 )
-from .frozen_values import FrozenValues
+from .frozen_values import FrozenValues, compute_fingerprints
+from .tensor_treatments import FLOAT_TYPES, SHARED, choose_treatment
 
-FLOAT_TYPES: Final = {"float16": "F16", "bfloat16": "BF16", "float32": "F32", "float64": "F64"}
+ROLES: Final = {"parameter": None, "buffer": "buffer", "counter": "buffer", "variance": "variance"}
+"""The role that a card gives to a shared tensor, by its treatment."""
 
 FROZEN_ADVICE: Final = (
     "Frozen parameters are never sent. Load the same pretrained weights and call {seed_function} before you build the model on every "
     "device, or list them in local=[...]."
 )
 
-BUFFER_ADVICE: Final = (
-    "Integer and Boolean buffers are never sent. Build them from the same seed on every device, "
-    "or list them in local=[...] on every device."
+CONSTANT_ADVICE: Final = (
+    "They are never sent. Build them from the same seed and values on every device, or list them "
+    "in local=[...] on every device."
+)
+
+ADAPTED_ADVICE: Final = (
+    "Instead of adapt(), pass the same mean= and variance=, vocabulary= or bin_boundaries= on "
+    "every device."
 )
 
 
@@ -61,70 +77,63 @@ class ModelAdapter:
         self._has_resized_buffers = False
         framework = select_framework(model)
         tensors = framework.list_tensors()
-        self._listed_local = _match_local(framework, tensors, local)
+        self._attributes = framework.list_attributes()
+        self._listed_local = _match_local(framework, tensors, self._attributes, local)
         self._classify(framework, tensors)
 
     def _classify(self, framework: Framework, tensors: Mapping[str, ModelTensor]) -> None:
-        """Sort the tensors of a model into the shared, local, frozen and constant ones."""
+        """Choose the treatment of each array, and record the values of those that are verified."""
         self.framework = framework
-        unlisted = {
-            name: each for name, each in tensors.items() if each.identity not in self._listed_local
-        }
-        self.warnings = framework.list_warnings(unlisted)
+        self.warnings: list[str] = []
+        arrays = {**tensors, **self._attributes}
         # Tied weights have several names. The first one stands for all of them.
-        first_names = {tensor.identity: name for name, tensor in reversed(list(tensors.items()))}
-        self._averaged: list[SharedTensor] = []
-        self._ignored: list[str] = []
-        self.local: list[str] = []
-        self._frozen: dict[str, FrozenValues] = {}
-        self._buffers: list[str] = []
+        first_names = {tensor.identity: name for name, tensor in reversed(arrays.items())}
+        self.treatments: dict[str, Treatment] = {}
+        self._adapted: list[str] = []
+        """The adapted layers that `local` does not name."""
         for name in sorted(first_names.values()):
-            tensor = tensors[name]
-            if tensor.treatment == "opaque":
+            tensor = arrays[name]
+            if tensor.identity in self._listed_local and tensor.treatment != "opaque":
+                self.treatments[name] = "private"
                 continue
-            if name not in unlisted or tensor.treatment == "private":
-                self.local.append(name)
-                continue
-            check_has_shape(name, tensor)
-            if tensor.treatment == "frozen":
-                self._frozen[name] = FrozenValues(framework, tensor)
-            elif self._can_average(name, tensor):
-                self._averaged.append(_describe_tensor(name, tensor))
-            elif tensor.treatment == "ignored":
-                self._ignored.append(name)
-            elif tensor.treatment == "buffer" and tensor.is_integer:
-                self._buffers.append(name)
+            self.treatments[name] = choose_treatment(framework, name, tensor)
+            owner = tensor.layers[-1] if tensor.layers else name
+            if tensor.treatment == "private" and owner not in self._adapted:
+                self._adapted.append(owner)
+        self._averaged = [_describe_tensor(name, tensors[name]) for name in self._select(*SHARED)]
         self.shared = self._averaged
         """The tensors of the task's weights, which `_follow_card` can change."""
         if not self.shared:
             raise ModelError(
                 f"The model has no floating-point tensor to share. Check `local` and {framework.trainable_setting}."
             )
+        self.local = [name for name in self._select("private") if name in tensors]
+        self._frozen = {
+            name: FrozenValues(framework, tensors[name]) for name in self._select("frozen")
+        }
         self._known_names = set(tensors)
-        self.buffer_checksums = self._compute_buffer_checksums()
+        self.buffer_checksums = compute_fingerprints(framework, arrays, self._select("integers"))
         """The CRC-32 of each integer or Boolean buffer before training."""
+        constants = self._select("constant", "derived")
+        self._constant_checksums = compute_fingerprints(framework, arrays, constants)
 
-    def _can_average(self, name: str, tensor: ModelTensor) -> bool:
-        """Return True if a tensor can be averaged across devices. Integers, empty tensors and
-        buffers with infinite or huge values, such as attention masks, cannot.
-        """
-        if tensor.treatment not in ("parameter", "buffer", "variance"):
-            return False
-        if tensor.type_name.startswith("complex"):
-            raise ModelError(
-                f"The tensor {name!r} is complex. Store it as real pairs or list it in local=[...]."
-            )
-        if tensor.type_name not in FLOAT_TYPES or 0 in tensor.shape:
-            return False
-        if tensor.treatment == "parameter":
-            return True
-        return not (np.abs(self.framework.read(tensor)) > np.float64(MAX_MAGNITUDE)).any()
+    def _select(self, *treatments: Treatment) -> list[str]:
+        return [name for name, treatment in self.treatments.items() if treatment in treatments]
 
     # The card
 
     def prepare_new_task(self) -> None:
-        """Give the tensors the names under which a new card lists them."""
+        """Give the tensors the names under which a new card lists them. Raises ModelError if the
+        devices would not train one model.
+        """
         self._switch_to(self.framework.name_for_new_task(self._listed_local))
+        self.framework.check_optimizer()
+        if self._adapted:
+            raise ModelError(
+                f"The layer {format_list(self._adapted)} is adapted to this device's data, so the "
+                f"devices would read their inputs differently. {ADAPTED_ADVICE} If each device "
+                f"should keep its own, pass local={self._adapted!r}."
+            )
 
     def _switch_to(self, framework: Framework) -> None:
         tensors = framework.list_tensors()
@@ -151,26 +160,19 @@ class ModelAdapter:
     def encode_checksums(self) -> list[str]:
         """Return the texts with which a card describes the parts that are never sent."""
         return [
-            *encode_column_checksums(self._columns),
+            *encode_column_checksums(self._labels),
             *encode_checksums(self._frozen_checksums),
-            *encode_buffer_checksums(self.buffer_checksums),
+            *encode_section(CONSTANTS_PREFIX, self._constant_checksums),
+            *encode_section(BUFFERS_PREFIX, self.buffer_checksums),
         ]
 
     @property
-    def _columns(self) -> list[str]:
-        return [str(name) for name in getattr(self.framework.model, "feature_names_in_", ())]
+    def _labels(self) -> list[str]:
+        return self.framework.list_labels({tensor.name for tensor in self.shared})
 
     @property
     def _frozen_checksums(self) -> dict[str, int]:
         return {name: values.checksum for name, values in self._frozen.items()}
-
-    def _compute_buffer_checksums(self) -> dict[str, int]:
-        tensors = self.framework.list_tensors()
-        checksums = {}
-        for name in self._buffers:
-            values = self.framework.read(tensors[name]) if name in tensors else np.empty(0)
-            checksums[name] = zlib.crc32(np.ascontiguousarray(values, "<i8").data)
-        return checksums
 
     def check_against(self, task: CustomTask, grouped: Sequence[SharedTensor] = ()) -> None:
         """Raise ModelError if this model is incompatible with the federated task.
@@ -192,11 +194,18 @@ class ModelAdapter:
         raise errors[0]
 
     def _follow_card(self, listed: Sequence[SharedTensor]) -> None:
-        """Keep a place in the weights for each ignored tensor that a stored card shares, such as a
-        loss's class weight. Its update is always zero, and the device keeps its own value.
+        """Share the tensors of a card that an earlier release has created.
+
+        Such a card has no counters, and other roles. It may list a tensor that is now ignored, such
+        as a class weight. That tensor's update is always zero, and the device keeps its own value.
         """
-        placeholders = [tensor for tensor in listed if tensor.name in self._ignored]
-        self.shared = [*self._averaged, *placeholders]
+        if is_grouped(listed):
+            return
+        roles = {tensor.name: tensor.role for tensor in listed}
+        self.shared = [tensor for tensor in listed if self.treatments.get(tensor.name) == "ignored"]
+        for tensor in self._averaged:
+            if tensor.name in roles or self.treatments[tensor.name] != "counter":
+                self.shared.append(replace(tensor, role=roles.get(tensor.name, tensor.role)))
 
     def _check_variant(self, task: CustomTask) -> None:
         if is_grouped(task.tensors):
@@ -204,13 +213,14 @@ class ModelAdapter:
         else:
             self._check_shared(task)
             self._check_frozen(task)
-        self._check_columns(task)
-        _, theirs = split_checksums(task.frozen_checksums)
-        if theirs and theirs != encode_buffer_checksums(self.buffer_checksums):
-            differences = describe_differences(self.buffer_checksums, theirs[1:], "buffers")
-            raise ModelError(
-                f"The buffers differ from those of the task {task.name!r}: "
-                f"{differences or 'at least one of them'}. {BUFFER_ADVICE}"
+        self._check_labels(task)
+        theirs = split_checksums(task.frozen_checksums)
+        _check_section(task, BUFFERS_PREFIX, self.buffer_checksums, theirs.buffers)
+        _check_section(task, CONSTANTS_PREFIX, self._constant_checksums, theirs.constants)
+        if self._adapted:
+            self.warnings.append(
+                f"the layer {format_list(self._adapted)} is adapted to this device's data and stays "
+                "here, so the devices' models differ; if that is intended, list it in local=[...]"
             )
 
     def _check_groups(self, task: CustomTask) -> None:
@@ -243,7 +253,7 @@ class ModelAdapter:
     def _check_frozen(self, task: CustomTask) -> None:
         if self.hash_frozen() == task.frozen:
             return
-        theirs, _ = split_checksums(task.frozen_checksums)
+        theirs = split_checksums(task.frozen_checksums).frozen
         if not self.framework.has_authors_names and has_same_values(self._frozen_checksums, theirs):
             return
         if hasattr(self.framework.model, "classes_"):
@@ -260,7 +270,7 @@ class ModelAdapter:
         """Raise ModelError with the names of the frozen parameters that differ, if the card's
         checksums show any.
         """
-        theirs, _ = split_checksums(task.frozen_checksums)
+        theirs = split_checksums(task.frozen_checksums).frozen
         differences = describe_differences(self._frozen_checksums, theirs)
         if differences is not None:
             raise ModelError(
@@ -271,18 +281,20 @@ class ModelAdapter:
     def _frozen_advice(self) -> str:
         return FROZEN_ADVICE.format(seed_function=self.framework.seed_function)
 
-    def _check_columns(self, task: CustomTask) -> None:
-        difference = compare_columns(self._columns, task.frozen_checksums)
-        listed = format_list(self._columns, 2 * MAX_LISTED)
+    def _check_labels(self, task: CustomTask) -> None:
+        labels = self._labels
+        difference = compare_columns(labels, task.frozen_checksums)
+        listed = format_list(dict.fromkeys(filter(None, labels)), 2 * MAX_LISTED)
+        parts = self.framework.labelled_parts
         if difference == "order":
             raise ModelError(
-                f"This estimator has the columns of the task {task.name!r} in another order: "
+                f"This model has the {parts} of the task {task.name!r} in another order: "
                 f"{listed}. Weights are averaged by position, so order them as the task's author does."
             )
         if difference == "names":
             self.warnings.append(
-                f"this estimator's columns have other names than the author's: {listed}; weights "
-                "are averaged by position, so check that each column means the same on all devices"
+                f"this model's {parts} have other names than the author's: {listed}; weights "
+                "are averaged by position, so check that each means the same on all devices"
             )
 
     # Training
@@ -305,24 +317,32 @@ class ModelAdapter:
                 )
         self.framework = framework
 
-    def list_changed_buffers(self) -> list[str]:
-        """Return the integer and Boolean buffers that training has changed, except for counters."""
-        if not self._buffers:
-            return []
-        tensors = self.framework.list_tensors()
-        checksums = self._compute_buffer_checksums()
-        changed = [name for name in checksums if checksums[name] != self.buffer_checksums[name]]
-        return [name for name in changed if name in tensors and math.prod(tensors[name].shape) > 1]
+    def _check_constants(self, tensors: Mapping[str, ModelTensor]) -> None:
+        """Raise ModelError if training has changed a constant or an integer buffer. Counters and
+        the zero points of quantization may change.
+        """
+        names = [name for name in self._select("integers", "constant") if name in tensors]
+        before = self.buffer_checksums | self._constant_checksums
+        for name, checksum in compute_fingerprints(self.framework, tensors, names).items():
+            is_counter = tensors[name].is_integer and math.prod(tensors[name].shape) == 1
+            if checksum != before[name] and not is_counter and not name.endswith(".zero_point"):
+                raise ModelError(
+                    f"Training has changed {name!r}, which is never sent, so each device would end "
+                    "with another model. To share it, make it a floating-point parameter or batch "
+                    "statistic. To keep it on this device, list it in local=[...]."
+                )
 
     def check_unshared(self, *, is_thorough: bool = False) -> None:
-        """Raise ModelError if training has changed a parameter that the task does not share. Each
+        """Raise ModelError if training has changed an array that the task does not share. Each
         device would end with its own model.
 
         Without `is_thorough`, a change to a few values of a large tensor can be missed.
         """
+        self.framework.check_optimizer()
+        tensors = self.framework.list_tensors()
+        self._check_constants(tensors)
         if isinstance(self.framework, ArrayTree):
             return  # It has no frozen tensors, and a new entry may be a result of training.
-        tensors = self.framework.list_tensors()
         known_ids = {tensors[name].identity for name in tensors.keys() & self._known_names}
         for name, tensor in tensors.items():
             if tensor.treatment == "parameter" and tensor.identity not in known_ids:
@@ -366,9 +386,7 @@ class ModelAdapter:
         tensors = self._find_tensors(views)
         self.framework.write(tensors, {name: views[name] for name in tensors})
         rounded = {
-            name: views[name]
-            for name, tensor in tensors.items()
-            if tensor.type_name in ("float16", "bfloat16")
+            name: views[name] for name, tensor in tensors.items() if tensor.is_half_precision
         }
         if rounded:
             self.read_into(rounded)
@@ -424,28 +442,47 @@ class ModelAdapter:
 
 
 def _match_local(
-    framework: Framework, tensors: Mapping[str, ModelTensor], patterns: Iterable[str]
+    framework: Framework,
+    tensors: Mapping[str, ModelTensor],
+    attributes: Mapping[str, ModelTensor],
+    patterns: Iterable[str],
 ) -> Identities:
-    """Return the tensors that `local` covers. Raises ModelError if an entry covers none, because
+    """Return the arrays that `local` covers. Raises ModelError if an entry covers none, because
     ignoring a typo would send a private layer to other devices.
     """
     identities = set()
     for pattern in patterns:
-        names = framework.match_names(pattern, tensors)
-        if not names:
+        covered = [tensors[name] for name in framework.match_names(pattern, tensors)]
+        for name, attribute in attributes.items():
+            if any(matches_pattern(each, pattern) for each in (name, *attribute.layers)):
+                covered.append(attribute)
+        if not covered:
             raise ModelError(
                 f"local: no tensor matches {pattern!r}. {framework.describe_names(tensors)}"
             )
-        identities |= {tensors[name].identity for name in names}
+        identities |= {tensor.identity for tensor in covered}
     return identities
 
 
 def _describe_tensor(name: str, tensor: ModelTensor) -> SharedTensor:
-    role = None if tensor.treatment == "parameter" else tensor.treatment
+    role = ROLES[tensor.treatment]
     try:
-        return SharedTensor(name, FLOAT_TYPES[tensor.type_name], tensor.shape, role)
+        return SharedTensor(name, FLOAT_TYPES.get(tensor.type_name, "F32"), tensor.shape, role)
     except WireError as error:
         raise ModelError(f"The tensor {name!r} cannot be shared: {error}.") from None
+
+
+def _check_section(
+    task: CustomTask, prefix: str, checksums: Mapping[str, int], theirs: Sequence[str]
+) -> None:
+    """Raise ModelError if the card has texts for one kind of array, and they show other values."""
+    if not theirs or theirs == encode_section(prefix, checksums):
+        return
+    kind = prefix.strip()
+    differences = describe_differences(checksums, theirs[1:], kind) or "at least one of them"
+    raise ModelError(
+        f"The {kind} differ from those of the task {task.name!r}: {differences}. {CONSTANT_ADVICE}"
+    )
 
 
 def _check_shape(name: str, actual: tuple[int, ...], expected: tuple[int, ...]) -> None:

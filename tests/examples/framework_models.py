@@ -31,10 +31,10 @@ class KerasSubject:
     has_labels: bool = False
     normalizes_inputs: bool = False
     local: tuple = ()
-    outer_optimizer: str | None = None
+    only_units: tuple = ()
 
-    def build(self, data):
-        keras.utils.set_random_seed(0)
+    def build(self, data, site):
+        keras.utils.set_random_seed(site)
         head = layers.Dense(1, name="head")
         model = keras.Sequential([keras.Input((N_FEATURES,)), *self.make(), head])
         loss = keras.losses.BinaryCrossentropy(from_logits=True) if self.has_labels else "mse"
@@ -42,7 +42,7 @@ class KerasSubject:
         return model
 
     def options(self, data):
-        return {"local": self.local, "optimizer": self.outer_optimizer}
+        return {"local": self.local}
 
     def train(self, model, x, y, seed):
         for batch in draw_batches(x, y, seed):
@@ -107,8 +107,8 @@ class LinenSubject:
     has_labels = False
     normalizes_inputs = True
 
-    def build(self, data):
-        return LinenNetwork().init(jax.random.key(0), np.zeros((1, N_FEATURES), "float32"))
+    def build(self, data, site):
+        return LinenNetwork().init(jax.random.key(site), np.zeros((1, N_FEATURES), "float32"))
 
     def options(self, data):
         return {}
@@ -132,8 +132,8 @@ class LinenSubject:
 
 
 class NnxSubject(LinenSubject):
-    def build(self, data):
-        return NnxNetwork()
+    def build(self, data, site):
+        return NnxNetwork(site)
 
     def train(self, model, x, y, seed):
         for batch in draw_batches(x, y, seed):

@@ -26,8 +26,9 @@ BATCH_SIZE = 32
 
 @dataclass(frozen=True)
 class TorchSubject:
-    """`make(n_outputs)` builds the module. `rate` is that of SGD. Without it, and on raw columns
-    that the module does not normalize, Adam trains it.
+    """`make(n_outputs)` builds the module. `rate` is that of SGD. Without it, Adam trains it.
+
+    With `needs_common_seed`, the sites follow the advice of a refusal, and use one seed.
     """
 
     make: Callable
@@ -35,23 +36,26 @@ class TorchSubject:
     rate: float | None = None
     local: tuple = ()
     normalizes_inputs: bool = False
+    needs_common_seed: bool = False
 
-    def build(self, data):
-        torch.manual_seed(0)
+    def build(self, data, site):
+        torch.manual_seed(0 if self.needs_common_seed else site)
         return self.make(2 if self.has_labels else 1)
 
     def options(self, data):
         return {"local": self.local}
 
+    def make_optimizer(self, model):
+        if self.rate is None:
+            return torch.optim.Adam(model.parameters(), 0.01)
+        return torch.optim.SGD(model.parameters(), self.rate)
+
     def train(self, model, x, y, seed):
         x = torch.tensor(x, dtype=torch.float32)
         y = torch.tensor(y) if self.has_labels else torch.tensor(y, dtype=torch.float32)[:, None]
         criterion = nn.CrossEntropyLoss() if self.has_labels else nn.MSELoss()
-        is_normalized = self.normalizes_inputs or x.abs().max() < 10
-        if self.rate is not None and is_normalized:
-            optimizer = torch.optim.SGD(model.parameters(), self.rate)
-        else:
-            optimizer = torch.optim.Adam(model.parameters(), 0.01)
+        criterion = getattr(model, "criterion", criterion)
+        optimizer = self.make_optimizer(model)
         model.train()
         for rows in np.random.default_rng(seed).integers(len(y), size=(STEPS, BATCH_SIZE)):
             optimizer.zero_grad()
@@ -69,7 +73,8 @@ class TorchSubject:
         state = {}
         for name, tensor in model.state_dict().items():
             is_observer = "fake_quant" in name or "activation_post_process" in name
-            if tensor.is_floating_point() and not name.startswith(self.local) and not is_observer:
+            is_own = is_observer or name.startswith((*self.local, "criterion."))
+            if tensor.is_floating_point() and not is_own:
                 state[name] = tensor.clone().numpy()
         return state
 
@@ -188,7 +193,7 @@ class EstimatorSubject:
     def has_labels(self):
         return is_classifier(self.estimator)
 
-    def build(self, data):
+    def build(self, data, site):
         return clone(self.estimator)
 
     def options(self, data):
@@ -246,9 +251,11 @@ SUBJECTS = {
     "attention": TorchSubject(Attention, has_labels=True),
     "embeddings": TorchSubject(Embeddings),
     "tied": TorchSubject(build_tied, has_labels=True),
-    "frozen": TorchSubject(build_frozen),
+    "frozen": TorchSubject(build_frozen, needs_common_seed=True),
     "moving-average": TorchSubject(MovingAverage),
-    "frozen-moving-average": TorchSubject(build_frozen_teacher, has_labels=True),
+    "frozen-moving-average": TorchSubject(
+        build_frozen_teacher, has_labels=True, needs_common_seed=True
+    ),
     "checkpointed": TorchSubject(lambda n: build_mlp(n, wrap=checkpoint_wrapper), has_labels=True),
     "quantized": TorchSubject(build_quantized, has_labels=True),
     "private-head": TorchSubject(build_mlp, local=("2.",)),

@@ -1,5 +1,7 @@
 """Flax modules, Equinox modules and plain trees of JAX arrays."""
 
+from dataclasses import replace
+
 import equinox
 import jax
 import numpy as np
@@ -13,6 +15,7 @@ from jax import numpy as jnp
 import chinwag
 from chinwag.custom_models.local_test_network import start_local_peers
 from peer.client.model_adapters import ModelAdapter
+from protocol.custom_models.task_builder import draft_custom_task
 from scenarios.scenario import ScenarioError
 from tests.chinwag.custom_models.harness import train_together
 from tests.examples.framework_models import LinenNetwork, LinenSubject, NnxNetwork
@@ -73,8 +76,7 @@ def test_linen_shares_only_params_and_batch_stats(convert):
         "critic.batch_stats.norm.mean": "buffer",
         "critic.batch_stats.norm.var": "variance",
     }
-    assert "critic.intermediates.rows" in ModelAdapter(model).warnings[0]
-    assert ModelAdapter(model, ["critic.intermediates"]).warnings == []
+    assert ModelAdapter(model).treatments["critic.intermediates.rows"] == "ignored"
 
 
 def test_plain_tree_shares_each_floating_point_array():
@@ -84,11 +86,32 @@ def test_plain_tree_shares_each_floating_point_array():
     assert list_roles(tree) == {"layers.0.0": None, "layers.0.1": None, "var": None}
 
 
-def test_train_state_and_linen_module_are_refused_with_advice():
-    params = LinenSubject().build(None)["params"]
-    state = TrainState.create(apply_fn=LinenNetwork().apply, params=params, tx=optax.sgd(0.1))
-    with pytest.raises(chinwag.ModelError, match=r"state\.params"):
-        ModelAdapter(state)
+def test_optimizer_state_stays_on_the_device():
+    params = {"w": jnp.zeros(2)}
+    state = TrainState.create(apply_fn=None, params=params, tx=optax.adam(0.1))
+    assert list_roles(state) == {"params.w": None}
+    assert list_roles((params, state.opt_state)) == {"0.w": None}
+    assert ModelAdapter((params, state.opt_state)).encode_checksums() == []
+
+
+def test_batch_statistics_keep_their_roles_outside_flax():
+    variables = LinenSubject().build(None, 0)
+    roles = list_roles((variables["params"], variables["batch_stats"]))
+    assert [role for role in roles.values() if role] == ["buffer", "variance"]
+    roles = list_roles(nnx.to_pure_dict(nnx.state(NnxNetwork())))
+    assert (roles["norm.scale"], roles["norm.var"]) == (None, "variance")
+
+
+def test_stored_card_of_an_equinox_model_has_no_counter():
+    adapter = ModelAdapter(equinox.nn.make_with_state(equinox.nn.BatchNorm)(2, "b", mode="batch"))
+    roles = {tensor.name: tensor.role for tensor in adapter.shared if tensor.role}
+    assert roles == {"1.0": "buffer", "1.1.0": "buffer", "1.1.1": "variance"}
+    stored = [replace(tensor, role=None) for tensor in adapter.shared if tensor.name != "1.0"]
+    adapter.check_against(draft_custom_task("t", stored, {}, frozen=adapter.hash_frozen()))
+    assert adapter.shared == stored
+
+
+def test_linen_module_is_refused_with_advice():
     with pytest.raises(chinwag.ModelError, match=r"init\(\)"):
         ModelAdapter(LinenNetwork())
 
@@ -124,8 +147,9 @@ def test_equinox_module_is_trained_restarted_and_exported(peers, tmp_path):
     chinwag.main([*export, "--with-local"])
     assert measure(chinwag.load_weights(make_mlp(1), path)) == [3, 6]
     chinwag.main(export)
-    with pytest.warns(UserWarning, match=r"lacks layers\.1\.weight"):
+    with pytest.raises(chinwag.ModelError, match=r"lacks layers\.1\.weight"):
         chinwag.load_weights(make_mlp(1), path)
+    assert measure(chinwag.load_weights(make_mlp(0), path, partial=True)) == [3, 0]
 
 
 @pytest.mark.parametrize("mistake", ["no model=", "no run.model", "only the params"])

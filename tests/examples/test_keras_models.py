@@ -32,7 +32,7 @@ def build_frozen(*middle, seed=0):
 
 
 def adapt(mean):
-    layer = layers.Normalization()
+    layer = layers.Normalization(name="scaling")
     layer.adapt(np.full((4, 3), mean, "float32"))
     return layer
 
@@ -97,7 +97,7 @@ def test_seeds_may_differ_and_change():
     adapter.check_against(task)
     model(np.ones((1, 3)), training=True)
     adapter.check_unshared(is_thorough=True)
-    assert task.frozen_checksums == ()
+    assert [text.split()[0] for text in task.frozen_checksums] == ["columns"]
 
 
 def test_unbuilt_model_is_refused():
@@ -122,18 +122,18 @@ def test_local_name_covers_a_nested_model():
 
 
 @pytest.mark.parametrize("is_frozen", [False, True])
-def test_normalization_stays_on_the_device_and_off_the_card(is_frozen):
+def test_adapted_normalization_must_be_local_and_stays_off_the_card(is_frozen):
     cards = []
     for mean in (1.0, 2.0):
         keras.backend.clear_session()
         model = build(adapt(mean))
         model.layers[1].trainable = not is_frozen
-        adapter = ModelAdapter(model)
+        with pytest.raises(chinwag.ModelError, match=r"mean= and variance=.*local=\['scaling'\]"):
+            draft(ModelAdapter(model))
+        adapter = ModelAdapter(model, ["scaling"])
         cards.append(draft(adapter))
         assert len(adapter.local) == 3
-        assert ["mean= and variance=" in each for each in adapter.warnings] == [True] * (
-            not is_frozen
-        )
+        ModelAdapter(model).check_against(cards[0])  # As for a stored task.
     assert cards[0] == cards[1]
     assert cards[0].frozen_checksums == ()
 
@@ -212,10 +212,10 @@ def test_normalization_in_a_mixed_model_enters_only_a_released_card(draft_releas
         keras.backend.clear_session()
         return make(mean)
 
-    adapter = ModelAdapter(make_first(1.0))
-    task = draft(adapter)
-    assert task == draft(ModelAdapter(make_first(2.0)))
-    assert ["mean= and variance=" in each for each in adapter.warnings] == [True]
+    with pytest.raises(chinwag.ModelError, match="mean= and variance="):
+        draft(ModelAdapter(make_first(1.0)))
+    task = draft(ModelAdapter(make_first(1.0), ["*scaling*"]))
+    assert task == draft(ModelAdapter(make_first(2.0), ["*scaling*"]))
     ModelAdapter(make_first(2.0)).check_against(task)
 
     released = draft_released(make_first(1.0))
@@ -239,7 +239,7 @@ def test_export_with_local_layers_predicts_as_the_trained_model(tmp_path, has_dr
         return build(adapt(mean), *[layers.Dropout(0.5)] * has_dropout, seed=seed)
 
     trained = make(3.0, seed=1)
-    adapter = ModelAdapter(trained, ["head"])
+    adapter = ModelAdapter(trained, ["head", "scaling"])
     arrays = {tensor.name: np.empty(tensor.shape, "float32") for tensor in draft(adapter).tensors}
     adapter.read_into(arrays)
     safetensors.numpy.save_file(arrays | adapter.copy_local(), tmp_path / "model.safetensors")
@@ -248,17 +248,17 @@ def test_export_with_local_layers_predicts_as_the_trained_model(tmp_path, has_dr
     assert loaded.predict_on_batch(rows) == pytest.approx(trained.predict_on_batch(rows))
 
 
-def test_export_without_the_adapted_normalization_is_warned_of(tmp_path, recwarn):
-    adapter = ModelAdapter(build(adapt(3.0)))
+def test_export_without_the_adapted_normalization_is_refused(tmp_path):
+    adapter = ModelAdapter(build(adapt(3.0)), ["scaling"])
     arrays = {tensor.name: np.empty(tensor.shape, "float32") for tensor in draft(adapter).tensors}
     adapter.read_into(arrays)
     path = tmp_path / "model.safetensors"
     safetensors.numpy.save_file(arrays | adapter.copy_local(), path)
     chinwag.load_weights(build(adapt(0.0)), path)
-    assert not any("--with-local" in str(warning.message) for warning in recwarn)
     safetensors.numpy.save_file(arrays, path)
-    with pytest.warns(UserWarning, match="--with-local"):
+    with pytest.raises(chinwag.ModelError, match="--with-local"):
         chinwag.load_weights(build(adapt(0.0)), path)
+    chinwag.load_weights(build(adapt(0.0)), path, partial=True)
 
 
 OTHER_BACKEND = """

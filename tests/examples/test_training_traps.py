@@ -81,8 +81,10 @@ def test_buffers_of_a_module_are_compared_except_for_the_batch_counter():
     adapter = ModelAdapter(model)
     assert list(adapter.buffer_checksums) == ["edges", "mask", "steps"]
     model.steps += 1
+    adapter.check_unshared()
     model.mask[1] = True
-    assert adapter.list_changed_buffers() == ["mask"]
+    with pytest.raises(ValueError, match="changed 'mask'"):
+        adapter.check_unshared()
 
 
 def test_floating_point_batch_counter_is_averaged():
@@ -148,7 +150,7 @@ def test_checkpointed_layers_are_parameters():
     assert shared == [("1.bias", None), ("1.weight", None)]
 
 
-def test_masks_and_sparse_buffers_are_left_alone():
+def test_masks_and_sparse_buffers_are_not_shared():
     model = nn.Linear(2, 1, bias=False)
     model.register_buffer("mask", torch.full((2,), torch.finfo().min))
     model.register_buffer("limit", torch.tensor(torch.inf, dtype=torch.float16))

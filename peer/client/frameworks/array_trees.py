@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 
-from ...text.formatting import format_list
 from .interface import Array, Framework, ModelError, ModelTensor, Treatment, classify_by_name
 from .torch_modules import read_tensor, write_tensor
 
 Path = tuple[str, ...]
+
+SCRATCH_COLLECTIONS: Final = ("intermediates", "cache", "perturbations", "losses", "opt_state")
+"""The collections of Flax that hold by-products of local training, which can include raw rows."""
 
 
 class ArrayTree(Framework):
@@ -44,9 +46,6 @@ class ArrayTree(Framework):
                 handle[...] = array
             else:
                 write_tensor(handle, array)
-
-    def list_warnings(self, tensors: Mapping[str, ModelTensor]) -> list[str]:
-        return describe_unshared(tensors)
 
 
 def _iterate_arrays(node: Any, path: Path, roots: set[Path]) -> Iterator[tuple[Path, Any]]:
@@ -89,20 +88,7 @@ def classify_collection(path: Path, roots: Collection[Path]) -> Treatment | None
             continue
         if collection == "batch_stats":
             return "variance" if path[-1] == "var" else "buffer"
-        return "parameter" if collection == "params" else "ignored"
+        if collection in SCRATCH_COLLECTIONS:
+            return "ignored"
+        return "parameter" if collection == "params" else "constant"
     return None
-
-
-def describe_unshared(tensors: Mapping[str, ModelTensor]) -> list[str]:
-    """Return a warning if a tree has floating-point arrays in collections that are not shared."""
-    names = [
-        name
-        for name, tensor in tensors.items()
-        if tensor.treatment == "ignored" and not tensor.is_integer
-    ]
-    if not names:
-        return []
-    return [
-        f"only parameters and batch statistics are shared, so the devices may differ in "
-        f"{format_list(names)}; if that is intended, list them in local=[...]"
-    ]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import traceback
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -22,6 +22,9 @@ class Estimator(ArrayTree):
     def list_tensors(self) -> dict[str, ModelTensor]:
         arrays = _list_fitted_arrays(self.model)
         return {name: ModelTensor(array, "parameter") for name, array in arrays.items()}
+
+    def list_labels(self, names: Collection[str]) -> list[str]:
+        return [str(name) for name in getattr(self.model, "feature_names_in_", ())]
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,6 @@ from typing import Any, ClassVar, Final, Literal
 from numpy.typing import NDArray
 
 from ...text.errors import ControlError, Exit
-from ...text.formatting import format_list
 
 Array = NDArray[Any]
 
@@ -19,17 +18,23 @@ Identities = Collection[int | str]
 """Some tensors of a model, by their `identity`."""
 
 Treatment = Literal[
-    "parameter", "buffer", "variance", "frozen", "private", "ignored", "opaque", "lazy"
-]
+    "parameter", "buffer", "variance", "counter",
+    "frozen", "integers", "constant", "derived",
+    "private", "ignored", "opaque", "lazy",
+]  # fmt: skip
 """What Chinwag does with a tensor that `local` does not name.
 
 parameter  It is averaged by the outer optimizer, if it holds floating-point values.
-buffer     It is averaged plainly. If it holds integers, it must be equal on all devices.
+buffer     It is averaged plainly, if it holds floating-point values.
 variance   It is a buffer that is never negative.
-frozen     It is never sent, and must be equal on all devices.
-private    It is local, although `local` does not name it.
+counter    It is a single integer on which predictions depend. It is averaged and rounded.
+frozen     It is a parameter that is never sent. It must be equal on all devices, and stay so.
+integers   It is an integer or Boolean buffer, to which the same applies.
+constant   It is any other part of the model's state, to which the same applies.
+derived    It is no part of the state that the framework saves, and must only start equal.
+private    It is adapted to this device's data, so a new task needs `local` to name it.
 ignored    It stays on the device, and is neither stored nor overwritten.
-opaque     It is left alone even if `local` names it, because it is no plain array.
+opaque     It is ignored even if `local` names it, because it is no plain array.
 lazy       It is refused, because it has no shape until the model's first call.
 """
 
@@ -59,11 +64,13 @@ class ModelTensor:
     """One tensor of a model. `handle` is the framework's own object, with a shape and a dtype.
 
     Tensors with the same handle are tied, unless they have a `place` that tells them apart.
+    `layers` names the Keras layers that hold it, the innermost last.
     """
 
     handle: Any
     treatment: Treatment
     place: str | None = None
+    layers: tuple[str, ...] = ()
 
     @property
     def identity(self) -> int | str:
@@ -81,14 +88,15 @@ class ModelTensor:
     def is_integer(self) -> bool:
         return self.type_name.startswith(("bool", "int", "uint"))
 
+    @property
+    def is_half_precision(self) -> bool:
+        return self.type_name in ("float16", "bfloat16")
+
 
 class Framework(ABC):
     """The tensors of one model. They are looked up on every access, because training code may
     replace them.
     """
-
-    is_network: bool = False
-    """True if the model tells its statistics from its parameters, which outer momentum needs."""
 
     is_in_place: bool = True
     """False if `write` replaces `model`, because its tensors are immutable."""
@@ -100,6 +108,7 @@ class Framework(ABC):
     """False if the frozen tensors have other names than in the card's digest."""
 
     seed_function: ClassVar[str] = "the framework's seed function"
+    labelled_parts: ClassVar[str] = "columns"
     trainable_setting: ClassVar[str] = "the types of its arrays"
     """The framework's own terms, for advice."""
 
@@ -130,9 +139,18 @@ class Framework(ABC):
         """Return a sentence with examples of what `local` can name."""
         return f"The model's last tensors are {', '.join(list(tensors)[-6:])}."
 
-    def list_warnings(self, tensors: Mapping[str, ModelTensor]) -> list[str]:
-        """Return what the user should know about the tensors that `local` does not name."""
+    def list_attributes(self) -> dict[str, ModelTensor]:
+        """Return the arrays and lookup tables that the framework neither trains nor saves. Their
+        handles are NumPy arrays.
+        """
+        return {}
+
+    def list_labels(self, names: Collection[str]) -> list[str]:
+        """Return the user's names for the parts that the tensors `names` hold by position."""
         return []
+
+    def check_optimizer(self) -> None:  # noqa: B027
+        """Raise ModelError if the model's own optimizer cannot train in rounds."""
 
     # Only Keras has several ways of naming one model's tensors.
 
@@ -170,16 +188,24 @@ def select_averaged(tensors: Mapping[str, ModelTensor]) -> dict[str, ModelTensor
     }
 
 
-def warn_of_normalization(layers: Collection[Any]) -> list[str]:
-    """Return a warning about Keras `Normalization` layers, unless all of them are frozen."""
-    names = sorted({layer.name for layer in layers if layer.trainable})
-    if not names:
-        return []
-    return [
-        f"the means and variances of the Normalization layer {format_list(names)} stay on this "
-        "device, so the devices scale their inputs differently; instead of adapt(), pass the "
-        "same mean= and variance= on every device"
-    ]
+def is_class_weight(name: str, array: Any) -> bool:
+    """Return True if an array that is not trained has the name and shape of class weights."""
+    return name.endswith(CLASS_WEIGHT_NAMES) and len(array.shape) <= 1
+
+
+def classify_attribute(name: str, array: Array) -> Treatment:
+    """Return the treatment of an array that a layer holds outside the framework's state."""
+    is_scratch = "example_input" in name or array.dtype.kind in "OSUMm"
+    return "ignored" if is_scratch or is_class_weight(name, array) else "derived"
+
+
+def expand_sequences(attributes: Mapping[str, Any]) -> dict[str, Any]:
+    """Return an object's attributes, and the items of its public lists and tuples."""
+    expanded = dict(attributes)
+    for key, value in attributes.items():
+        if isinstance(value, list | tuple) and not key.startswith("_"):
+            expanded |= {f"{key}.{index}": item for index, item in enumerate(value)}
+    return expanded
 
 
 def matches_pattern(name: str, pattern: str, separator: str = ".") -> bool:

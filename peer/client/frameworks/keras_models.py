@@ -10,6 +10,7 @@ trained the model. Each ends with the variable's path, by which the other backen
 
 from __future__ import annotations
 
+import copy
 import re
 import sys
 from collections.abc import Collection, Mapping
@@ -26,10 +27,11 @@ from .interface import (
     ModelTensor,
     Treatment,
     classify_by_name,
+    is_class_weight,
     matches_pattern,
     select_averaged,
-    warn_of_normalization,
 )
+from .keras_layers import has_generated_name, list_enclosing_layers, list_layer_attributes
 
 RELEASED_MARK: Final = "_torch_params."
 SEED_NAME: Final = "seed_generator_state"
@@ -39,14 +41,14 @@ NUMBERED_NAME: Final = re.compile(r"(.*?)(?:_(\d+))?")
 class KerasModel(Framework):
     """The weights and seeds of a built model.
 
-    With `freezes_state`, every variable that is not trained counts as frozen, as in release 0.14.
+    A variable keeps the treatment that it had at first, so a script may freeze a shared layer.
     """
 
-    is_network = True
     seed_function = "keras.utils.set_random_seed"
+    labelled_parts = "named layers"
     trainable_setting = "`trainable`"
 
-    def __init__(self, model: Any, *, freezes_state: bool = False) -> None:
+    def __init__(self, model: Any) -> None:
         super().__init__(model)
         if not model.built or not model.weights:
             raise ModelError(
@@ -54,7 +56,9 @@ class KerasModel(Framework):
                 "keras.Input(shape), or call it on one batch of zeros."
             )
         self._keras = sys.modules["keras"]
-        self._freezes_state = freezes_state
+        self._freezes_state = False
+        """True if every variable that is not trained counts as frozen, as in release 0.14."""
+        self._treatments: dict[int, Treatment] = {}
         self._card_names: dict[int, str] = {}
         """The names that replace the positional ones, by the id of the variable."""
 
@@ -68,7 +72,10 @@ class KerasModel(Framework):
             stem, _ = _split_number(variable.name)
             name = self._card_names.get(id(variable), f"{position}.{type(layer).__name__}.{stem}")
             treatment = "parameter" if id(variable) in trained else self._classify(variable, layer)
-            tensors[name] = ModelTensor(variable, treatment)
+            treatment = self._treatments.setdefault(id(variable), treatment)
+            if self._freezes_state and treatment != "parameter":
+                treatment = "frozen"
+            tensors[name] = ModelTensor(variable, treatment, layers=(layer.name,))
         return tensors
 
     def _list_layers(self) -> list[Any]:
@@ -83,8 +90,6 @@ class KerasModel(Framework):
 
     def _classify(self, variable: Any, layer: Any) -> Treatment:
         """Return the treatment of a variable that the optimizer does not train."""
-        if self._freezes_state:
-            return "frozen"
         if variable.name == SEED_NAME:
             return "ignored"
         if isinstance(layer, self._keras.layers.Normalization):
@@ -93,6 +98,8 @@ class KerasModel(Framework):
         is_frozen_weight = any(variable is weight for weight in layer._trainable_variables)
         if is_frozen_weight or not layer.trainable:
             return "frozen"
+        if layer.trainable_weights and is_class_weight(variable.name, variable):
+            return "ignored"
         return classify_by_name(variable.name, "buffer" if layer.trainable_weights else "frozen")
 
     def read(self, tensor: ModelTensor) -> Array:
@@ -138,12 +145,30 @@ class KerasModel(Framework):
         names = [layer.name for layer in self._list_layers()[1:] if layer.weights]
         return f"The model's last layers are {', '.join(names[-6:])}."
 
-    def list_warnings(self, tensors: Mapping[str, ModelTensor]) -> list[str]:
+    def list_attributes(self) -> dict[str, ModelTensor]:
+        return list_layer_attributes(self._list_layers())
+
+    def list_labels(self, names: Collection[str]) -> list[str]:
+        if any(RELEASED_MARK in name for name in names):
+            return []  # Released names contain those of the layers.
         owners = self._find_owners()
-        layers = [
-            owners[id(each.handle)] for each in tensors.values() if each.treatment == "private"
-        ]
-        return warn_of_normalization(layers)
+        enclosing = list_enclosing_layers(self._list_layers()[1:])
+        labels = []
+        for name, tensor in self.list_tensors().items():
+            if name in names:
+                layers = enclosing.get(id(owners[id(tensor.handle)]), [])
+                labels.append(
+                    "/".join(each.name for each in layers if not has_generated_name(each))
+                )
+        return labels if any(labels) else []
+
+    def check_optimizer(self) -> None:
+        optimizer = getattr(self.model, "optimizer", None)
+        if getattr(getattr(optimizer, "inner_optimizer", optimizer), "use_ema", False):
+            raise ModelError(
+                "With use_ema=True, each fit() ends by replacing the weights with their moving "
+                "average, which undoes most of a round. Create the optimizer without use_ema."
+            )
 
     # Released names
 
@@ -159,17 +184,25 @@ class KerasModel(Framework):
         for variable in self.model.variables:
             if id(variable) not in local and _is_changed_by_fit(variable, owners[id(variable)]):
                 return self
-        return KerasModel(self.model)._adopt_names((), local)
+        return self._copy()._adopt_names((), local)
+
+    def _copy(self, *, freezes_state: bool = False) -> KerasModel:
+        """Return a view with positional names and the same treatments."""
+        view = copy.copy(self)
+        view._card_names = {}
+        view._freezes_state = freezes_state
+        view.has_authors_names = True
+        return view
 
     def list_variants(self, names: Collection[str], local: Identities) -> list[Framework]:
         variants: list[Framework] = [
-            KerasModel(self.model)._adopt_names(names, local),
-            KerasModel(self.model, freezes_state=True)._adopt_names(names, local),
+            self._copy()._adopt_names(names, local),
+            self._copy(freezes_state=True)._adopt_names(names, local),
         ]
         if any(RELEASED_MARK in name for name in names):
             return variants
         # A card that lists groups of tensors does not show which names its author has used.
-        return [KerasModel(self.model), *variants]
+        return [self._copy(), *variants]
 
     def _adopt_names(self, names: Collection[str], local: Identities) -> KerasModel:
         """Give the variables the released `names` of a card. Local ones keep positional names, so

@@ -4,21 +4,26 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Mapping
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 
 from .interface import (
-    CLASS_WEIGHT_NAMES,
     Array,
     Framework,
     Identities,
     ModelError,
     ModelTensor,
     Treatment,
+    classify_attribute,
     classify_by_name,
-    warn_of_normalization,
+    expand_sequences,
+    is_class_weight,
 )
+from .keras_layers import list_layer_attributes
+
+OBSERVED_RANGES: Final = ("activation_post_process.min_val", "activation_post_process.max_val")
+"""The buffers in which quantization observes a device's activations. They start infinite."""
 
 
 class TorchModule(Framework):
@@ -28,7 +33,6 @@ class TorchModule(Framework):
     columns, and stay on the device. With `freezes_state`, they count as frozen, as in release 0.14.
     """
 
-    is_network = True
     seed_function = "torch.manual_seed"
     trainable_setting = "`requires_grad`"
 
@@ -79,9 +83,25 @@ class TorchModule(Framework):
         for layer in self._normalizations:
             layer.finalize_state()  # It computes with copies of its variables.
 
-    def list_warnings(self, tensors: Mapping[str, ModelTensor]) -> list[str]:
-        has_unlisted = any(tensor.treatment == "private" for tensor in tensors.values())
-        return warn_of_normalization(self._normalizations if has_unlisted else [])
+    def list_attributes(self) -> dict[str, ModelTensor]:
+        layers = _list_keras_layers(self.model)
+        attributes = list_layer_attributes(layers)
+        seen = {id(each) for each in [*layers, *self.model.state_dict(keep_vars=True).values()]}
+        loss_buffers = self._find_loss_buffers()
+        for prefix, module in self.model.named_modules():
+            if id(module) in seen:
+                continue
+            held = expand_sequences(vars(module)) | dict(module.named_buffers(recurse=False))
+            for key, value in held.items():
+                if id(value) in seen or not _is_fixed_array(module, key, value):
+                    continue
+                seen.add(id(value))
+                name = f"{prefix}.{key}".lstrip(".")
+                array = value if isinstance(value, np.ndarray) else read_tensor(value.clone())
+                is_own = id(value) in loss_buffers or hasattr(module, "_defaults")  # TorchMetrics
+                treatment = "ignored" if is_own else classify_attribute(key, array)
+                attributes[name] = ModelTensor(array, treatment, name)
+        return attributes
 
     def list_variants(self, names: Collection[str], local: Identities) -> list[Framework]:
         current = TorchModule(self.model)
@@ -90,15 +110,34 @@ class TorchModule(Framework):
         return [current, TorchModule(self.model, freezes_state=True)]
 
 
-def _list_normalizations(model: Any) -> list[Any]:
-    """Return the built `Normalization` layers of Keras 3 that a module holds."""
+def _list_keras_layers(model: Any) -> list[Any]:
+    """Return the layers of Keras 3 that a module holds."""
     keras: Any = sys.modules.get("keras")
     if not hasattr(keras, "ops"):
         return []
     # Keras registers only the variables of its inner layers with PyTorch, and not the layers.
     outer = [module for module in model.modules() if isinstance(module, keras.layers.Layer)]
-    layers = [layer for module in outer for layer in module._flatten_layers()]
-    return [each for each in layers if isinstance(each, keras.layers.Normalization) and each.built]
+    layers = {id(layer): layer for module in outer for layer in module._flatten_layers()}
+    return list(layers.values())
+
+
+def _list_normalizations(model: Any) -> list[Any]:
+    """Return the built `Normalization` layers of Keras 3 that a module holds."""
+    layers = [layer for layer in _list_keras_layers(model) if layer.built]
+    return [each for each in layers if isinstance(each, sys.modules["keras"].layers.Normalization)]
+
+
+def _is_fixed_array(module: Any, key: str, value: Any) -> bool:
+    """Return True if an attribute is an array that was not computed from the module's weights, as
+    pruning and the older weight and spectral normalization do.
+    """
+    if hasattr(module, f"{key}_orig"):
+        return False
+    torch = sys.modules["torch"]
+    if not isinstance(value, torch.Tensor):
+        return isinstance(value, np.ndarray)
+    is_dense = value.layout == torch.strided and not value.is_meta and not value.is_quantized
+    return is_dense and value.grad_fn is None and not hasattr(module, f"{key}_v")
 
 
 def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
@@ -106,7 +145,9 @@ def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
         return "lazy"
     if is_parameter and not tensor.requires_grad:
         return "frozen"
-    if not is_parameter and name.endswith(CLASS_WEIGHT_NAMES):
+    if not is_parameter and is_class_weight(name, tensor):
+        return "ignored"
+    if name.endswith(OBSERVED_RANGES) and tensor.isinf().any():
         return "ignored"
     is_sparse = tensor.layout != sys.modules["torch"].strided
     if is_sparse and is_parameter:
@@ -121,7 +162,7 @@ def _classify(name: str, tensor: Any, *, is_parameter: bool) -> Treatment:
 def read_tensor(tensor: Any) -> Array:
     """Return the values of a PyTorch tensor, without a copy where possible."""
     values = tensor.detach().cpu().to_dense()
-    if values.dtype == sys.modules["torch"].bfloat16:
+    if str(values.dtype).startswith(("torch.bfloat", "torch.float8")):  # NumPy lacks these.
         values = values.float()
     return np.asarray(values.numpy())
 

@@ -22,7 +22,6 @@ from starlette.responses import Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from protocol.cards.tasks import TASK
-from protocol.custom_models.app_steps import APPS
 from protocol.custom_models.messages import (
     CLUSTER_NAME,
     CONTROL_VARIATES,
@@ -285,8 +284,6 @@ class ScriptApi:
                 )
                 fields["privacy"] = "sums" if new.app.is_masked else "open"
             settings = dict(new.settings)
-            if settings.get("optimizer") == "auto":
-                settings["optimizer"] = self._choose_optimizer(has_momentum="momentum" in settings)
             members = self._daemon.node.extensions.get(TaskLifecycle).versions.describe()
             n_members = 1 + len(members)
             has_unpaced_member = bool(_list_lacking(members, PACED_GOSSIP))
@@ -424,17 +421,6 @@ class ScriptApi:
                 "The script that had this buffer is no longer attached.", None, Exit.NOT_RUNNING
             )
         return buffer
-
-    def _choose_optimizer(self, *, has_momentum: bool) -> str:
-        """Return the default optimizer for neural networks, or the closest one that a connected
-        peer of an older release supports.
-        """
-        if all(
-            link.hello is not None and APPS in link.hello.capabilities
-            for link in self._models.links.values()
-        ):
-            return "damped-momentum"
-        return "momentum" if has_momentum else "fedavg"
 
     @property
     def _models(self) -> CustomModels:

@@ -1,6 +1,7 @@
 """The refusals and warnings that keep a script from a wrong model."""
 
 import json
+import re
 import threading
 import time
 
@@ -14,7 +15,6 @@ from chinwag.custom_models.equal_steps import REPEATED_BATCHES_WARNING, UNEQUAL_
 from chinwag.custom_models.local_test_network import start_local_peers
 from chinwag.custom_models.training_loop import NOT_FINITE_ADVICE, SKIPPED_ROUNDS_WARNING
 from peer.cli import main
-from peer.client.frozen_checksums import encode_buffer_checksums
 from peer.client.model_adapters import ModelAdapter, ModelError
 from peer.core.custom_models.training_run import describe_missing_devices
 from peer.local_api.api_client import Control
@@ -44,7 +44,7 @@ def draft(adapter, checksums):
 
 def test_only_a_differing_buffer_is_refused():
     author = ModelAdapter(make_model())
-    task = draft(author, encode_buffer_checksums(author.buffer_checksums))
+    task = draft(author, author.encode_checksums())
     ModelAdapter(make_model(steps=7)).check_against(task)
     with pytest.raises(ModelError, match=r": mask\."):
         ModelAdapter(make_model((False, True))).check_against(task)
@@ -69,7 +69,10 @@ def test_script_is_told_about_buffers_and_its_optimizer(peers, capsys, protocol)
     def train(index, model, current):
         model["w"] += 1
         if index == 1:
-            model["mask"][:] = False
+            model["mask"][0] = False
+            with pytest.raises(ModelError, match="changed 'mask'"):
+                current.submit(examples=5)
+            model["mask"][0] = True
         if index == 2 and not errors:
             model["w"] += np.nan
             with pytest.raises(ModelError) as error:
@@ -80,7 +83,7 @@ def test_script_is_told_about_buffers_and_its_optimizer(peers, capsys, protocol)
 
     train_together(peers, protocol, [make_model() for _ in peers], train, protocol=protocol)
     said = capsys.readouterr().err
-    assert said.count("'mask'") == 1
+    assert re.search(r"verified equal +2  mask, order\n", said)
     assert SKIPPED_ROUNDS_WARNING not in said
     assert NOT_FINITE_ADVICE in errors[0]
     with pytest.raises(ModelError, match=r": mask\."):
