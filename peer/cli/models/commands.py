@@ -180,6 +180,12 @@ def _describe_choices(
     help="For a custom model, add the layers that this device keeps to itself.",
 )
 @click.option(
+    "--replaced",
+    "is_replaced",
+    is_flag=True,
+    help="For a custom model, the one with which this device finished apart from the others.",
+)
+@click.option(
     "--target",
     "column",
     metavar="COLUMN",
@@ -193,6 +199,7 @@ def export(
     personalized: bool,
     is_best: bool,
     with_local: bool,
+    is_replaced: bool,
     column: str | None,
 ) -> None:
     """Export the served model of TASK to FILE.
@@ -231,7 +238,9 @@ def export(
     form = form or extension or "safetensors"
     writer = OutputWriter(out.home)
     writer.check(target)
-    if export_custom(out, task, target, form, is_best=is_best, with_local=with_local):
+    if export_custom(
+        out, task, target, form, is_best=is_best, with_local=with_local, is_replaced=is_replaced
+    ):
         return
     card_path, page_path = target.with_suffix(".json"), target.with_suffix(".html")
     if target in (card_path, page_path):

@@ -117,6 +117,7 @@ def export_custom(
     *,
     is_best: bool,
     with_local: bool = False,
+    is_replaced: bool = False,
 ) -> bool:
     """Write the federated weights of a user-defined model to the safetensors file `target`.
 
@@ -129,6 +130,7 @@ def export_custom(
 
     from ...client.output_files import OutputWriter
     from ...core.custom_models.training_run import describe_missing_devices
+    from ...home.model_checkpoints import locate_checkpoint
     from ...home.store import read_saved
 
     tasks = {
@@ -141,9 +143,12 @@ def export_custom(
         for task_id, task in tasks.items()
         if task.name == name or (len(name) >= 6 and task_id.hex().startswith(name))
     ]
-    if not matches and (is_best or with_local):
-        option = "--best" if is_best else "--with-local"
-        raise click.UsageError(f"{option} applies only to custom models.")
+    options = {"--best": is_best, "--with-local": with_local, "--replaced": is_replaced}
+    given = [option for option in options if options[option]]
+    if not matches and given:
+        raise click.UsageError(f"{given[0]} applies only to custom models.")
+    if is_best and is_replaced:
+        raise click.UsageError("--best and --replaced name different models. Give one of them.")
     if not matches:
         return False
     if form != "safetensors":
@@ -155,10 +160,11 @@ def export_custom(
     task_id = _choose_namesake(out.home, {match: tasks[match] for match in matches})
     task = tasks[task_id]
     local = _read_local_layers(out.home, task_id, task, is_best=is_best) if with_local else {}
-    if task.app is not None:
+    if task.app is not None and not is_replaced:
         tensors, facts = _read_app_model(out.home, task_id, name, is_best=is_best)
     else:
-        tensors, completed = _read_shared_tensors(out, task_id, task, is_best=is_best)
+        slot = "replaced" if is_replaced else "latest"
+        tensors, completed = _read_shared_tensors(out, task_id, task, "best" if is_best else slot)
         if not completed and is_best:
             sentence = f"The best weights of {task.name} on this device are the untrained ones."
             raise ControlError(sentence, "omit --best", Exit.FAILED)
@@ -176,13 +182,17 @@ def export_custom(
         }
         stored = read_saved(out.home).values.get(CUSTOM, {}).get(f"missing/{task_id.hex()}", b"")
         missing = stored.decode().splitlines()
-        if missing:
+        if missing and not is_replaced:
             facts["missing_devices"] = missing
             out.print_info(f"{out.bad('warning')}: {describe_missing_devices(missing)}")
+            if locate_checkpoint(out.home, task_id, "replaced").exists():
+                out.print_info("--replaced writes the model with which this device had finished.")
         tensors = _remove_wrapper_names(out, tensors | local)
     if local:
         facts["local_tensors"] = len(local)
     metadata = {"format": "pt", "chinwag.custom": json.dumps(facts)}
+    if task.frozen_checksums:
+        metadata["chinwag.checksums"] = json.dumps(task.frozen_checksums)
     content = _sort_metadata(safetensors.numpy.save(tensors, metadata))
     OutputWriter(out.home).write({target: content})
     summary = f"Wrote {plural(len(tensors) - len(local), 'shared tensor')} of {task.name} ({task_id.hex()[:8]}) after round {facts['round']} to {target}."
@@ -237,9 +247,9 @@ def _sort_metadata(file: bytes) -> bytes:
 
 
 def _read_shared_tensors(
-    out: CommandOutput, task_id: bytes, task: CustomTask, *, is_best: bool
+    out: CommandOutput, task_id: bytes, task: CustomTask, slot: str
 ) -> tuple[dict[str, NDArray[Any]], int]:
-    """Return a task's latest or best weights by name, and the number of rounds that led to them."""
+    """Return the weights of a task's checkpoint by name, and the rounds that led to them."""
     import msgspec
 
     from protocol.custom_models.task_definition import SharedTensor
@@ -248,12 +258,13 @@ def _read_shared_tensors(
     from ...home.model_checkpoints import describe_missing_best, locate_checkpoint, read_checkpoint
     from ...learning.custom_models.weight_updates import Layout
 
-    checkpoint = read_checkpoint(out.home, task_id, "best" if is_best else "latest")
+    is_best = slot == "best"
+    checkpoint = read_checkpoint(out.home, task_id, slot)
     if checkpoint is None and is_best and task.training.monitor is None:
         sentence = f"{task.name} monitors no metric, so it has no best checkpoint."
         raise ControlError(sentence, "omit --best", Exit.FAILED)
     if checkpoint is None:
-        missing = "best checkpoint" if is_best else "checkpoint"
+        missing = "checkpoint" if slot == "latest" else f"{slot} checkpoint"
         raise ControlError(
             f"This device has no {missing} of {task.name} yet.", "chinwag status", Exit.FAILED
         )

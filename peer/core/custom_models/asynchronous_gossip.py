@@ -35,6 +35,7 @@ from ..persisted_records import StoreValue
 from .base import RoundProtocol, Turn
 from .checkpoints import Checkpoint, record_round
 from .common_models import CommonModel, CommonModelServer, LocalTraining
+from .final_merging import can_merge, merge_finals
 from .gossip_checkpoints import GossipCheckpoints, Training
 from .gossip_replica import STALE_ROUNDS, Replica
 from .metric_averages import merge_metrics, summarize
@@ -535,6 +536,11 @@ class AsynchronousGossip(RoundProtocol):
         return [peer for peer in starts if peers.keys() - {peer, *peers[peer].peers}]
 
     def _on_model(self, peer: PeerId, part: str, model: Checkpoint) -> bool:
+        own = self.run.checkpoint
+        n_participants = len(self._list_participants())
+        # The devices of a cluster may have started from different weights.
+        if own and not self.may_seed and can_merge(own.progress, model.progress, n_participants):
+            model = merge_finals(own, model, self.settings.weighting)
         progress = model.progress
         if not self._models.accept_final(progress):
             if progress.round > 0 or self._is_finished or progress.digest == self._digest:

@@ -48,6 +48,7 @@ from ..overlay.connection_table import Link
 from ..persisted_records import StoreValue
 from ..tasks.owner_decision import OwnerDecision
 from .checkpoints import Checkpoint, SaveSchedule, StoreCheckpoint, is_best_of, make_best_checkpoint
+from .final_merging import list_parts
 from .model_transfers import Transfers
 from .peer_messaging import Channel
 from .training_run import CustomRun
@@ -108,6 +109,10 @@ class RoundProtocol(ABC):
         self._saves = SaveSchedule()
         self._best: Checkpoint | None = None
         self._is_best_saved = True
+        self._replaced: Checkpoint | None = None
+        """The final model that another has replaced, until it is stored."""
+        self._may_keep_replaced = self.task.app is None
+        """False once such a model has been kept. Only the first is this device's own."""
         self._best_answers: dict[PeerId, Weights | None] = {}
         """The peers that were asked for the current checkpoint's best model, with their answers."""
         self._has_completed_round = False
@@ -714,6 +719,9 @@ class RoundProtocol(ABC):
         if self.run.checkpoint is None:
             # The owner may have erased the model from which it came.
             self._best = None
+        elif self._is_finished and self._may_keep_replaced:
+            self._may_keep_replaced = False
+            self._replaced = Checkpoint(self.run.checkpoint.progress, self.run.checkpoint.state[:1])
         self._best_answers.clear()
         self.run.checkpoint, self._is_saved, self._deadline = checkpoint, False, None
         self._turn += 1
@@ -746,6 +754,9 @@ class RoundProtocol(ABC):
         if best is not None:
             # A crash between the two files must not leave a history whose best model is missing.
             files.insert(0, StoreCheckpoint(self.run.task_id, "best", best))
+        if self._replaced is not None:
+            files.insert(0, StoreCheckpoint(self.run.task_id, "replaced", self._replaced))
+            self._replaced = None
         write = Persist((*files, *self._list_private_values(), *self._record_missing()))
         if self._is_finished:
             return [write, RoundsFinished(self.task.name, round=self._round)]
@@ -778,9 +789,12 @@ class RoundProtocol(ABC):
         return [Persist(tuple(records))] if records else []
 
     def _list_finished_apart(self) -> set[PeerId]:
-        """Return the devices whose own final model, from the other side of a partition, is lost."""
-        apart = {peer for peer, digest in self._finals if digest != self._digest}
-        if not apart or self.run.checkpoint is None:
+        """Return the devices whose final model, from across a partition, this one lacks."""
+        if self.run.checkpoint is None:
+            return set()
+        parts = list_parts(self.run.checkpoint.progress)
+        apart = {peer for peer, digest in self._finals if digest not in parts}
+        if not apart:
             return set()
         history = self.run.checkpoint.progress.history
         devices = self._list_participants() | {peer for peer, _ in self._finals}

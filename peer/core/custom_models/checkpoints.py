@@ -66,7 +66,7 @@ class Checkpoint:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class StoreCheckpoint:
-    """A storage request that replaces a task's "latest", "best" or "anchor" model checkpoint.
+    """A storage request that replaces a task's "latest", "best", "anchor" or "replaced" checkpoint.
 
     The store must not keep a reference to the weights, because training modifies them in place.
     `private_rows` belong to this device alone, such as its control variate. They are stored as

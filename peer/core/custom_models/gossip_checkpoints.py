@@ -22,6 +22,7 @@ from ..persisted_records import StoreValue
 from .checkpoints import Checkpoint, make_best_checkpoint
 from .common_models import CommonModel, CommonModels
 from .contributor_table import ContributorTable
+from .final_merging import list_parts
 from .gossip_replica import GossipRecord, Replica
 from .pairwise_exchanges import Exchanges
 from .payload_transfers import Download
@@ -187,7 +188,7 @@ class GossipCheckpoints:
         self._end_training()
         self.common = None
         self.table.forget_masses()
-        if self._run.is_finished:
+        if self._run.is_finished and self._final_rank[1] not in list_parts(progress):
             # The table describes the other side of a partition than the model does.
             self.table = ContributorTable(self._channel.context.me)
         return True

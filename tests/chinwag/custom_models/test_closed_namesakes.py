@@ -8,6 +8,8 @@ import safetensors.numpy
 
 import chinwag
 from chinwag.custom_models.local_test_network import start_local_peers
+from peer.core.custom_models.checkpoints import StoreCheckpoint
+from peer.home.model_checkpoints import read_checkpoint, write_checkpoint
 from peer.local_api.api_client import Control
 from peer.text.errors import ControlError
 from scenarios.testbed.devices import until
@@ -72,6 +74,19 @@ def test_script_of_a_closed_task_without_a_model_raises(peers):
         run = chinwag.participate("empty", {"w": np.zeros(2)}, home=peer.home, timeout=30)
         with run, pytest.raises(chinwag.ModelError, match=r"no final model.*restart=True"):
             list(run.rounds(3))
+
+
+def test_replaced_model_can_be_exported(peers, tmp_path):
+    task_id = bytes.fromhex(train_and_close(peers, "apart"))
+    home = peers[0].home
+    path = tmp_path / "model.safetensors"
+    export = ["--home", str(home), "model", "export", "apart", "--replaced", "-o", str(path)]
+    assert chinwag.main(export) == 1
+    replaced = read_checkpoint(home, task_id)
+    replaced.state = np.full_like(replaced.state, 7)
+    write_checkpoint(home, StoreCheckpoint(task_id, "replaced", replaced))
+    assert chinwag.main(export) == 0
+    assert safetensors.numpy.load_file(path)["w"][0] == 7
 
 
 def test_export_takes_the_trained_namesake_and_refuses_untrained_weights(peers, tmp_path, capsys):

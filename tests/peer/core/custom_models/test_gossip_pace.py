@@ -7,10 +7,12 @@ import numpy as np
 import pytest
 
 from peer.core import events as ev
+from peer.core.custom_models.checkpoints import Checkpoint
+from peer.core.custom_models.final_merging import can_merge, merge_finals
 from peer.core.custom_models.gossip_replica import GossipRecord, Replica
 from peer.core.custom_models.task_forms import is_unpaced_pair
 from peer.core.extension_router import ExtensionRouter
-from protocol.custom_models.messages import CUSTOM, PACED_GOSSIP
+from protocol.custom_models.messages import CUSTOM, PACED_GOSSIP, Progress, RoundSummary
 from protocol.custom_models.task_builder import draft_custom_task
 from protocol.custom_models.task_definition import SharedTensor
 from protocol.wire import decode
@@ -278,18 +280,59 @@ def test_finished_task_names_the_device_that_it_lacks(protocol, slowest_s, missi
     assert list_missing(run)[:3] == [missing] * 3
 
 
+def make_specialists(count):
+    """Return scripts of which each alone teaches one weight."""
+    return [
+        Script(
+            lambda w, k=k: (w + 0.1 * (np.arange(10) == k) * (1 - w), {}), seconds=0.1 + k / 1000
+        )
+        for k in range(count)
+    ]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("cut_at", [1.5, 4.0])
-def test_halves_that_finish_apart_name_the_devices_whose_training_is_lost(cut_at):
-    scripts = [make_counter(0.1 + 0.001 * number) for number in range(4)]
-    faults = [Fault(cut_at, "partition", (0, 1), 30.0)]
-    run = simulate(scripts, protocol="gossip", rounds=60, deadline=1, faults=faults, seconds=150)
-    assert len({get_checkpoint(run, host).progress.digest for host in range(4)}) == 1
-    [missing] = set(list_missing(run))
-    assert missing in (("peer-0", "peer-1"), ("peer-2", "peer-3"))
-    for host in run.hosts:
-        shares = [device.share for device in run.get_protocol(host).list_devices()]
-        assert any(shares) == (host.config.name not in missing)
+def test_halves_of_gossip_that_finish_apart_are_merged_once(cut_at):
+    faults = [Fault(cut_at, "partition", (0, 1), 30.0), Fault(110.0, "partition", (0, 2), 20.0)]
+    scripts = make_specialists(4)
+    run = simulate(scripts, protocol="gossip", rounds=60, deadline=1, faults=faults, seconds=220)
+    finals = [get_checkpoint(run, host) for host in range(4)]
+    [progress] = {final.progress for final in finals}
+    assert (progress.history[-1].devices, len(progress.contributors)) == (4, 2)
+    halves = [get_checkpoint(run, host, "replaced").state[0] for host in (0, 2)]
+    assert halves[0] != pytest.approx(halves[1], abs=0.05)
+    for final in finals:
+        assert final.state[0] == pytest.approx(np.mean(halves, axis=0))
+    assert list_missing(run) == [()] * 4
+
+
+def test_merged_model_outranks_its_parts_and_takes_none_of_them_again():
+    def make_final(value, devices):
+        summary = RoundSummary(5, devices, 10 * devices, (), ())
+        progress = Progress(5, bytes([value]) * 32, (summary,), stopped="rounds")
+        return Checkpoint(progress, np.full((1, 2), value, np.float32))
+
+    first, second, third = make_final(1, 2), make_final(6, 3), make_final(10, 5)
+    assert not can_merge(first.progress, second.progress, n_participants=4)
+    pair = merge_finals(first, second, "examples")
+    assert not can_merge(first.progress, pair.progress, n_participants=10)
+    assert can_merge(third.progress, pair.progress, n_participants=10)
+    whole = merge_finals(third, pair, "examples")
+    assert (whole.progress.history[-1].devices, whole.state[0, 0]) == (10, pytest.approx(7))
+    assert not can_merge(pair.progress, whole.progress, n_participants=99)
+
+
+@pytest.mark.slow
+def test_half_of_synchronous_rounds_keeps_its_replaced_model():
+    faults = [Fault(1.5, "partition", (0, 1, 2), 60.0)]
+    run = simulate(make_specialists(6), rounds=40, deadline=1, faults=faults, seconds=200)
+    [digest] = {get_checkpoint(run, host).progress.digest for host in range(6)}
+    kept = [host.number for host in run.hosts if (run.task_id, "replaced") in host.disk.checkpoints]
+    assert kept in ([0, 1, 2], [3, 4, 5])
+    replaced = get_checkpoint(run, kept[0], "replaced")
+    assert replaced.progress.digest != digest
+    assert replaced.state != pytest.approx(get_checkpoint(run, kept[0]).state, abs=0.05)
+    assert all(f"peer-{number}" in list_missing(run)[number] for number in kept)
 
 
 @pytest.mark.slow
