@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -13,10 +14,11 @@ from peer.client.forecast_tasks import load_forecast_task
 from peer.client.models import VARIANTS, ExportedModel, StoredModel, load_served_model
 from peer.client.raw_rows import RawRowEncoder
 from peer.client.task_lookup import describe_model_caveat, has_saved_task, load_saved_task
-from peer.client.training_rows import load_conventions
+from peer.client.training_rows import load_conventions, load_limits
 from peer.home.config import ConfigError, Home
 from peer.home.store import StoreError
 from peer.learning.embeddings import find_embedding
+from peer.learning.encoded_dataset import OwnValues
 from peer.learning.errors import DataError
 from peer.learning.export.formats import EXPORT_FORMATS
 from peer.learning.fitted_models import Model
@@ -46,6 +48,7 @@ def load_model(
     home: str | Path | None = None,
     use: str | None = None,
     encoder: str | Path | None = None,
+    keep_outliers: Sequence[str] = (),
 ) -> Any:
     """Return the model that this device serves for a task, as a fitted estimator. Nothing is sent,
     and the daemon need not run.
@@ -61,6 +64,9 @@ def load_model(
     encoder : str or Path, optional
         For a model of pictures, sounds or text, the folder of its encoder, if no dataset of this
         device uses it and it is not in the Hugging Face cache. Nothing is downloaded.
+    keep_outliers : sequence of str
+        The columns that are predicted even where the model has learned from nothing like their
+        values.
 
     Returns
     -------
@@ -71,7 +77,9 @@ def load_model(
         frame with the device's own column names is mapped. Call this function again for a newer
         model. A model of pictures or sounds takes a list of files, folders or bytes instead, and a
         model of text a list of texts or a frame with the text column. Their method
-        `predict_unfamiliar` marks the inputs that resemble none of the classes.
+        `predict_unfamiliar` marks the inputs that resemble none of the classes. Where the command
+        `predict` leaves a prediction empty, the estimator raises a ValueError, whose attribute
+        `rows` has the positions of those rows.
 
     Raises
     ------
@@ -83,10 +91,13 @@ def load_model(
     folder = Home.find(None if home is None else str(home)).path
     try:
         if isinstance(task, Path) or _names_file(task, folder):
-            return _wrap(models.load_model(folder, None, Path(task), use), None, folder, encoder)
+            exported = models.load_model(folder, None, Path(task), use)
+            return _wrap(exported, None, folder, encoder, keep_outliers)
         network = Network.task(task, home)
         if load_saved_task(folder, task)[1].forecast is None:
-            return _wrap(load_served_model(folder, task, use), network, folder, encoder)
+            return _wrap(
+                load_served_model(folder, task, use), network, folder, encoder, keep_outliers
+            )
         if encoder is not None:
             raise ValueError("a forecast has no encoder")
         if use not in (None, "shared"):
@@ -104,7 +115,11 @@ def _names_file(reference: str, home: Path) -> bool:
 
 
 def _wrap(
-    stored: StoredModel | ExportedModel, network: Any, home: Path, encoder: str | Path | None
+    stored: StoredModel | ExportedModel,
+    network: Any,
+    home: Path,
+    encoder: str | Path | None,
+    keep_outliers: Sequence[str],
 ) -> Any:
     model = stored.model
     task = model.task
@@ -113,9 +128,15 @@ def _wrap(
         raise ValueError(f"{task.name} has no encoder")
     if isinstance(model, ForecastModel):
         return GossipForecaster()._load_exported(model)
+    limits = load_limits(
+        stored, [keep_outliers] if isinstance(keep_outliers, str) else keep_outliers
+    )
     if isinstance(stored, StoredModel) and stored.conventions is not None:
-        # An estimator may be pickled and passed on, so it must not name the unlisted categories.
-        stored = replace(stored, conventions=stored.conventions._replace(unlisted={}))
+        # An estimator may be pickled and passed on, so it must not hold the unlisted categories or
+        # the extremes.
+        words = OwnValues(missing_words=stored.conventions.missing_words)
+        public = stored.conventions._replace(unlisted={}, own_values=words)
+        stored = replace(stored, conventions=public)
     conventions = load_conventions(stored)
     raw_encoder = RawRowEncoder(
         model,
@@ -144,6 +165,7 @@ def _wrap(
     if any(column.source is not None for column in task.columns):
         estimator._reader = FrameReader(task.columns, {}, conventions=conventions, model=model)
     estimator._raw_encoder = raw_encoder
+    estimator._input_limits = dict(limits)
     if embedding is not None:
         from .media_inputs import MediaInputs
 

@@ -211,7 +211,8 @@ class VerticalTask:
         pandas.DataFrame
             One row per input row, with the index of a pandas input. The columns are `prediction`
             (and `probability` for a classifier) or the principal components, and `used`, which is
-            "joint" or "local". Integer and boolean class labels have those types. With
+            "joint", "local", or "none" for a row without a prediction, whose cells are NaN.
+            Integer and boolean class labels have those types. With
             `probabilities`, there is also a column `probability_CLASS` for each class. If a partner
             has repeated outdated scores, the column `scored_on` has their dates.
         """
@@ -229,8 +230,13 @@ class VerticalTask:
             )
         if result.notes:
             warn_caller(_format_message(" ".join(result.notes), result.next))
+        rows = result.rows
+        used = result.columns.index("used")
+        for row in rows:
+            if row[used] == "none":
+                row[:used] = [float("nan")] * used
         frame = pandas.DataFrame(
-            result.rows, data.index if isinstance(data, pandas.DataFrame) else None, result.columns
+            rows, data.index if isinstance(data, pandas.DataFrame) else None, result.columns
         )
         if result.classes:
             frame["prediction"] = frame["prediction"].map(_parse_labels(result.classes))

@@ -78,22 +78,22 @@ class Devices:
         schema = msgspec.convert({"name": "trial", **propose_card(fields)}, NewTask)
         self.task = build_task(schema, TaskOptions(), NETWORK, now=0).task
         self.author_doubts = _select_doubts(0, [*profile.notes, *fields.notes])
-        self._splits: dict[int, DatasetSplit] = {}
+        self.splits: dict[int, DatasetSplit] = {}
         self._trackers: dict[int, ScoreTracker] = {}
         self._now = 0.0
 
     def read(self, device: int, frame: Any) -> None:
         """Replace the file of a device, and read it."""
-        self._splits[device] = load_split(self.task, {"source": self._write(device, frame)})
+        self.splits[device] = load_split(self.task, {"source": self._write(device, frame)})
         self._trackers.setdefault(device, ScoreTracker(TaskId(bytes(32)), self.task, ()))
 
     def update(self) -> list[Doubt]:
         """Train the shared model, and return the doubts on all devices."""
         self._now += 3600.0
-        pooled = _aggregate(self.task, [split.train for split in self._splits.values()])
+        pooled = aggregate(self.task, [split.train for split in self.splits.values()])
         model = fit(self.task, pooled["statistics"], pooled.get("weights"))
         doubts = []
-        for device, split in self._splits.items():
+        for device, split in self.splits.items():
             warnings = self._list_warnings(device, model, pooled["statistics"])
             doubts += _select_doubts(device, [*split.notes, *filter(None, warnings)])
         return doubts
@@ -101,7 +101,7 @@ class Devices:
     def _list_warnings(self, device: int, model: Model, pooled: Arrays) -> list[str | None]:
         """Score the shared model on a device, and return what `status` adds to the file's notes."""
         task = self.task
-        split = self._splits[device]
+        split = self.splits[device]
         opened = RowsOpened(
             rows=len(split.rows),
             train_rows=len(split.train),
@@ -114,7 +114,7 @@ class Devices:
         tracker.on_scored(scored, 0, opened, self._now)
         # Only these attributes of a device's participation are read.
         state: Any = SimpleNamespace(task=task, opened=opened, scoring=tracker, decision="accepted")
-        own = _aggregate(task, [split.train])["statistics"]
+        own = aggregate(task, [split.train])["statistics"]
         has_worsened = cell_warnings.has_worsened(state)
         units = describe_unit_mismatch(task, own, pooled, ignores_spread=has_worsened)
         status: Any = {"warning": None, "notice": None, "alarm": None}
@@ -135,7 +135,7 @@ def list_classes(frames: Sequence[Any]) -> list[str]:
     return sorted(set(labels.astype(str)))
 
 
-def _aggregate(task: Task, sites: Sequence[Rows]) -> Any:
+def aggregate(task: Task, sites: Sequence[Rows]) -> Any:
     runs = [train(task, rows, CohortInfo(len(sites), k)) for k, rows in enumerate(sites)]
     return run_locally(runs)[0]
 

@@ -36,6 +36,7 @@ from peer.learning.export.formats import (
 )
 from peer.learning.export.to_sklearn import UNLISTED_CATEGORY
 from peer.learning.fitted_models import Model
+from peer.learning.input_limits import INPUT_LIMITS, find_input_limits, summarize_own_values
 from peer.learning.local_statistics import converge_locally, layout
 from peer.learning.models import fit
 from peer.learning.models.boosted import BoostedModel, compute_gain_importance
@@ -214,6 +215,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             # These ranges are only the extremes of the training rows. `chinwag predict` would
             # refuse values beyond them.
             card["columns"] = [column | {"low": None, "high": None} for column in card["columns"]]
+        if hasattr(self, "_input_limits") and model.task.epsilon is None:
+            card[INPUT_LIMITS] = self._input_limits
         conventions = getattr(reader, "conventions", None) or InputConventions({}, {})
         # Only a local fit has these, so a shared model's file gains nothing about the numbers.
         numbers = getattr(self, "_number_conventions", {})
@@ -406,6 +409,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         )
         if not is_partial:
             self._number_conventions = learn_feature_conventions(card.columns, rows.X)
+            self._input_limits = find_input_limits(self.model_, summarize_own_values(card, ordered))
         if self.personalize == "auto":  # The other variants of a local fit are that fit itself.
             self.model_ = adapt_model(self.model_, self.model_, ordered) or self.model_
 
@@ -516,6 +520,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             "site_clusters_",
             "target_models_",
             "_number_conventions",
+            "_input_limits",
             "_raw_encoder",
             "_media_inputs",
         ):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from numbers import Number
 from typing import Any, ClassVar, Final
 
@@ -10,11 +11,15 @@ from sklearn.utils import check_array, check_X_y
 from sklearn.utils.validation import check_is_fitted, validate_data
 
 from peer.client.raw_rows import AMBIGUOUS_COLUMNS, RawRowEncoder
+from peer.learning.encoded_dataset import MAX_VALUE
 from peer.learning.errors import DataError
-from peer.learning.learned_ranges import describe_unlearned_values
+from peer.learning.fitted_models import Model
+from peer.learning.input_limits import LimitCheck, find_input_limits
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.profiling.column_types import IDENTIFIER_NAME, accepts_encoded_features
 from peer.tabular.profiling.outliers import find_column_outliers
+from peer.tabular.refused_rows import RefusedRows
+from peer.text.formatting import plural
 from peer.text.shell_quoting import append_next_step
 from protocol.cards.tasks import Column
 from protocol.model_registry import KINDS, ModelKind
@@ -22,7 +27,6 @@ from protocol.model_registry import KINDS, ModelKind
 from ..caller_warnings import warn_caller
 from ..dataframe_encoding import FrameReader, _to_cells, build_frame_reader, find_non_numeric_column
 from . import task_from_arrays as inmemory
-from .daemon_backend import TaskNetwork
 from .parameter_checks import check_parameters, get_model_kind
 from .site_simulation import pop_site_column
 from .sklearn_model_wrapper import describe_estimator
@@ -50,6 +54,14 @@ def validate_sample_weight(sample_weight: Any, n_rows: int) -> Floats:
     if not weights.any():
         raise ValueError("Sample weights must contain at least one non-zero number.")
     return weights
+
+
+class UnpredictableRows(ValueError):
+    """Raised if a model from `load_model` cannot predict some rows. `rows` has their positions."""
+
+    def __init__(self, message: str, rows: Sequence[int] = ()) -> None:
+        super().__init__(message)
+        self.rows = list(rows)
 
 
 class InputValidationMixin:
@@ -154,16 +166,30 @@ class InputValidationMixin:
         allows them in training.
         """
         check_is_fitted(self, "model_")
-        features = self._encode_for_predict(X)
-        # Only the devices' own files are clipped in training. A simulation uses X as it is.
-        if self._selects_columns or isinstance(self.network, str | TaskNetwork):
-            for note in describe_unlearned_values(self.model_, features):
-                warn_caller(note, UserWarning)
+        refused = RefusedRows(lambda column: f"pass keep_outliers=[{column!r}] to load_model")
+        features = self._encode_for_predict(X, refused)
+        if isinstance(self.model_, Model):
+            limits = getattr(self, "_input_limits", None)
+            if limits is None:
+                limits = find_input_limits(self.model_)
+            check = LimitCheck(self.model_.task, limits)
+            refused.add_beyond_limits(check, range(1, len(features) + 1), features)
+        if refused.error is None:
+            return features
+        # A model from `load_model` is the device's served one, and gives the device's verdict.
+        if hasattr(self, "_raw_encoder"):
+            notes = " ".join(refused.describe(lambda number: f"row {number} of X"))
+            rows = sorted(number - 1 for number in refused.lines)
+            raise UnpredictableRows(append_next_step(notes, refused.error.next), rows)
+        rows_text = plural(len(refused.lines), "row")
+        warn_caller(
+            f"{refused.error.sentence} The predictions of {rows_text} are unreliable.", UserWarning
+        )
         return features
 
-    def _encode_for_predict(self, X: Any) -> Any:
+    def _encode_for_predict(self, X: Any, refused: RefusedRows) -> Any:
         media = getattr(self, "_media_inputs", None)
-        features = self._encode_raw_rows(X) if media is None else media.encode(X)
+        features = self._encode_raw_rows(X, refused) if media is None else media.encode(X)
         if features is not None:
             return features
         if self._selects_columns:
@@ -175,26 +201,26 @@ class InputValidationMixin:
         if self._is_categorical():
             features = inmemory.encode_categories(features, self.model_.words())
         elif encoder is not None:
+            if (np.abs(features) > MAX_VALUE).any():
+                self._read_cells(encoder, X, refused)
             features, notes = encoder.remove_codes(features)
             for note in notes:
                 warn_caller(note, UserWarning)
-        if encoder is not None:
-            self._warn_of_rows_without_inputs(encoder, X, features)
+        if encoder is not None and _may_lack_inputs(encoder.model.task.columns, features):
+            self._read_cells(encoder, X, refused)
         return features
 
-    def _warn_of_rows_without_inputs(self, encoder: RawRowEncoder, X: Any, features: Any) -> None:
-        """Warn if rows of X, which has the model's inputs as its columns, lack all of them."""
-        is_number = [c.source is None and not c.is_category for c in encoder.model.task.columns]
-        # Reading the cells is slow, and a row with any number has an input.
-        if not np.isnan(features[:, is_number]).all(axis=1).any():
-            return
+    def _read_cells(self, encoder: RawRowEncoder, X: Any, refused: RefusedRows) -> None:
+        """Refuse the rows of X, which has the model's inputs as its columns, that lack all of them
+        or have an unreadable one. This is slow.
+        """
         names = list(self.feature_names_in_)
         values = [X[name] for name in names] if hasattr(X, "columns") else np.asarray(X).T
-        columns = dict(zip(names, map(_to_cells, values), strict=True))
-        for note in encoder.describe_rows_without_inputs(columns):
-            warn_caller(note, UserWarning)
+        cells = dict(zip(names, map(_to_cells, values), strict=True))
+        if encoder.has_sources(cells):
+            encoder.encode(cells, refused)
 
-    def _encode_raw_rows(self, X: Any) -> Any:
+    def _encode_raw_rows(self, X: Any, refused: RefusedRows) -> Any:
         """Map and derive the columns of a frame for a model from `load_model`. Return None if X has
         the model's inputs as they are, with no text in place of numbers.
         """
@@ -215,10 +241,10 @@ class InputValidationMixin:
         if has_inputs and not must_read:
             return None
         try:
-            features, notes = encoder.encode(columns)
+            features, notes = encoder.encode(columns, refused)
         except DataError as error:
             raise ValueError(append_next_step(error.sentence, error.next)) from None
-        for note in notes:
+        for note in notes if refused.error is None else ():
             warn_caller(note, UserWarning)
         return features
 
@@ -290,3 +316,11 @@ class InputValidationMixin:
         if y:
             return check_X_y(numbers, *y, estimator=self, **settings)
         return check_array(numbers, estimator=self, **settings)
+
+
+def _may_lack_inputs(columns: Sequence[Column], features: Floats) -> bool:
+    """Return True if a row of the features (n, d) has no number at all, or lacks a date."""
+    is_number = [column.source is None and not column.is_category for column in columns]
+    is_date = [column.part is not None for column in columns]
+    has_no_number = np.isnan(features[:, is_number]).all(axis=1).any()
+    return bool(has_no_number or np.isnan(features[:, is_date]).any())

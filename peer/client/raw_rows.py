@@ -16,8 +16,7 @@ from ..learning.fitted_models import Model
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.encoding.model_facts import parse_model_facts
 from ..tabular.io.memory_source import MemorySource
-from ..tabular.io.number_formats import NUMERIC_MISSING
-from ..tabular.loader import PredictionInput, encode_for_prediction
+from ..tabular.loader import encode_for_prediction
 from ..tabular.mapping.column_request import MapCommand, request_task_columns
 from ..tabular.profiling.number_conventions import (
     list_missing_codes,
@@ -25,6 +24,7 @@ from ..tabular.profiling.number_conventions import (
     parse_conventions,
 )
 from ..tabular.profiling.override_notes import offer_value
+from ..tabular.refused_rows import RefusedRows
 from ..text.formatting import plural
 
 AMBIGUOUS_COLUMNS: Final = (
@@ -56,17 +56,16 @@ class RawRowEncoder:
         request = request_task_columns(self.model.task, needs_target=False, has_population=False)
         return all(name in names for name in request.names)
 
-    def encode(self, columns: Mapping[str, Sequence[str]]) -> tuple[Floats, list[str]]:
+    def encode(
+        self, columns: Mapping[str, Sequence[str]], refused: RefusedRows
+    ) -> tuple[Floats, list[str]]:
         """Return the features of rows with the task's or the device's column names, and notes.
-        Raises DataError.
+
+        Rows without inputs or with unreadable ones are recorded in `refused`, by their numbers
+        from 1. Raises DataError.
         """
-        if not self.has_sources(columns):
-            return self._read(columns, self.mapping)
-        features, notes = self._read(columns, self.conventions)
-        for column, values in zip(self.model.task.columns, features.T, strict=True):
-            if column.source is None and not column.is_category and np.isnan(values).all():
-                _reject_words(column.name, columns.get(column.name, ()))
-        return features, notes
+        mapping = self.conventions if self.has_sources(columns) else self.mapping
+        return self._read(columns, mapping, refused)
 
     def remove_codes(self, X: Floats) -> tuple[Floats, list[str]]:
         """Return features (n, d) with NaN for the numbers that a file's reader takes for missing,
@@ -95,14 +94,6 @@ class RawRowEncoder:
                 notes.append(note)
         return np.where(is_missing, np.nan, X), notes
 
-    def describe_rows_without_inputs(self, columns: Mapping[str, Sequence[str]]) -> list[str]:
-        """Return a note if some rows lack all inputs. `columns` has the task's column names."""
-        table = MemorySource("X", columns=columns).open()
-        reader = PredictionInput(self.model.task, table, self.conventions, self.model.words())
-        for block in reader.inputs.mapped.table.blocks():
-            reader.count_rows_without_inputs(block)
-        return reader.describe_rows_without_inputs()
-
     def is_ambiguous(self, columns: Mapping[str, Sequence[str]]) -> bool:
         """Return True if the columns fit both the task and the device's mapping, and the two
         readings differ.
@@ -117,22 +108,13 @@ class RawRowEncoder:
         return not np.array_equal(mapped, plain, equal_nan=True)
 
     def _read(
-        self, columns: Mapping[str, Sequence[str]], mapping: Mapping[str, str]
+        self,
+        columns: Mapping[str, Sequence[str]],
+        mapping: Mapping[str, str],
+        refused: RefusedRows | None = None,
     ) -> tuple[Floats, list[str]]:
         table = MemorySource("X", columns=columns).open()
-        features, table = encode_for_prediction(self.model.task, table, mapping, self.model.words())
-        return features, list(table.notes)
-
-
-def _reject_words(name: str, cells: Sequence[str]) -> None:
-    """Raise DataError if a column without any number has several different words.
-
-    A single word, such as ERR, may stand for a missing value in any number of rows.
-    """
-    texts = [cell.strip() for cell in cells]
-    words = [text for text in texts if text[:1].isalpha() and text.lower() not in NUMERIC_MISSING]
-    if len({word.lower() for word in words}) > 1:
-        raise DataError(
-            f"{name} is {words[0]!r} where a number is needed.",
-            "pass numbers, or NaN for missing values",
+        features, table = encode_for_prediction(
+            self.model.task, table, mapping, self.model.words(), refused
         )
+        return features, list(table.notes)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from ..learning.errors import DataError
 from ..learning.export.formats import read_number_formats
 from ..learning.fitted_models import Classifier
 from ..learning.holdout import Hashes, hash_columns
+from ..learning.input_limits import InputLimits, find_input_limits, lift_limits
 from ..learning.metrics import get_positive_class
 from ..learning.stats.sufficient_statistics import Floats, get_clipping_bounds
 from ..learning.validation import list_odds_ratios, validate_risks
@@ -53,6 +55,17 @@ def build_input_mapping(loaded: StoredModel | ExportedModel) -> dict[str, str]:
     dates and numbers.
     """
     return add_conventions(loaded.mapping, load_conventions(loaded), loaded.model)
+
+
+def load_limits(loaded: StoredModel | ExportedModel, keep_outliers: Sequence[str]) -> InputLimits:
+    """Return the limits beyond which a row gets no prediction. The columns `keep_outliers` have
+    none. Raises DataError if the model lacks one of them.
+    """
+    conventions = load_conventions(loaded)
+    limits = find_input_limits(loaded.model, conventions.own_values if conventions else None)
+    names = {local: name for name, local in loaded.mapping.items()}
+    kept = [name if name in limits else names.get(name, name) for name in keep_outliers]
+    return lift_limits(loaded.task, limits, kept)
 
 
 def load_conventions(loaded: StoredModel | ExportedModel) -> InputConventions | None:

@@ -38,7 +38,7 @@ def read_predictions(response: object, *, require_all: bool) -> JointPredictions
     from .responses import decode_response
 
     result = decode_response(response, JointPredictions)
-    n_local = len(result.rows) - result.joint_rows
+    n_local = len(result.rows) - result.joint_rows - result.refused
     if require_all and n_local:
         message = " ".join(
             [f"{plural(n_local, 'row')} cannot be predicted jointly.", *result.notes]

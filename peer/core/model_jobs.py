@@ -104,7 +104,8 @@ class RowPredicted(JobResult, frozen=True):
     """The predictions of the served model (`now`) and the local baseline (`alone`) for one row.
 
     `imputed` names the inputs that the row lacks, and `has_inputs` is False if it lacks all.
-    `is_doubtful` is True if a note concerns the row's values, or the row is unfamiliar.
+    `is_doubtful` is True if a note concerns the row's values, or the row is unfamiliar. If the row
+    cannot be predicted, `refusal` says why, and the predictions are empty.
     """
 
     variant: str
@@ -115,17 +116,19 @@ class RowPredicted(JobResult, frozen=True):
     imputed: Sequence[str] = ()
     has_inputs: bool = True
     is_doubtful: bool = False
+    refusal: str | None = None
 
 
 class PredictRow(ModelQuery[RowPredicted], frozen=True):
     """Predict a row that the user has entered."""
 
     values: Values
+    keep_outliers: Sequence[str] = ()
 
 
 class NewestPredicted(JobResult, frozen=True):
     """The prediction for the last of a log's `n_rows` rows with inputs, or None if the later rows
-    rule it out. `margin` is the model's, which holds for any row.
+    rule it out. `margin` and the last three fields are the model's, and hold for later rows.
     `peer.tabular.series.newest_row` explains the times.
     """
 
@@ -136,6 +139,9 @@ class NewestPredicted(JobResult, frozen=True):
     written_at: float | None = None
     has_zone: bool = False
     row_at: float | None = None
+    imputed_margins: Mapping[str, float] = {}
+    limits: Mapping[str, tuple[float, float, float]] = {}
+    missing_words: Mapping[str, str] = {}
 
 
 class PredictNewest(ModelQuery[NewestPredicted], frozen=True):
@@ -147,11 +153,14 @@ class PredictNewest(ModelQuery[NewestPredicted], frozen=True):
 
 
 class FilePredicted(JobResult, frozen=True):
-    """The number of rows that were written, and notes on how they were read."""
+    """The number of rows that were written, of which `refused` have no prediction, and notes on how
+    they were read.
+    """
 
     variant: str
     rows: int
     notes: list[str]
+    refused: int = 0
 
 
 class PredictFile(ModelQuery[FilePredicted], frozen=True):

@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 import msgspec
-from msgspec.structs import replace
 
 from protocol.light_dataclasses import dataclass
 from protocol.tensors import Arrays
@@ -27,12 +26,11 @@ from .log_follower import Continuation, LogFollower, hash_model
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
-    """The `margin` of the trainer's last result, the settings and the model (`basis`) that it holds
-    for, and the follower of the log.
+    """The settings and the model (`basis`) of the trainer's last result, and the follower of the
+    log.
     """
 
     basis: object
-    margin: float | None
     follower: LogFollower
 
 
@@ -80,9 +78,9 @@ class NewestPredictions:
         opened = await self._run_job(Train(NO_TASK, follow))
         if "tail" in opened.arrays:
             follower = LogFollower(
-                partial(_continue_prediction, follow, opened.arrays, file), state
+                partial(_continue_prediction, follow, opened.arrays, file, response.result), state
             )
-            self._entries[request.task] = _Entry(basis, response.result.margin, follower)
+            self._entries[request.task] = _Entry(basis, follower)
         return response
 
     async def _follow(
@@ -92,11 +90,7 @@ class NewestPredictions:
         if encoded is None:
             return None
         self._entries[request.task] = entry
-        predicted = msgspec.json.decode(encoded, type=NewestPredicted)
-        row = predicted.row
-        if row is not None:
-            row = replace(row, now=replace(row.now, margin=entry.margin))
-        return replace(predicted, row=row, margin=entry.margin)
+        return msgspec.json.decode(encoded, type=NewestPredicted)
 
 
 def _needs_only_last_line(source: str) -> bool:
@@ -106,7 +100,9 @@ def _needs_only_last_line(source: str) -> bool:
     return Source.parse(source).layout.keys().isdisjoint({"pivot", "carry"})
 
 
-def _continue_prediction(job: FollowLog, outputs: Arrays, file: ServedFile | None) -> Continuation:
+def _continue_prediction(
+    job: FollowLog, outputs: Arrays, file: ServedFile | None, last: NewestPredicted
+) -> Continuation:
     from ..worker.live_predictions import LivePrediction
 
-    return LivePrediction(job, outputs, file)
+    return LivePrediction(job, outputs, file, last)

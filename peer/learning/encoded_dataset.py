@@ -37,6 +37,34 @@ class NumberConvention(NamedTuple):
     """The lowest and the highest of the usual codes that could be a measurement."""
 
 
+class OwnColumn(NamedTuple):
+    """The extremes and the deviation of a column in a device's training rows. `trend` is 1 or -1 if
+    it keeps rising or falling, like a counter, and otherwise 0. `tails` tells whether it has a long
+    tail below and above.
+    """
+
+    low: float
+    high: float
+    deviation: float
+    trend: int
+    tails: tuple[bool, bool]
+
+
+class OwnValues(NamedTuple):
+    """What a device's training rows tell about the values that are predicted. The extremes belong
+    to single rows, so they must stay on this device.
+    """
+
+    columns: Mapping[str, OwnColumn] = {}
+    class_rows: tuple[int, ...] = ()
+    confirmed: tuple[str, ...] = ()
+    """The columns all of whose values the owner has confirmed, future ones too."""
+    missing_words: Mapping[str, str] = {}
+    """Mapping entries for the words, such as ERR, that often stand for a missing number. The model
+    has learned from such rows, so these words are not unreadable.
+    """
+
+
 class InputConventions(NamedTuple):
     """How the source of a dataset writes its categories, times and numbers, by column name. New
     rows are expected to follow the same conventions.
@@ -52,6 +80,12 @@ class InputConventions(NamedTuple):
     numbers: Mapping[str, NumberConvention] = {}
     unlisted: Mapping[str, tuple[str, ...]] = {}
     """The keys of the categories that the card does not list. They must stay on this device."""
+    own_values: OwnValues | None = None
+
+    @property
+    def missing_words(self) -> Mapping[str, str]:
+        """The mapping entries of `OwnValues.missing_words`, if they are known."""
+        return self.own_values.missing_words if self.own_values else {}
 
 
 @dataclass(frozen=True, slots=True, eq=False)

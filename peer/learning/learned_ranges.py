@@ -1,8 +1,7 @@
-"""The ranges of the values from which a model has learned, and the note on inputs beyond them.
+"""The pooled mean and deviation of each measured column, which a model keeps as a range.
 
-Training may clip such a value, but a prediction extrapolates from it, because no device knows the
-others' extremes. The ranges follow from the pooled mean and deviation, which every participant
-holds anyway.
+Every participant holds these moments anyway. `input_limits.py` derives from them which values are
+predicted.
 """
 
 from __future__ import annotations
@@ -15,13 +14,15 @@ from protocol.cards.tasks import Task
 from protocol.model_registry import KINDS
 from protocol.tensors import Arrays
 
-from ..text.formatting import plural
 from .fitted_models import Model
 from .stats.sufficient_statistics import Floats, estimate_peer_count
 from .stats.unit_mismatch import list_measurements, read_moments
 
 LEARNED_RANGES: Final = "learned_ranges"
 """The entry of `Model.about` that holds the lowest and highest plausible value of each column."""
+
+TREE_RANGES: Final = "tree_ranges"
+"""The same entry of boosted trees. They do not extrapolate, so only their limits depend on it."""
 
 MIN_DEVIATIONS: Final = 20.0
 MAX_DEVIATIONS: Final = 50.0
@@ -36,13 +37,12 @@ beyond it (Markov's inequality).
 """
 
 
-def compute_learned_ranges(task: Task, statistics: Arrays) -> dict[str, list[float]]:
-    """Return the range of each measured feature that varies.
+def compute_learned_ranges(task: Task, statistics: Arrays) -> dict[str, dict[str, list[float]]]:
+    """Return the entry of `Model.about` with the range of each measured feature that varies.
 
-    Trees do not extrapolate, so they get none. The moments of a model with noise are noisy
-    themselves, so its ranges cost no privacy budget.
+    The moments of a model with noise are noisy themselves, so its ranges cost no privacy budget.
     """
-    if KINDS[task.model].is_boosted or task.forecast is not None:
+    if task.forecast is not None:
         return {}
     moments = read_moments(task, statistics, estimate_peer_count(statistics) or 1.0)
     if moments is None:
@@ -54,7 +54,19 @@ def compute_learned_ranges(task: Task, statistics: Arrays) -> dict[str, list[flo
             reach = deviation * _count_deviations(count)
             # A model file must not depend on a platform's rounding.
             ranges[name] = [float(f"{end:.6g}") for end in (mean - reach, mean + reach)]
-    return ranges
+    key = TREE_RANGES if KINDS[task.model].is_boosted else LEARNED_RANGES
+    return {key: ranges} if ranges else {}
+
+
+def read_pooled_scales(model: Model) -> dict[str, tuple[float, float]]:
+    """Return the pooled mean and deviation of each measured feature that varies."""
+    ranges = model.about.get(LEARNED_RANGES) or model.about.get(TREE_RANGES, {})
+    n_deviations = _count_deviations(model.about.get("rows") or 0.0)
+    return {
+        name: ((low + high) / 2.0, (high - low) / (2.0 * n_deviations))
+        for name, (low, high) in ranges.items()
+        if high > low
+    }
 
 
 def _count_deviations(n_rows: float) -> float:
@@ -83,37 +95,3 @@ def estimate_pooled_ranges(model: Model, n_deviations: float) -> dict[str, list[
         elif index in measured and mean:
             ranges[measured[index]] = sorted([0.0, MAX_MEAN_MULTIPLE * mean])
     return ranges
-
-
-class UnlearnedValues:
-    """Counts the values that lie far beyond a model's training rows, one block at a time."""
-
-    def __init__(self, model: Model) -> None:
-        self._names = [column.name for column in model.task.columns]
-        self._ranges = model.about.get(LEARNED_RANGES, {})
-        self._examples: dict[str, float] = {}
-        self._counts = dict.fromkeys(self._names, 0)
-
-    def add(self, X: Floats) -> None:
-        for name, values in zip(self._names, X.T, strict=True):
-            low, high = self._ranges.get(name, (-np.inf, np.inf))
-            beyond = values[(values < low) | (values > high)]
-            if len(beyond):
-                self._examples.setdefault(name, beyond[0])
-                self._counts[name] += len(beyond)
-
-    def describe(self) -> list[str]:
-        """Return a note for each column with such values."""
-        return [
-            f"{name}: {self._examples[name]:g} lies far beyond the values that the model has learned from, so the prediction is "
-            f"unreliable ({plural(count, 'row')})."
-            for name, count in self._counts.items()
-            if count
-        ]
-
-
-def describe_unlearned_values(model: Model, X: Floats) -> list[str]:
-    """Return a note for each column of `X` (n, d) with values far beyond the training rows."""
-    unlearned = UnlearnedValues(model)
-    unlearned.add(X)
-    return unlearned.describe()

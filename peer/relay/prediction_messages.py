@@ -17,6 +17,7 @@ from ..core.model_jobs import NewestPredicted, Prediction, RowPredicted
 NO_MODEL: Final = "there is no model yet"
 UNUSABLE: Final = "the data cannot be used; see chinwag status"
 NO_INPUTS: Final = "the row has none of the model's inputs"
+REFUSED: Final = "a value of the row is unreadable, or unlike all that the model has learned from"
 STALE: Final = "the last row with the model's inputs is stale"
 
 ZONE_STEP_S: Final = 900
@@ -109,6 +110,8 @@ class LatestPrediction:
         if isinstance(self.result, JobFailed):
             return self.result.error
         reason: str | None = self.format(now).get("error")
+        if reason == REFUSED and self.result is not None and self.result.row is not None:
+            return self.result.row.refusal
         if reason != STALE:
             return reason
         written = time.strftime("%Y-%m-%d %H:%M", time.localtime(self._row_at))
@@ -128,6 +131,8 @@ def format_prediction(result: RowPredicted | JobFailed | None) -> dict[str, Any]
         return format_withdrawal(result.error)
     if not result.has_inputs:
         return format_withdrawal(NO_INPUTS)
+    if result.refusal is not None:
+        return format_withdrawal(REFUSED)
     # The names or values of the inputs would tell the broker which sensor is off.
     flags = {"is_imputed": bool(result.imputed), "is_doubtful": result.is_doubtful}
     payload = _omit_empty_fields(result.now) | flags

@@ -21,6 +21,7 @@ from ..learning.contradicting_rows import note_contradiction
 from ..learning.differential_privacy.adaptive_clipping import describe_clipped_tail
 from ..learning.encoded_dataset import WEIGHT_KEY, Rows, keep_in_place
 from ..learning.errors import DataError
+from ..learning.input_limits import InputLimits, LimitCheck
 from ..learning.unknown_labels import describe_unknown_labels, suggest_addition
 from ..text.cell_text import parse_float
 from ..text.user_messages import add_hint
@@ -29,7 +30,7 @@ from .encoding.clipping import clip_to_range
 from .encoding.derived_table import derive_table
 from .encoding.feature_builder import FeatureBuilder
 from .encoding.incomplete_rows import ends_in_left_out_rows, find_complete_rows
-from .encoding.missing_inputs import MAX_NAMED_ROWS, MissingInputs, describe_rows_without_inputs
+from .encoding.missing_inputs import MissingInputs
 from .encoding.sample_weights import add_sample_weights
 from .encoding.target_encoding import TargetBuilder
 from .encoding.winsorizing import Winsorizer
@@ -54,7 +55,7 @@ from .private_reading import check_private_source
 from .profiling.column_types import MIN_CATEGORY_ROWS
 from .profiling.number_conventions import FORMAT_KEY_SUFFIX, has_only_measurements
 from .profiling.number_format_inference import split_progress
-from .refused_rows import RefusedRows
+from .refused_rows import NO_INPUTS, RefusedRows
 from .series.series_selection import map_first_series
 from .settled_source import SettledSource
 
@@ -346,7 +347,7 @@ def _load_rows(
             target.add(block)
     unknown = [] if target is None else target.check_labels(skip_unknown=skip_unknown_labels)
     X = np.concatenate(reduced) if reduced else features.matrix()
-    notes = [*mapped.describe(), *features.notes()]
+    notes = list(dict.fromkeys([*mapped.describe(), *features.notes()]))
     y = np.zeros(len(X))
     is_known = np.ones(len(X), dtype=bool)
     is_labelled = is_known
@@ -432,7 +433,7 @@ def _load_several_targets(
             target.add(block)
     X = features.matrix()
     labels = np.full((len(X), len(names)), np.nan)
-    notes = [*mapped.describe(), *features.notes()]
+    notes = list(dict.fromkeys([*mapped.describe(), *features.notes()]))
     unknown = []
     is_labelled = np.zeros(len(X), dtype=bool)
     lacking = [label for target in targets.values() for label in target.list_unknown()]
@@ -539,8 +540,9 @@ def open_to_predict(
 class PredictionInput:
     """Maps, derives and encodes the features of an open table, one block at a time.
 
-    `table` has the formats that were inferred from all its rows. A row that the task does not
-    allow raises DataError, unless there is a record `refused` for such rows.
+    `table` has the formats that were inferred from all its rows. With a record `refused`, each row
+    gets its verdict there: it has no prediction if it lacks all inputs, or if a value is
+    unreadable, outside the task's range or beyond the model's `limits`.
     """
 
     def __init__(
@@ -551,25 +553,39 @@ class PredictionInput:
         words: Sequence[Sequence[str]] = (),
         on_progress: ProgressCallback | None = None,
         refused: RefusedRows | None = None,
+        limits: InputLimits | None = None,
     ) -> None:
         inferring, self._on_progress = split_progress(on_progress)
         prepared = prepare_table(task, table, mapping, inferring, purpose="prediction")
         self.table = prepared.source
         self._mapped = prepared.mapped
-        self._refused = refused or RefusedRows()
+        self._task = prepared.task
+        self.refused = refused
+        self._limits = LimitCheck(task, limits or {})
         self._features = FeatureBuilder(
             prepared.task, self._mapped, words, allow_missing=True, refused=refused
         )
         self._irregular = IrregularLines()
         self.inputs = MissingInputs(prepared.task, self._mapped, words)
-        self._n_lacking = 0
-        self._lacking_lines: list[int] = []
-        """The first lines of the rows without any input."""
 
     def encode(self, block: Block) -> NDArray[np.float64]:
         """Return the features of a block of the mapped table, with shape (n, d)."""
         self._features.add(block)
-        return self._features.matrix()
+        X = self._features.matrix()
+        if self.refused is not None:
+            self._judge(block, X, self.refused)
+        return X
+
+    def _judge(self, block: Block, X: NDArray[np.float64], refused: RefusedRows) -> None:
+        if self._task.definitions is not None:
+            # The source of a derived column need not be a feature.
+            for column in self._mapped.request.select("number"):
+                values, _ = self._mapped.parse_numbers(block, column.name)
+                self._features.check_readable(block, column.name, values)
+        if self._task.model != "imputation":
+            lacking = np.flatnonzero(self.inputs.mark_rows_without_inputs(block))
+            refused.add(("", "no inputs"), block.lines, lacking, NO_INPUTS)
+        refused.add_beyond_limits(self._limits, block.lines, X)
 
     def encode_blocks(self) -> Iterator[tuple[Block, NDArray[np.float64]]]:
         """Yield each block of `table` with its features of shape (n, d). The rows before a gap
@@ -579,26 +595,9 @@ class PredictionInput:
         for block in self._mapped.table.blocks(self._on_progress, self._irregular):
             if block.lines[0] <= last_known:
                 block = block.select([line > last_known for line in block.lines])
-            X = self.encode(block)
-            if self._refused.lines:
-                is_kept = [line not in self._refused.lines for line in block.lines]
-                block = block.select(is_kept)
-                X = X[is_kept]
             if block.lines:
-                self.count_rows_without_inputs(block)
+                X = self.encode(block)
                 yield Block(block.lines, block.columns[: len(self.table.names)]), X
-
-    def count_rows_without_inputs(self, block: Block) -> None:
-        """Record the rows of a block that lack all inputs, for the notes."""
-        rows = np.flatnonzero(self.inputs.mark_rows_without_inputs(block))
-        self._n_lacking += len(rows)
-        n_unnamed = MAX_NAMED_ROWS - len(self._lacking_lines)
-        self._lacking_lines += [block.lines[row] for row in rows[:n_unnamed].tolist()]
-
-    def describe_rows_without_inputs(self) -> list[str]:
-        """Return a note if some of the rows so far lack all inputs."""
-        places = [self.table.describe_line(line) for line in self._lacking_lines]
-        return describe_rows_without_inputs(self._n_lacking, places)
 
     def is_doubtful(self, row: Block) -> bool:
         """Return True if a note concerns the values of `row`, the only one encoded so far."""
@@ -607,22 +606,21 @@ class PredictionInput:
     def list_notes(self) -> tuple[str, ...]:
         """Return the notes on how the blocks so far were read."""
         omitted = self._irregular.describe_omitted()
-        return (
-            *self._mapped.describe(),
-            *self._features.notes(),
-            *self.describe_rows_without_inputs(),
-            *omitted,
-            *self._refused.describe(self.table),
-        )
+        refusals = [] if self.refused is None else self.refused.describe(self.table.describe_line)
+        return (*self._mapped.describe(), *self._features.notes(), *omitted, *refusals)
 
 
 def encode_for_prediction(
-    task: Task, table: Table, mapping: Mapping[str, str], words: Sequence[Sequence[str]] = ()
+    task: Task,
+    table: Table,
+    mapping: Mapping[str, str],
+    words: Sequence[Sequence[str]] = (),
+    refused: RefusedRows | None = None,
 ) -> tuple[NDArray[np.float64], Table]:
     """Map, derive and encode the features of an open table, and return them with the table and its
     parsing notes.
     """
-    reader = PredictionInput(task, table, mapping, words)
+    reader = PredictionInput(task, table, mapping, words, refused=refused)
     blocks = [X for _, X in reader.encode_blocks()]
     X = np.concatenate([np.empty((0, len(task.columns))), *blocks])
     return X, replace(reader.table, notes=reader.list_notes())

@@ -32,7 +32,6 @@ from ..core.vertical.stored_state import TableSettings, VerticalTask
 from ..core.vertical.task_builder import check_width
 from ..learning.forecasting.series import Mask
 from ..learning.stats.sufficient_statistics import Floats
-from ..tabular.encoding.missing_inputs import MAX_NAMED_ROWS
 from ..text.formatting import format_list, plural
 from ..text.user_messages import UserMessage
 from . import models, privacy_checks, psi
@@ -52,7 +51,7 @@ from .protocol_generators import (
     split_items,
 )
 from .table_loader import KeyedTable, load_prediction_rows, load_table
-from .unusable_values import mark_rows_without_inputs
+from .unusable_values import mark_distant_rows, mark_rows_without_inputs
 
 REFUSALS: Final = {
     "offline": ("{peer} is offline.", "start Chinwag on {peer}"),
@@ -106,6 +105,10 @@ MAX_CALIBRATION_ROWS: Final = 50_000
 
 ALIGNMENT_SHARE: Final = 0.6
 """The approximate share of alignment in the training time, for progress reports."""
+
+MAX_NAMED_ROWS: Final = 5
+
+NO_PREDICTION: Final = "Such a row gets no prediction."
 
 
 class AlignedBatch(Struct, frozen=True):
@@ -514,20 +517,19 @@ class Lead(Party):
         where a party contributes no score.
 
         In the result, `outputs` holds each row's class probabilities, value or principal
-        components, and `is_joint` is False for fallback rows. `scored_on` is the UTC day of a row's
-        oldest outdated score, or `CURRENT_DAY`.
+        components, with NaN if the row cannot be predicted. `is_joint` is False for such rows and
+        for fallback rows. `scored_on` is the UTC day of a row's oldest outdated score, or
+        `CURRENT_DAY`.
         """
         model, encoding = self.files.read("model", JointModel), self.read_encoding().features
         table = load_prediction_rows(settings, self.card.join)
-        features = encode_features(
-            encoding[self.card.target_width :], table.columns, len(table.identifiers)
-        )
+        inputs = encoding[self.card.target_width :]
+        features = encode_features(inputs, table.columns, len(table.identifiers))
         notes = [*table.notes, *self.review_new_rows(table.columns)]
-        notes += _describe_rows(
-            mark_rows_without_inputs(encoding[self.card.target_width :], table.columns),
-            "All of this device's inputs are missing and were imputed",
-            "Unless a partner has scored such a row, its prediction says nothing about it.",
-        )
+        is_refused = np.zeros(len(features), dtype=bool)
+        if inputs:
+            is_refused |= mark_distant_rows(inputs, table.columns)
+        notes += _describe_rows(is_refused, "A value is far from the training rows", NO_PREDICTION)
         remedy = None
         try:
             partial, days = yield from self._collect_scores(model.batch, table.identifiers, notes)
@@ -537,7 +539,14 @@ class Lead(Party):
             notes = [*notes, error.message]
             remedy = error.remedy
         is_joint = np.isfinite(partial.sum(axis=1))
-        joint = _score_locally(model.joint, features) + np.nan_to_num(partial)
+        is_empty = mark_rows_without_inputs(inputs, table.columns)
+        notes += _describe_rows(
+            is_empty,
+            "All of this device's inputs are missing",
+            "Such a row is predicted only if the partners have scored it.",
+        )
+        is_refused |= (is_empty & ~is_joint) | np.isinf(partial).any(axis=1)
+        joint = _score_locally(model.joint, features) + np.where(is_joint[:, None], partial, 0.0)
         alone = _score_locally(model.local, features)
         if self.task.table.classes:
             joint = models.compute_probabilities(joint, model.joint.calibration)
@@ -548,6 +557,8 @@ class Lead(Party):
         outputs = np.where(is_joint[:, None], joint, alone)
         if self.card.model == "ridge" and isinstance(target := encoding[0], Ramp):
             outputs = target.low + (target.high - target.low) * outputs
+        outputs[is_refused] = np.nan
+        is_joint &= ~is_refused
         scored_on = np.where(
             is_joint, [days.get(key, CURRENT_DAY) for key in table.identifiers], CURRENT_DAY
         )
@@ -564,7 +575,8 @@ class Lead(Party):
         """Request the other parties' contributions to the linear model's score for each identified
         row. Return their sum, and the day of the oldest outdated one by identifier.
 
-        A row is NaN if any party's contribution is missing. The reasons are appended to `notes`.
+        A row is NaN if any party's contribution is missing, and otherwise infinite if one may have
+        been clipped. The reasons are appended to `notes`.
         """
         shared, found = yield from self._intersect(
             [key for key in dict.fromkeys(identifiers) if key], is_prediction=True
@@ -579,12 +591,12 @@ class Lead(Party):
             payload = session + b"".join(tokens[key] for key in shared)
             reply = yield from self._call(party, "score", batch, 1, payload)
             scores, is_at_limit = self._decode_scores(reply[:size], len(shared))
-            totals += scores
+            totals += np.where(is_at_limit[:, None], np.inf, scores)
             limited = set(compress(shared, is_at_limit))
             notes += _describe_rows(
                 [identifier in limited for identifier in identifiers],
                 f"The score of {self.names[party]} was at its limit",
-                "Those predictions may be far less extreme than they should be.",
+                NO_PREDICTION,
             )
             days = np.minimum(days, self._decode_days(party, reply[size:], len(shared), notes))
             if np.isnan(scores).any():

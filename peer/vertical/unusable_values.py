@@ -69,6 +69,25 @@ def mark_rows_without_inputs(features: Sequence[Feature], columns: Columns) -> N
     return np.asarray(np.all(masks, axis=0) & bool(masks))
 
 
+def mark_distant_rows(features: Sequence[Feature], columns: Columns) -> NDArray[np.bool_]:
+    """Return a mask of the rows with a value that clipping would change beyond recognition."""
+    is_distant = np.zeros(len(next(iter(columns.values()), ())), dtype=bool)
+    for name in {each.column for each in features if isinstance(each, Ramp)}:
+        ramps = [each for each in features if isinstance(each, Ramp) and each.column == name]
+        values = columns[name]
+        excess = np.maximum(ramps[0].low - values, values - ramps[-1].high)
+        is_distant |= excess > FAR_DISTANCE * (ramps[-1].high - ramps[0].low)
+        if _is_too_small(values[~np.isnan(values)], ramps):
+            is_distant |= excess > 0.0
+    return is_distant
+
+
+def _is_too_small(values: Floats, ramps: Sequence[Ramp]) -> bool:
+    """Return True if a whole column seems to be in a larger unit than the training rows."""
+    has_scale = len(np.unique(values)) >= MIN_DISTINCT_VALUES
+    return has_scale and bool(MIN_UNIT_RATIO * np.abs(values).max() < abs(ramps[0].median))
+
+
 def _find_missing(values: NDArray[Any]) -> NDArray[np.bool_]:
     return np.asarray(values == "" if values.dtype == object else np.isnan(values))
 
@@ -106,7 +125,7 @@ def _describe_range(values: Floats, ramps: Sequence[Ramp]) -> str | None:
             f"values such as {beyond[0]:g} are clipped to the training range of {low:g} to {high:g} "
             f"({plural(len(beyond), 'row')}); check their unit"
         )
-    if has_scale and MIN_UNIT_RATIO * np.abs(values).max() < abs(median):
+    if _is_too_small(values, ramps):
         return (
             f"all values are far smaller than the training median of {median:g}; check their unit"
         )

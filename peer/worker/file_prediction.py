@@ -15,7 +15,7 @@ from typing import NamedTuple
 import numpy as np
 
 from ..learning.fitted_models import Classifier, Model, Transformer
-from ..learning.learned_ranges import UnlearnedValues
+from ..learning.input_limits import InputLimits, find_input_limits
 from ..learning.stats.sufficient_statistics import Floats
 from ..tabular.dates.time_zones import add_time_zones
 from ..tabular.io.growing_file_reader import ProgressCallback
@@ -60,6 +60,7 @@ def predict_table(
     form: str | None,
     per_target: Sequence[Model] = (),
     *,
+    limits: InputLimits | None = None,
     with_probabilities: bool = False,
     on_progress: ProgressCallback | None = None,
     gap: Gap = NO_GAP,
@@ -69,15 +70,19 @@ def predict_table(
     For a multi-target task, `per_target` holds one model per target. `with_probabilities` adds a
     column for each class. `gap` describes a source that is an excerpt of a stream.
 
-    Rows that the task does not allow are left out, and are recorded in the table's `tally`. They
-    raise DataError only if there are no others.
+    A row that cannot be predicted gets empty cells, and is recorded in the table's `tally`. By
+    default, the `limits` are those that follow from the model alone.
     """
     mapping = add_time_zones(mapping, model.about.get("time_zones", {}))
     opened = open_to_predict(model.task, source, mapping)
     if opened.dialect is not None:
         opened = replace(opened, dialect=replace(opened.dialect, gap=gap))
     tally = RowTally()
-    reader = PredictionInput(model.task, opened, mapping, model.words(), on_progress, tally.refused)
+    if limits is None:
+        limits = find_input_limits(model)
+    reader = PredictionInput(
+        model.task, opened, mapping, model.words(), on_progress, tally.refused, limits
+    )
     table = reader.table
     models = per_target or [model]
     style = choose_output_format(
@@ -93,21 +98,22 @@ def predict_table(
     tally.has_values = not any(is_value)
 
     def predict_blocks() -> Iterator[Iterator[Sequence[str]]]:
-        unlearned = UnlearnedValues(model)
         for block, X in reader.encode_blocks():
             tally.last_line = block.lines[-1]
             tally.has_values = tally.has_values or not np.isnan(X[:, is_value]).all()
-            unlearned.add(X)
+            refused = [row for row, line in enumerate(block.lines) if line in tally.refused.lines]
+            X[refused] = model.fill  # The model need not be able to take their values.
             columns = [style.texts(cells) for cells in block.columns]
             for each in models:
-                columns += format_predictions(each, X, style, with_probabilities)
+                for cells in format_predictions(each, X, style, with_probabilities):
+                    for row in refused:
+                        cells[row] = ""
+                    columns.append(cells)
             yield zip(*columns, strict=True)
-        notes.extend([*reader.list_notes(), *unlearned.describe()])
+        notes.extend(reader.list_notes())
 
     blocks = predict_blocks()
     first = list(islice(blocks, 1))  # A short file then fails before anything is written.
-    if tally.refused.error is not None and not first:
-        raise tally.refused.error
     rows: Iterator[Sequence[str]] = chain.from_iterable(chain(first, blocks))
     is_in_place = target != "-" and os.path.isfile(target) and table.source.includes(Path(target))
     if is_in_place:

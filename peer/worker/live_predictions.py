@@ -10,16 +10,17 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import open_built_in_task
 from protocol.tensors import Array, Arrays
 
-from ..core.model_jobs import InputForm
+from ..core.model_jobs import InputForm, NewestPredicted
 from ..home.served_files import ServedFile
 from ..learning.errors import DataError
+from ..learning.input_limits import ColumnLimits
 from ..learning.models import fit
 from ..tabular.loader import PredictionInput
 from ..tabular.series.log_tail import FullReadNeeded, LogTail
 from ..tabular.series.newest_row import NewestRow, find_newest_row
 from .live_logs import decode_state, encode_state, open_live_log
 from .requests import FollowLog
-from .served_answers import predict_newest_row
+from .served_answers import open_judging_reader, predict_newest_row
 from .served_model import ServedModel, ServedTarget, read_served_model
 
 
@@ -41,14 +42,19 @@ def follow_log(job: FollowLog, home: str | None) -> dict[str, NDArray[Any]]:
 
 class LivePrediction:
     """Predicts the last row with inputs with the model in `file`, or else with the shared
-    one. It must be replaced when that model changes.
+    one. It must be replaced when that model changes. `last` is the trainer's result for that model,
+    whose margins and limits rest on the training rows.
     """
 
-    def __init__(self, job: FollowLog, followed: Arrays, file: ServedFile | None) -> None:
+    def __init__(
+        self, job: FollowLog, followed: Arrays, file: ServedFile | None, last: NewestPredicted
+    ) -> None:
+        self._last = last
+        self._limits = {name: ColumnLimits(*each) for name, each in last.limits.items()}
         self._task = open_built_in_task(job.card)
         self._file = file
         self._served: ServedModel | None = None
-        self._mapping = job.mapping
+        self._mapping = {**last.missing_words, **job.mapping}
         self._tail = decode_state(followed["tail"], LogTail)
         self._newest = decode_state(followed["newest"], NewestRow)
         self.path = self._tail.file.path
@@ -60,11 +66,10 @@ class LivePrediction:
         self._served = self._served or self._load_model(arrays)
         if self._served is None:
             return None
-        model = self._served.first.model
         try:
             known, excerpt = self._tail.advance()
             n_known = sum(len(block.lines) for block in known.open().blocks())
-            reader = PredictionInput(model.task, excerpt.open(), self._mapping, model.words())
+            reader = open_judging_reader(self._served, excerpt.open(), self._mapping, self._limits)
             for block in reader.inputs.mapped.table.blocks():
                 added = block.select([row >= n_known for row in range(len(block.lines))])
                 n_known -= len(block.lines)
@@ -83,4 +88,6 @@ class LivePrediction:
             part, _, name = key.partition("/")
             parts.setdefault(part, {})[name] = array
         model = fit(self._task, parts["statistics"], parts.get("weights"))
-        return ServedModel(self._task, {0: ServedTarget(model)}, InputForm([]))
+        last = self._last
+        target = ServedTarget(model, margin=last.margin, imputed_margins=last.imputed_margins)
+        return ServedModel(self._task, {0: target}, InputForm([]))

@@ -5,6 +5,7 @@ queries that need those rows.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final
 
 import msgspec
@@ -25,22 +26,23 @@ from ..core.model_jobs import (
     VariantsCompared,
 )
 from ..drafting.model_choice import find_neural_network
-from ..learning.encoded_dataset import Rows
+from ..learning.encoded_dataset import InputConventions, Rows
 from ..learning.errors import DataError
 from ..learning.fitted_models import Model
+from ..learning.input_limits import summarize_own_values
 from ..learning.metrics import Predictions
 from ..learning.models import fit
 from ..learning.multi_model_tasks.submodel_selection import select_models
 from ..learning.score_fields import Assessment, TreeGain
 from ..learning.stats.sufficient_statistics import Floats
-from ..learning.variants.adapted_models import AdaptedModel
-from ..learning.variants.local_trees import can_have_trees, sample_rows
+from ..learning.variants.local_trees import can_have_trees
 from ..learning.variants.unsent_statistics import Total, is_summed_classifier
 from ..tabular.encoding.encoders import HOURS, CategoryEncoder
 from ..tabular.mapping.column_request import request_task_columns
+from .margins import estimate_imputed_margins, estimate_margin
 from .media_review import review_model
 from .requests import ModelReviewed, ReviewModel
-from .served_answers import answer_query, find_target, to_json_number
+from .served_answers import answer_query, find_target
 from .served_model import ServedModel, ServedTarget
 from .serving import ModelServer, get_target_serving, require_test_rows
 
@@ -49,14 +51,6 @@ HISTOGRAM_BINS: Final = 18
 
 MAX_COUNTED_ROWS: Final = 10_000
 """Number of evenly spread rows among which a form finds the most frequent category."""
-
-MARGIN_QUANTILE: Final = 0.8
-"""Quantile of the held-out absolute errors that is reported as the margin. "8 out of 10" is easy to
-explain.
-"""
-
-MIN_MARGIN_ROWS: Final = 10
-"""Minimum number of held-out rows needed to estimate an error margin."""
 
 
 class RowPredictor:
@@ -121,13 +115,24 @@ class RowPredictor:
                 continue
             settings = get_target_serving(msgspec.structs.asdict(serving), index)
             variant = server.select(model, settings)
-            margin = _estimate_margin(variant, server.split.test)
-            baseline_margin = _estimate_margin(baseline, server.split.test)
+            margin = estimate_margin(variant, server.split.test)
+            baseline_margin = estimate_margin(baseline, server.split.test)
+            imputed = {} if margin is None else estimate_imputed_margins(variant, server.split.test)
             targets[index] = ServedTarget(
-                variant, baseline, margin, baseline_margin, has_labels=True
+                variant, baseline, margin, baseline_margin, has_labels=True, imputed_margins=imputed
             )
-        conventions = None if self._train is None else self._train.conventions
-        return ServedModel(self.task, targets, self.describe_form(shared[min(shared)]), conventions)
+        form = self.describe_form(shared[min(shared)])
+        return ServedModel(self.task, targets, form, self._conventions)
+
+    @cached_property
+    def _conventions(self) -> InputConventions | None:
+        """The conventions of the file, with the values of the training rows alone. The file may
+        hold error codes in rows that the model has not learned from.
+        """
+        if self._train is None or self._train.conventions is None:
+            return None
+        own_values = summarize_own_values(self.task, self._train)
+        return self._train.conventions._replace(own_values=own_values)
 
     def measure_gain(
         self, shared: Mapping[int, Model], serving: Serving, known: TreeGain | None
@@ -228,18 +233,6 @@ class RowPredictor:
         if not any(is_hour):
             return FormField(name=name, kind="date")
         return FormField(name=name, kind="time" if all(is_hour) else "moment")
-
-
-def _estimate_margin(model: Model | None, test: Rows) -> float | None:
-    """Return the `MARGIN_QUANTILE` quantile of a regressor's absolute errors on the test rows.
-
-    Return None for other models, or if there are too few test rows.
-    """
-    if model is None or model.task.metric != "r2" or len(test) < MIN_MARGIN_ROWS:
-        return None
-    if isinstance(model, AdaptedModel):  # Its cost must not grow with the table.
-        test = sample_rows(test)
-    return to_json_number(np.quantile(np.abs(test.y - model.predict(test.X)), MARGIN_QUANTILE))
 
 
 def _describe_source_field(column: StudyColumn) -> FormField:

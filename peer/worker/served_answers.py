@@ -5,7 +5,9 @@ Rows that the user enters are not stored.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+import math
+import shlex
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -34,17 +36,21 @@ from ..core.model_jobs import (
 from ..learning.errors import DataError
 from ..learning.export.formats import serialize_model
 from ..learning.fitted_models import Classifier, Model, Transformer
-from ..learning.learned_ranges import describe_unlearned_values
+from ..learning.input_limits import InputLimits, lift_limits
 from ..learning.stats.sufficient_statistics import Floats
+from ..learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
 from ..tabular.encoding.encoders import add_conventions
 from ..tabular.io.output_format import write_table
 from ..tabular.io.reshaping import FilledRows
 from ..tabular.io.source_spec import Source
+from ..tabular.io.text_table import Table
 from ..tabular.io.tokenizer import Block
 from ..tabular.loader import PredictionInput, open_manual_row, open_to_predict
+from ..tabular.refused_rows import RefusedRows
 from ..tabular.series.log_tail import ends_in_empty_row
 from ..tabular.series.newest_row import NewestRow, drop_overdue_readings, find_newest_row
 from .file_prediction import predict_table
+from .margins import widen_margin
 from .served_model import ServedModel
 
 
@@ -54,7 +60,7 @@ def answer_query(served: ServedModel, query: ModelQuery[JobResult]) -> JobResult
         case DescribeForm():
             return served.form
         case PredictRow():
-            return predict_values(served, query.values)
+            return predict_values(served, query.values, query.keep_outliers)
         case PredictNewest():
             return predict_last_row(
                 served, query.source, query.mapping, is_growing=query.is_growing
@@ -81,25 +87,34 @@ def find_target(task: Task, trained: Collection[int], name: str | None) -> int:
     return indices[name]
 
 
-def predict_values(served: ServedModel, values: Values) -> RowPredicted:
-    """Predict one entered row with the served model and the local baseline. Raises DataError for an
-    invalid value.
+def predict_values(
+    served: ServedModel, values: Values, keep_outliers: Collection[str] = ()
+) -> RowPredicted:
+    """Predict one entered row with the served model and the local baseline. The columns
+    `keep_outliers` may have any value. Raises DataError for an unknown column.
     """
     model = served.first.model
     mapping = add_conventions({}, served.conventions, model)
     table = open_manual_row(model.task, values, mapping)
-    reader = PredictionInput(model.task, table, mapping, model.words())
-    [(row, X)] = reader.encode_blocks()
-    predicted = _predict_row(served, X, reader.list_notes(), with_baseline=True)
-    has_inputs = not reader.inputs.mark_rows_without_inputs(row)[0]
-    return msgspec.structs.replace(_add_flags(predicted, reader, row), has_inputs=has_inputs)
+    limits = lift_limits(model.task, served.find_limits(), keep_outliers)
+    reader = open_judging_reader(served, table, mapping, limits)
+    [row] = reader.inputs.mapped.table.blocks()
+    predicted = _predict_row(served, reader, row, with_baseline=True)
+    return msgspec.structs.replace(predicted, notes=list(reader.list_notes()))
 
 
-def _add_flags(predicted: RowPredicted, reader: PredictionInput, row: Block) -> RowPredicted:
-    """Add the missing inputs and the reader's doubts to a prediction."""
-    is_doubtful = predicted.is_doubtful or reader.is_doubtful(row)
-    imputed = reader.inputs.list_names(row)
-    return msgspec.structs.replace(predicted, imputed=imputed, is_doubtful=is_doubtful)
+def open_judging_reader(
+    served: ServedModel, table: Table, mapping: Mapping[str, str], limits: InputLimits
+) -> PredictionInput:
+    """Return a reader that gives single rows their verdict."""
+
+    def advise_keeping(column: str) -> str:
+        entry = f"{column}{OUTLIERS_KEY_SUFFIX}={KEEP}"
+        return f"run: {shlex.join(['chinwag', 'data', 'map', served.task.name, entry])}"
+
+    model = served.first.model
+    refused = RefusedRows(advise_keeping)
+    return PredictionInput(model.task, table, mapping, model.words(), None, refused, limits)
 
 
 def predict_last_row(
@@ -107,14 +122,21 @@ def predict_last_row(
 ) -> NewestPredicted:
     """Predict the last row with inputs. Raises DataError if the file is unusable or empty."""
     model = served.first.model
+    words = served.conventions.missing_words if served.conventions else {}
+    mapping = {**words, **mapping}
     table = open_to_predict(model.task, source, mapping, is_growing=is_growing)
     table = drop_overdue_readings(table)
-    reader = PredictionInput(model.task, table, mapping, model.words())
+    limits = served.find_limits()
+    reader = open_judging_reader(served, table, mapping, limits)
     newest = find_newest_row(model.task, reader)
     if isinstance(table.derived, FilledRows):
         # An earlier row would only repeat the readings that are overdue.
         newest.is_blank |= newest.line != table.derived.rows[-1][0]
-    return predict_newest_row(served, reader, newest, table.source)
+    predicted = predict_newest_row(served, reader, newest, table.source)
+    imputed_margins = served.first.imputed_margins
+    return msgspec.structs.replace(
+        predicted, imputed_margins=imputed_margins, limits=limits, missing_words=words
+    )
 
 
 def predict_newest_row(
@@ -125,9 +147,8 @@ def predict_newest_row(
     if newest.has_failed or newest.is_blank or (not newest.is_falling and ends_in_empty_row(log)):
         return NewestPredicted(None, margin)
     row = Block([newest.line], tuple([cell] for cell in newest.cells))
-    predicted = _predict_row(served, reader.encode(row), [], with_baseline=False)
     return NewestPredicted(
-        _add_flags(predicted, reader, row),
+        _predict_row(served, reader, row, with_baseline=False),
         margin,
         newest.n_rows,
         newest.stale_at,
@@ -138,26 +159,38 @@ def predict_newest_row(
 
 
 def _predict_row(
-    served: ServedModel, X: Floats, notes: Sequence[str], *, with_baseline: bool
+    served: ServedModel, reader: PredictionInput, row: Block, *, with_baseline: bool
 ) -> RowPredicted:
+    """Predict a block of one row of the reader's mapped table, unless the reader refuses it."""
+    X = reader.encode(row)
+    assert reader.refused is not None
+    error = reader.refused.error
+    imputed = reader.inputs.list_names(row)
+    blanked = {
+        column.origin
+        for column, value in zip(served.task.columns, X[0].tolist(), strict=True)
+        if math.isnan(value) or column.origin in imputed
+    }
     answers = []
     for target in served.targets.values():
+        now = Prediction()
         alone = None
-        if with_baseline and target.baseline is not None:
-            alone = _predict(target.baseline, X, target.baseline_margin)
-        now = _predict(target.model, X, target.margin)
+        if error is None:
+            margin = widen_margin(target.margin, target.imputed_margins, blanked)
+            now = _predict(target.model, X, margin)
+        if error is None and with_baseline and target.baseline is not None:
+            alone = _predict(target.baseline, X, None if blanked else target.baseline_margin)
         answers.append(TargetPrediction(target.model.task.target.name, now, alone))
-    doubts = describe_unlearned_values(served.first.model, X)
-    targets = answers if served.task.extra_targets else msgspec.UNSET
     first = answers[0] if 0 in served.targets else TargetPrediction("", Prediction(), None)
-    is_doubtful = bool(doubts or first.now.unfamiliar)
     return RowPredicted(
         served.first.variant,
         first.now,
         first.alone,
-        [*notes, *doubts],
-        targets,
-        is_doubtful=is_doubtful,
+        targets=answers if served.task.extra_targets else msgspec.UNSET,
+        imputed=imputed,
+        has_inputs=not reader.inputs.mark_rows_without_inputs(row)[0],
+        is_doubtful=bool(first.now.unfamiliar) or reader.is_doubtful(row),
+        refusal=None if error is None else f"{error.sentence} To get a prediction, {error.next}",
     )
 
 
@@ -183,18 +216,25 @@ def _predict_file(served: ServedModel, query: PredictFile) -> FilePredicted:
     models = [target.model for target in served.targets.values()]
     per_target = models if served.task.extra_targets else []
     table = predict_table(
-        models[0], query.source, mapping, query.out, "file", per_target, with_probabilities=True
+        models[0],
+        query.source,
+        mapping,
+        query.out,
+        "file",
+        per_target,
+        limits=served.find_limits(),
+        with_probabilities=True,
     )
     with open(query.out, "wb") as file:
         count = write_table(file, query.out, table.header, table.rows, table.style)
-    return FilePredicted(served.first.variant, count, table.notes)
+    return FilePredicted(served.first.variant, count, table.notes, len(table.tally.refused.lines))
 
 
 def _export(served: ServedModel, query: ExportModel) -> ModelExported:
     target = served.targets[find_target(served.task, served.targets, query.target)]
     card = {**target.model.describe(), **query.count}
     # Only `chinwag model export` tells the owner that a file describes the device's numbers.
-    conventions = served.conventions and served.conventions._replace(numbers={})
+    conventions = served.conventions and served.conventions._replace(numbers={}, own_values=None)
     content = serialize_model(target.model, query.format, card, conventions)
     Path(query.out).write_bytes(content)
     return ModelExported(target.variant)

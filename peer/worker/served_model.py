@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any, Final, cast
 
@@ -20,9 +20,10 @@ from protocol.cards.tasks import Task
 
 from ..core.model_jobs import InputForm
 from ..home.served_files import INDEX, ServedFile, ServedIndex, read_metadata
-from ..learning.encoded_dataset import InputConventions, NumberConvention
+from ..learning.encoded_dataset import InputConventions, NumberConvention, OwnValues
 from ..learning.export.formats import CARD, build_model, list_arrays
 from ..learning.fitted_models import Model
+from ..learning.input_limits import InputLimits, find_input_limits
 from ..learning.stats.sufficient_statistics import Floats
 from .requests import REPORT_KEY
 
@@ -34,7 +35,8 @@ CONTENTS: Final = "chinwag.contents"
 class ServedTarget:
     """The served model of one target, and the model of this device's rows alone (`baseline`).
 
-    The margins bound the errors of both on the test rows of a regression.
+    The margins bound the errors of both on the test rows of a regression. `imputed_margins` are
+    those of the served model without each input.
     """
 
     model: Model
@@ -42,6 +44,7 @@ class ServedTarget:
     margin: float | None = None
     baseline_margin: float | None = None
     has_labels: bool = False
+    imputed_margins: Mapping[str, float] = field(default_factory=dict)
 
     @property
     def variant(self) -> str:
@@ -60,6 +63,11 @@ class ServedModel:
     @property
     def first(self) -> ServedTarget:
         return self.targets[min(self.targets)]
+
+    def find_limits(self) -> InputLimits:
+        """Return the limits beyond which a row gets no prediction on this device."""
+        own_values = self.conventions.own_values if self.conventions else None
+        return find_input_limits(self.first.model, own_values)
 
     def with_shared(self, shared: Model) -> ServedModel:
         """Return a copy that serves a newer shared model of a task with one target."""
@@ -80,6 +88,7 @@ class _TargetEntry(msgspec.Struct, frozen=True):
     margin: float | None
     baseline_margin: float | None
     has_labels: bool
+    imputed_margins: Mapping[str, float] = {}
 
 
 class _Contents(msgspec.Struct, frozen=True):
@@ -88,7 +97,8 @@ class _Contents(msgspec.Struct, frozen=True):
     conventions: InputConventions | None
     numbers: Mapping[str, NumberConvention] = {}
     unlisted: Mapping[str, tuple[str, ...]] = {}
-    """The last two fields of the conventions, which a release that predates them would refuse
+    own_values: OwnValues | None = None
+    """The last three fields of the conventions, which a release that predates them would refuse
     there after a rollback.
     """
 
@@ -134,11 +144,23 @@ def _encode(served: ServedModel, index: ServedIndex, report: Mapping[str, Any] |
         model = add(target.model)
         baseline = None if target.baseline is None else add(target.baseline)
         entries[number] = _TargetEntry(
-            model, baseline, target.margin, target.baseline_margin, target.has_labels
+            model,
+            baseline,
+            target.margin,
+            target.baseline_margin,
+            target.has_labels,
+            target.imputed_margins,
         )
     conventions = served.conventions or InputConventions({}, {})
-    older = cast(InputConventions, conventions[:-2])
-    contents = _Contents(entries, served.form, older, conventions.numbers, conventions.unlisted)
+    older = cast(InputConventions, conventions[:-3])
+    contents = _Contents(
+        entries,
+        served.form,
+        older,
+        conventions.numbers,
+        conventions.unlisted,
+        conventions.own_values,
+    )
     metadata = {
         CARD: entries[min(entries)].model.card,
         INDEX: msgspec.json.encode(index, enc_hook=str.__str__).decode(),
@@ -166,9 +188,14 @@ def _decode(task: Task, content: bytes) -> ServedModel:
         model = restore(entry.model, number)
         baseline = None if entry.baseline is None else restore(entry.baseline, number)
         targets[number] = ServedTarget(
-            model, baseline, entry.margin, entry.baseline_margin, entry.has_labels
+            model,
+            baseline,
+            entry.margin,
+            entry.baseline_margin,
+            entry.has_labels,
+            entry.imputed_margins,
         )
     conventions = contents.conventions and contents.conventions._replace(
-        numbers=contents.numbers, unlisted=contents.unlisted
+        numbers=contents.numbers, unlisted=contents.unlisted, own_values=contents.own_values
     )
     return ServedModel(task, targets, contents.form, conventions)

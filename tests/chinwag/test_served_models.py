@@ -98,11 +98,27 @@ def test_column_of_words_is_not_taken_for_missing_numbers(home):
 
 
 @pytest.mark.parametrize("n_rows", [1, 3])
-def test_one_word_in_place_of_every_number_counts_as_missing(home, n_rows):
+def test_word_in_place_of_a_number_gets_no_prediction(home, n_rows):
     model = chinwag.load_model("lda", home=home)
-    frame = pd.DataFrame({"rpm": [1460] * n_rows, "temp": "ERR"})
-    with pytest.warns(UserWarning, match="ERR.* counts as missing"):
-        chances = model.predict_proba(frame)
-    beside_a_number = pd.DataFrame({"rpm": [1460, 1460], "temp": ["ERR", "29"]})
-    with pytest.warns(UserWarning, match="ERR.* counts as missing"):
-        assert chances[0] == pytest.approx(model.predict_proba(beside_a_number)[0])
+    frame = pd.DataFrame({"rpm": 1460, "temp": ["29", *["ERR"] * n_rows]})
+    with pytest.raises(ValueError, match="temp is 'ERR'") as raised:
+        model.predict_proba(frame)
+    assert raised.value.rows == list(range(1, n_rows + 1))
+    assert len(model.predict(frame.replace("ERR", ""))) == len(frame)
+
+
+def test_value_beyond_the_limits_is_predicted_only_on_request(home):
+    frame = pd.DataFrame({"rpm": 1460, "temp": [29.0, 1e7]})
+    with pytest.raises(ValueError, match=r"keep_outliers=\['temp'\]") as raised:
+        chinwag.load_model("lda", home=home).predict(frame)
+    assert raised.value.rows == [1]
+    assert len(chinwag.load_model("lda", home=home, keep_outliers=["temp"]).predict(frame)) == 2
+    with pytest.raises(ValueError, match="no numeric input 'tmp'"):
+        chinwag.load_model("lda", home=home, keep_outliers=["tmp"])
+
+
+def test_fitted_estimator_predicts_such_a_value_and_warns():
+    X = np.linspace(20.0, 30.0, 50)[np.random.default_rng(0).permutation(50), None]
+    fitted = chinwag.GossipRegressor("ridge").fit(X, 2 * X[:, 0])
+    with pytest.warns(UserWarning, match="unreliable"):
+        assert fitted.predict([[1e4]]) == pytest.approx([2e4], rel=0.05)

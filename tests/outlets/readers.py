@@ -30,7 +30,7 @@ def read_table(pump, table, notes):
     # The table repeats the row, so one dead sensor shows beside the answer.
     missing = [name for name in INPUTS if not rows[1][name][:1].isdigit()]
     shown = missing if len(missing) < len(INPUTS) else None
-    return judge(pump, rows[1]["prediction"], "line 3 of " in notes or shown)
+    return judge(pump, rows[1]["prediction"] or None, "line 3 of " in notes or shown)
 
 
 def cut_log(pump):

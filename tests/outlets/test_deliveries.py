@@ -6,6 +6,8 @@ from random import Random
 
 import pytest
 
+from peer.relay.prediction_messages import REFUSED, format_withdrawal
+
 from .device import run_device, until
 from .faults import INTERVAL_S, judge
 
@@ -40,8 +42,10 @@ def publish(device, name, text, *options):
     return warnings, until(lambda: device.read_retained(name))
 
 
-@pytest.mark.parametrize("code", ["-1270", "ERR", "-999", "<5"])
-def test_error_code_is_flagged_without_its_value(device, code):
+@pytest.mark.parametrize(
+    ("code", "is_withdrawn"), [("-1270", True), ("ERR", True), ("-999", False), ("<5", False)]
+)
+def test_error_code_is_withdrawn_or_flagged_without_its_value(device, code, is_withdrawn):
     pump = device.pump
     pump.change()
     pump.append(pump.readings | {"temp": code, "power": ""})
@@ -49,6 +53,9 @@ def test_error_code_is_flagged_without_its_value(device, code):
     device.client.publish("asked/rows", json.dumps(pump.sent))
     asked = json.loads(until(lambda: device.heard.get("asked/prediction")))
     for payload in (device.read_retained("newest"), asked):
+        if is_withdrawn:
+            assert payload == format_withdrawal(REFUSED)
+            continue
         assert payload["is_doubtful"] is True
         assert payload.keys() <= {"answer", "margin", "is_imputed", "is_doubtful"}
     pump.recover()
@@ -61,6 +68,7 @@ def test_blank_value_is_imputed_but_not_doubtful(device):
     pump.append(pump.readings | {"temp": ""})
     payload = device.read_retained("newest")
     assert (payload["is_imputed"], payload["is_doubtful"]) == (True, False)
+    assert payload["margin"] > 30  # The temperature adds up to 45 to either side of the mean.
 
 
 def test_hourly_batches_keep_the_prediction_until_they_stop(device):

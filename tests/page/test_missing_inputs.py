@@ -44,7 +44,8 @@ def fill_in_form(window, pump):
             page.locator(f"#f-{name}").fill(cell if cell[:1].isdigit() else "")
     page.evaluate("new Promise(done => requestAnimationFrame(() => setTimeout(done)))")
     answer = page.locator(".answer")
-    [number] = re.findall(r"\d[\d.]*", answer.locator("h1").inner_text())
+    heading = answer.locator("h1").inner_text()
+    [number] = [None] if "No prediction" in heading else re.findall(r"\d[\d.]*", heading)
     return judge(pump, number, answer.locator(".trouble").all_inner_texts())
 
 

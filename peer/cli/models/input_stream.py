@@ -113,9 +113,10 @@ def answer_standard_input(
 
     with tempfile.TemporaryDirectory(prefix="chinwag-") as folder:
         path = Path(folder) / "standard input"
-        n_refused = _write_batches(out, predict_stream(predict, skip_line))
+        n_refused, remedy = _write_batches(out, predict_stream(predict, skip_line))
     if n_skipped or n_refused:
-        raise DataError(f"{plural(n_skipped + n_refused, 'line')} of the input could not be read.")
+        lines = plural(n_skipped + n_refused, "line")
+        raise DataError(f"{lines} of the input got no prediction.", remedy)
 
 
 def write_rows(
@@ -144,9 +145,12 @@ def write_rows(
     return count
 
 
-def _write_batches(out: CommandOutput, tables: Iterator[PredictedTable]) -> int:
-    """Write batches under the header of the first, and return the number of refused rows."""
+def _write_batches(out: CommandOutput, tables: Iterator[PredictedTable]) -> tuple[int, str | None]:
+    """Write batches under the header of the first. Return the number of refused rows, and the
+    remedy for the last of them.
+    """
     n_refused = 0
+    remedy = None
     first = next(tables)
     for table in chain([first], tables):
         for note in table.notes:
@@ -161,7 +165,9 @@ def _write_batches(out: CommandOutput, tables: Iterator[PredictedTable]) -> int:
             )
         sys.stdout.flush()
         n_refused += len(table.tally.refused.lines)
-    return n_refused
+        if table.tally.refused.error is not None:
+            remedy = table.tally.refused.error.next
+    return n_refused, remedy
 
 
 def _append_csv(rows: Iterable[list[str]], style: OutputFormat) -> None:

@@ -76,6 +76,12 @@ model_file_option = click.option(
     is_flag=True,
     help="Also add the probability of each class, in columns named probability_CLASS.",
 )
+@click.option(
+    "--keep-outliers",
+    metavar="COLUMN",
+    multiple=True,
+    help="Predict even where the model has learned from nothing like the values of COLUMN.",
+)
 @sheet_option
 @model_file_option
 @add_variant_options
@@ -97,6 +103,7 @@ def predict(
     require_all: bool,
     timezone: str | None,
     probabilities: bool,
+    keep_outliers: tuple[str, ...],
     text: str | None,
     encoder: str | None,
     window_s: float | None,
@@ -110,14 +117,15 @@ def predict(
     Columns are matched by name, using the mapping from `data map`. FILE may be - for standard
     input, whose lines are answered as they arrive unless you pass --out.
 
-    Unknown categories get a neutral prediction, and invalid numbers and dates count as missing
-    values. Both are reported, as are rows without any input or prediction.
+    Empty cells and unknown categories are imputed. A row gets an empty prediction if it has no
+    input, or a value that is unreadable or unlike all that the model has learned from. The exit
+    code is then 6.
 
     A model of pictures, sounds or text also takes files and folders, and writes one line per file.
     Its last column, `unfamiliar`, is true for an input that resembles none of the classes. A
     terminal shows "None of these" for it.
     """
-    from ...client.training_rows import build_input_mapping, restore_input_header
+    from ...client.training_rows import build_input_mapping, load_limits, restore_input_header
     from ...worker.file_prediction import predict_table
     from .input_source import check_output, name_input, open_source, show_progress
     from .input_stream import answer_standard_input, write_rows
@@ -153,6 +161,7 @@ def predict(
         target=target,
         form=chosen_form,
         per_target=per_target,
+        limits=load_limits(loaded, keep_outliers),
         with_probabilities=probabilities,
     )
     media = _open_media_model(out, loaded, text, encoder, sheet)
@@ -191,7 +200,7 @@ def predict(
                 out.note(note)
             refused = table.tally.refused
             if refused.error is not None:
-                problem = f"{plural(count, 'row')} predicted. The task does not allow the values of {plural(len(refused.lines), 'other row')}."
+                problem = f"No prediction for {len(refused.lines):,} of {plural(count, 'row')}. {refused.error.sentence}"
                 raise DataError(problem, refused.error.next)
     if target != "-":
         result = {

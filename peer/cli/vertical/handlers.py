@@ -15,6 +15,7 @@ from ...status.references import format_reference
 from ...terminal.output import CommandOutput, get_output
 from ...terminal.short_form import format_request
 from ...terminal.vertical_tasks import describe_cost, format_vertical_card, format_vertical_task
+from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
 from ..datasets.options import resolve_table
 from ..tasks.display import require_consent
@@ -201,7 +202,7 @@ def predict_jointly(
         _write_predictions(source, task.join_on, result, target, form)
     count = len(result.rows)
     joint = result.joint_rows
-    if target != "-":
+    if target != "-" and not result.refused:
         summary = {
             "task": task.name,
             "rows": count,
@@ -211,12 +212,15 @@ def predict_jointly(
         }
         out.print_result(summary, f"{plural(count, 'row')} predicted into {target}")
     for note in (
-        f"model: joint for {plural(joint, 'row')}, local for {count - joint:,}",
+        f"model: joint for {plural(joint, 'row')}, local for {count - joint - result.refused:,}",
         *result.notes,
     ):
         out.note(note)
     if result.next:
         out.note(f"next: {result.next}")
+    if result.refused:
+        problem = f"No prediction for {result.refused:,} of {plural(count, 'row')}."
+        raise ControlError(problem, 'see the rows whose column `used` is "none"', Exit.SCHEMA)
 
 
 def _write_predictions(

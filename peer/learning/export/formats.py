@@ -37,6 +37,7 @@ from ...text.install_advice import format_install_command
 from ..encoded_dataset import InputConventions, NumberConvention
 from ..errors import DataError
 from ..fitted_models import REGIONS, Classifier, Model, form_of
+from ..input_limits import INPUT_LIMITS, find_input_limits
 from ..pooled_classes import POOLED_CLASSES
 from ..stats.sufficient_statistics import Floats
 from ..unfamiliar_inputs import restore_regions
@@ -106,6 +107,8 @@ def serialize_model(
         card = {**card, "date_orders": dict(conventions.date_orders)}
     if conventions is not None and conventions.numbers and model.task.epsilon is None:
         card = {**card, "number_formats": dict(conventions.numbers)}
+    if conventions is not None and conventions.own_values and model.task.epsilon is None:
+        card = {INPUT_LIMITS: find_input_limits(model, conventions.own_values), **card}
     if conventions is not None and conventions.date_ranges and model.task.epsilon is None:
         # The first and last day belong to single rows, so a file that may be passed on gets only
         # their months.

@@ -13,10 +13,11 @@ from protocol.tensors import Arrays
 
 from ..encoded_dataset import Rows
 from ..fitted_models import REGIONS, Bayes, Classifier, Linear, Model, Regression, Transformer
-from ..learned_ranges import LEARNED_RANGES, compute_learned_ranges
+from ..learned_ranges import compute_learned_ranges
 from ..learners.layers import Learner
 from ..model_plugins import find_plugin
 from ..pooled_classes import POOLED_CLASSES, PooledClasses
+from ..stats.class_ranges import CLASS_RANGES, compute_class_ranges
 from ..stats.pooled_moments import counts_of
 from ..stats.sufficient_statistics import estimate_peer_count, pooled_rows
 from ..unfamiliar_inputs import fit_regions
@@ -98,9 +99,9 @@ def fit(
     regions = fit_regions(task, statistics)
     if regions is not None:
         about[REGIONS] = regions
-    ranges = compute_learned_ranges(task, statistics)
-    if ranges:
-        about[LEARNED_RANGES] = ranges
+    about |= compute_learned_ranges(task, statistics)
+    if class_ranges := compute_class_ranges(task, statistics):
+        about[CLASS_RANGES] = class_ranges
     kind = kind_of(task)
     if task.is_classification and "counts" in statistics:
         counts = counts_of(statistics)

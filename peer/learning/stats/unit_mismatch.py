@@ -204,9 +204,10 @@ def read_moments(task: Task, statistics: Arrays, n_peers: float) -> Floats | Non
     """
     if MOMENTS in statistics:
         return statistics[MOMENTS]
-    squares = _read_squares(task, statistics)
+    squares = read_squares(task, statistics)
     if squares is None:
         return None
+    squares = squares.sum(axis=0)
     n_columns = len(task.columns)
     nullable = nullable_columns(task)
     sums = np.atleast_2d(statistics["sums"]).sum(axis=0)
@@ -226,9 +227,9 @@ def read_moments(task: Task, statistics: Arrays, n_peers: float) -> Floats | Non
     )
 
 
-def _read_squares(task: Task, statistics: Arrays) -> Floats | None:
-    """Return the sums of squares of the normalized columns, or None if the model sums something
-    other than the columns themselves.
+def read_squares(task: Task, statistics: Arrays) -> Floats | None:
+    """Return the sums of squares of the normalized columns, in one row or one for each class, or
+    None if the model sums something other than the columns themselves.
     """
     is_transformed = (
         task.model == "k-means" or task.model.startswith("rff-") or task.forecast is not None
@@ -236,9 +237,9 @@ def _read_squares(task: Task, statistics: Arrays) -> Floats | None:
     if is_transformed or task.has_submodels or "sums" not in statistics:
         return None
     if "squares" in statistics:
-        return np.asarray(np.atleast_2d(statistics["squares"]).sum(axis=0))
+        return np.atleast_2d(statistics["squares"])
     if "second" not in statistics:
         return None
     row_lengths = np.arange(statistics["sums"].shape[-1], 0, -1)
     diagonal = np.cumsum(row_lengths) - row_lengths
-    return np.asarray(np.atleast_2d(statistics["second"])[:, diagonal].sum(axis=0))
+    return np.asarray(np.atleast_2d(statistics["second"])[:, diagonal])

@@ -118,9 +118,10 @@ class VerticalStatus(ResponseModel, frozen=True):
 class JointPredictions(ResponseModel, frozen=True):
     """The predictions of a vertical federated model, with one row per input row.
 
-    The column `used` is "joint", or "local" if only this device's features were available. If a
-    partner has repeated scores that predate a change to its table, a further column, `scored_on`,
-    has their dates. `notes` explain both.
+    The column `used` is "joint", or "local" if only this device's features were available. It is
+    "none" in the `refused` rows, whose other cells are empty. If a partner has repeated scores that
+    predate a change to its table, a further column, `scored_on`, has their dates. `notes` explain
+    all three.
     """
 
     columns: list[str]
@@ -129,3 +130,4 @@ class JointPredictions(ResponseModel, frozen=True):
     classes: list[str]
     notes: list[str]
     next: str | None
+    refused: int = 0

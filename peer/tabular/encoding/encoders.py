@@ -138,7 +138,11 @@ def add_conventions(
     conventions = conventions or InputConventions({}, {})
     if model is not None:
         facts = collect_model_facts(model, conventions, mapping)
-        mapping = {**mapping, FACTS_KEY: msgspec.json.encode(facts).decode()}
+        mapping = {
+            **conventions.missing_words,
+            **mapping,
+            FACTS_KEY: msgspec.json.encode(facts).decode(),
+        }
         conventions = widen_to_pooled_ranges(conventions, model)
     ranges = {name + RANGE_KEY_SUFFIX: text for name, text in conventions.date_ranges.items()}
     orders = {name + ORDER_KEY_SUFFIX: text for name, text in conventions.date_orders.items()}
@@ -319,6 +323,8 @@ class DateEncoder:
             if not self._form or self._form.format_day(text) != day
         }
         self._invalid = CellExamples()
+        self.invalid_rows: list[int] = []
+        """The positions of the cells that were no dates in the last call of `encode`."""
         self._example: tuple[str, str, str] | None = None
         """An ambiguous date as (original text, chosen date, alternative date)."""
         self._serial: tuple[str, str] | None = None
@@ -347,9 +353,10 @@ class DateEncoder:
             cells = [self._overrides.get(cell, cell) for cell in cells]
         form = self._form or DateFormat(has_date=False, has_time=False)
         timestamps = form.parse(cells)
-        for k in np.flatnonzero(np.isnat(timestamps)).tolist():
-            if cells[k].lower() not in NUMERIC_MISSING:
-                self._invalid.add(cells[k])
+        unread = np.flatnonzero(np.isnat(timestamps)).tolist()
+        self.invalid_rows = [k for k in unread if cells[k].lower() not in NUMERIC_MISSING]
+        for k in self.invalid_rows:
+            self._invalid.add(cells[k])
         if self._serial is None:
             found = (
                 (cell, str(moment)[:10])
@@ -372,7 +379,11 @@ class DateEncoder:
         seconds, indices = np.unique(timestamps.view(np.int64), return_inverse=True)
         distinct = seconds.view(timestamps.dtype)
         features = [compute_date_feature(column, distinct, form) for column in self.columns]
-        return np.stack(features, axis=1)[indices]
+        encoded = np.stack(features, axis=1)[indices]
+        # A cell such as 12.25.25 may have been read as a time, where the model needs a day.
+        is_useless = np.isnan(encoded).all(axis=1) & ~np.isnat(timestamps)
+        self.invalid_rows += np.flatnonzero(is_useless).tolist()
+        return encoded
 
     def _convert_to_zone(
         self, cells: Sequence[str], timestamps: NDArray[np.datetime64]

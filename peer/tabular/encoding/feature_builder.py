@@ -14,9 +14,10 @@ from protocol.cards.tasks import DEFAULT_CATEGORIES, MAX_CATEGORY_BYTES, Column,
 from protocol.model_registry import KINDS
 from protocol.wire import Text, WireError
 
-from ...learning.encoded_dataset import MAX_VALUE, InputConventions
+from ...learning.encoded_dataset import MAX_VALUE, InputConventions, OwnValues
 from ...learning.errors import DataError
 from ...learning.stats.sufficient_statistics import Floats
+from ...learning.suspect_cells import KEEP, OUTLIERS_KEY_SUFFIX
 from ...text.cell_text import MISSING, parse_float
 from ...text.user_messages import join_messages
 from ..io.number_formats import NUMERIC_MISSING
@@ -26,17 +27,22 @@ from ..mapping.class_label_mapping import class_key
 from ..mapping.column_request import list_feature_columns
 from ..mapping.mapped_table import MappedTable, Recoder
 from ..mapping.unit_conversion import guess_unit_from_range
+from ..profiling.column_types import MIN_CATEGORY_ROWS
 from ..profiling.number_format_inference import CellExamples
 from ..refused_rows import RefusedRows
 from .clipping import clip_to_range, count_beyond_range, describe_beyond_range
 from .encoders import HOURS, CategoryEncoder, DateEncoder, build_encoders, collect_conventions
 from .incomplete_rows import suggest_allowing_blanks
+from .missing_inputs import count_unreadable
 
 _CATEGORY: Final = Text(MAX_CATEGORY_BYTES)
 """Validator for category names, which must be short and printable."""
 
 MAX_UNLISTED: Final = 1000
 """The number of a column's unlisted categories that are remembered. Each prediction reads them."""
+
+MAX_MISSING_WORDS: Final = 8
+"""The number of words for a missing number, such as ERR, that are counted in each block."""
 
 
 class FeatureBuilder:
@@ -49,7 +55,8 @@ class FeatureBuilder:
     allow_missing : bool
         Allow missing and invalid values in any feature, as in a prediction.
     refused : RefusedRows, optional
-        Records the rows that the task does not allow. Without it, such a row raises DataError.
+        Records the rows that cannot be predicted. Without it, a row that the task does not allow
+        raises DataError, and an unreadable cell counts as missing.
     """
 
     def __init__(
@@ -96,6 +103,7 @@ class FeatureBuilder:
 
         self._invalid: dict[tuple[str, str], CellExamples] = {}
         """Invalid cells that were tolerated as missing, by numeric column and fault."""
+        self._missing_words: dict[str, Counter[str]] = {}
         self._range_notes: list[str] = []
         """Notes on training values that were clipped to a declared range."""
         self._beyond_range: list[Counter[tuple[str, str]]] = [Counter() for _ in task.columns]
@@ -132,7 +140,19 @@ class FeatureBuilder:
             for _, encoder in self._encoders
             if isinstance(encoder, CategoryEncoder) and encoder.unlisted
         }
+        confirmed = tuple(
+            column.name
+            for column in self._task.columns
+            if self._mapped.mapping.get(column.name + OUTLIERS_KEY_SUFFIX) == KEEP
+        )
+        missing_words = {
+            f"{name}:{word}": "NA"
+            for name, words in self._missing_words.items()
+            for word, count in words.items()
+            if count >= MIN_CATEGORY_ROWS
+        }
         return conventions._replace(
+            own_values=OwnValues(confirmed=confirmed, missing_words=missing_words),
             unlisted=unlisted,
             date_orders={**orders, **conventions.date_orders},
             numbers=self._mapped.learn_number_conventions(samples),
@@ -188,6 +208,35 @@ class FeatureBuilder:
             for k, values in zip(outputs, encoder.encode(cells).T, strict=True):
                 self._check_missing(block, self._task.columns[k], values)
                 X[:, k] = values
+            if isinstance(encoder, DateEncoder):
+                self._refuse_unreadable(
+                    block, encoder.columns[0].origin, encoder.invalid_rows, "date"
+                )
+
+    def check_readable(self, block: Block, name: str, values: Floats) -> None:
+        """Refuse the rows to predict whose cell in a numeric column is unreadable. In training,
+        count the words among such cells instead.
+        """
+        unreadable = count_unreadable(self._mapped, block, name, values)
+        if self._refused is None:
+            words = self._missing_words.setdefault(name, Counter())
+            for cell, count in unreadable.most_common(MAX_MISSING_WORDS):
+                words[cell] += 0 if any(map(str.isdigit, cell)) else count
+        elif unreadable:
+            cells = self._mapped.get_cells(block, name)
+            rows = [row for row, cell in enumerate(cells) if cell in unreadable]
+            self._refuse_unreadable(block, name, rows, "number")
+
+    def _refuse_unreadable(self, block: Block, name: str, rows: Sequence[int], kind: str) -> None:
+        """Refuse the `rows` to predict whose cell in a column is not a readable number or date."""
+        if self._refused is None or not rows:
+            return
+        cell = self._mapped.get_cells(block, name)[min(rows)]
+        error = DataError(
+            f"{name} is {quote_cell(cell)}, which cannot be read as a {kind}.",
+            "correct the cell, or leave it empty to have it imputed",
+        )
+        self._refused.add((name, "unreadable"), block.lines, np.unique(rows), error)
 
     def _parse_numbers(self, block: Block, column: Column) -> Floats:
         values, invalid = self._mapped.parse_numbers(block, column.name)
@@ -197,7 +246,8 @@ class FeatureBuilder:
         if invalid and self._is_strict:
             raise self._mapped.build_number_error(block, invalid[0], column.name)
         cells = self._mapped.get_cells(block, column.name)
-        for k in invalid:
+        self.check_readable(block, column.name, values)
+        for k in invalid if self._refused is None else ():
             fault = "is too large" if parse_float(cells[k]) else "is not a number"
             self._invalid.setdefault((column.name, fault), CellExamples()).add(cells[k])
         self._check_missing(block, column, values)
@@ -249,19 +299,20 @@ class FeatureBuilder:
             if other is not None:
                 command = self._mapped.request.command.format({}, {column.name: other.name})
                 error.next = f"{command}   if it is in {other.name}; or {error.next}"
-            self._refuse(block, outside, error)
+            self._refuse(block, column, outside, error)
         if not KINDS[self._task.model].has_negatives:
             negative = np.flatnonzero(values < 0.0)
             if negative.size:
                 message = f"{column.name} is {values[negative[0]]:g}, and {self._task.model} needs non-negative values"
                 error = self._build_row_error(block, int(negative[0]), column, message)
-                self._refuse(block, negative, error)
+                self._refuse(block, column, negative, error)
 
-    def _refuse(self, block: Block, rows: NDArray[np.intp], error: DataError) -> None:
+    def _refuse(
+        self, block: Block, column: Column, rows: NDArray[np.intp], error: DataError
+    ) -> None:
         if self._refused is None:
             raise error
-        self._refused.error = self._refused.error or error
-        self._refused.lines.update(block.lines[row] for row in rows.tolist())
+        self._refused.add((column.name, "range"), block.lines, rows, error)
 
     def _check_text(self, block: Block, row: int, column: Column, text: str) -> None:
         try:

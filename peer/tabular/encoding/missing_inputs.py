@@ -6,7 +6,9 @@ known one, and a derived column can have a value without its sources.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
+from itertools import compress
 from typing import Final
 
 import numpy as np
@@ -15,14 +17,14 @@ from numpy.typing import NDArray
 from protocol.cards.tasks import Task
 
 from ...learning.encoded_dataset import MAX_VALUE
-from ...text.formatting import plural
+from ...learning.stats.sufficient_statistics import Floats
+from ...text.cell_text import unwrap_cell
 from ..io.fast_numbers import factorize
-from ..io.number_formats import NUMERIC_MISSING
+from ..io.number_formats import NUMERIC_MISSING, parse_formatted_number
 from ..io.tokenizer import Block
 from ..mapping.column_request import RequestedColumn
 from ..mapping.mapped_table import MappedTable, Recoder
-
-MAX_NAMED_ROWS: Final = 5
+from ..profiling.missing_codes import CODES
 
 LIMIT_SIGNS: Final = ("<", ">", "≤", "≥")
 
@@ -86,12 +88,18 @@ class MissingInputs:
         return list(dict.fromkeys(each.name for each in columns if self.mark(row, each)[0]))
 
 
-def describe_rows_without_inputs(n_rows: int, first_places: Sequence[str]) -> list[str]:
-    """Return a note on the rows that lack all inputs, if there are any."""
-    if not n_rows:
-        return []
-    places = ", ".join(first_places) + " …" * (n_rows > len(first_places))
-    return [
-        f"{plural(n_rows, 'row has', 'rows have')} no input at all ({places}). "
-        "Such a prediction rests on imputed values, and says nothing about its row."
-    ]
+def count_unreadable(mapped: MappedTable, block: Block, name: str, values: Floats) -> Counter[str]:
+    """Count the cells of a numeric column that became missing `values` (n,), although they are no
+    known marker or code, and the owner has not said what they mean.
+    """
+    is_missing = ~(np.abs(values) <= MAX_VALUE)
+    if not is_missing.any():
+        return Counter()
+    counts = Counter(compress(mapped.get_cells(block, name), is_missing.tolist()))
+    for cell in list(counts):
+        text = unwrap_cell(cell)
+        number = parse_formatted_number(text)
+        is_code = number is not None and number.value in CODES
+        if is_code or text.lower() in NUMERIC_MISSING or f"{name}:{cell}" in mapped.mapping:
+            del counts[cell]
+    return counts

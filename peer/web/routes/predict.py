@@ -29,10 +29,12 @@ Values = Mapping[str, str | int | float | None]
 
 class Question(RequestModel, frozen=True):
     """One input row, keyed by the column names from `GET /predict/{id}`. Omitted or null values
-    count as missing. A model of text takes one value, the text, under any name.
+    count as missing. A model of text takes one value, the text, under any name. The columns
+    `keep_outliers` are predicted even if the model has learned from nothing like their values.
     """
 
     values: dict[str, str | int | float | None]
+    keep_outliers: tuple[str, ...] = ()
 
 
 class Field(ResponseModel, frozen=True):
@@ -93,9 +95,10 @@ class Answers(ResponseModel, frozen=True):
     """Predictions of the served model (`now`) and the local baseline, if any (`alone`), with notes
     on how the row was parsed.
 
-    `imputed` names the inputs that the row lacks. If `has_inputs` is false, it lacks all of them,
-    apart from a time, and the prediction says nothing about it. `is_doubtful` is true if a value
-    makes the prediction unreliable.
+    `imputed` names the inputs that the row lacks, which the margin allows for. If `has_inputs` is
+    false, it lacks all of them, apart from a time. If the row cannot be predicted, `refusal` says
+    why, and every answer is null. `is_doubtful` is true if a value is a limit such as "<5", an
+    unknown category or clipped.
     """
 
     now: Answer
@@ -104,6 +107,7 @@ class Answers(ResponseModel, frozen=True):
     imputed: list[str]
     has_inputs: bool
     is_doubtful: bool
+    refusal: str | None
     variant: str
     targets: list[TargetAnswers] | UnsetType = UNSET
 
@@ -155,7 +159,7 @@ def routes(daemon: Daemon) -> list[Route]:
         cells = {
             name: str(value) if isinstance(value, int) else value for name, value in values.items()
         }
-        _, result = await run_model_job(daemon, request, PredictRow(cells))
+        _, result = await run_model_job(daemon, request, PredictRow(cells, question.keep_outliers))
         return result.to_json()
 
     return [

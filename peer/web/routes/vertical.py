@@ -5,6 +5,7 @@ reports their state.
 from __future__ import annotations
 
 import asyncio
+import math
 import secrets
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
@@ -423,7 +424,12 @@ class VerticalApi:
                 )
             written = await self._daemon.read_file(job)
             notes = [get_plain_text(note) for note in result.notes[-MAX_NOTES:]]
-            summary = {"rows": written.rows, "joint_rows": result.joint_rows, "notes": notes}
+            summary = {
+                "rows": written.rows,
+                "joint_rows": result.joint_rows,
+                "refused": result.refused,
+                "notes": notes,
+            }
             return await send_file(Path(job.out), "text/csv", summary)
 
     async def _predict(self, task: VerticalTask, body: PredictionRows) -> JointPredictions:
@@ -457,6 +463,7 @@ class VerticalApi:
             columns=columns,
             rows=rows,
             joint_rows=joint_rows,
+            refused=sum(math.isnan(output[0]) for output in outputs),
             classes=list(task.table.classes),
             notes=list(outcome.notes),
             next=outcome.next,
@@ -600,6 +607,10 @@ def _tabulate(
         values = [[round(value, 6) for value in row] for row in outputs]
     else:
         columns, values = ["prediction"], [[*row] for row in outputs]
-    return [*columns, "used"], [
-        [*row, "joint" if flag else "local"] for row, flag in zip(values, is_joint, strict=True)
-    ]
+    rows: list[list[str | float]] = []
+    for cells, output, flag in zip(values, outputs, is_joint, strict=True):
+        if math.isnan(output[0]):
+            rows.append([*[""] * len(cells), "none"])
+        else:
+            rows.append([*cells, "joint" if flag else "local"])
+    return [*columns, "used"], rows

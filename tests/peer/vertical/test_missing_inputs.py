@@ -100,7 +100,9 @@ def test_rows_beyond_the_partners_levels_are_named(split_table):
     table.y = table.X.sum(axis=1)
     table.tables = [table.write(0), table.write(1)]
     table.train(OPEN)
-    [note] = table.predict(slice(250)).outcome.notes
+    run = table.predict(slice(250))
+    assert np.flatnonzero(np.isnan(run.arrays["outputs"])).tolist() == [0, 100, 200]
+    [note] = run.outcome.notes
     assert "limit in 3 rows (1, 101, 201)" in note
 
 

@@ -34,10 +34,14 @@ def test_each_note_counts_all_blocks(model, make_file):
     table = predict_table(model, source, {}, "out.csv", None)
     rows = list(table.rows)
     whole = read_rows(model.task, source, {}, allow_missing=True)
-    assert [row[4] == "yes" for row in rows] == model.predict(whole.X).tolist()
+    labels = [model.task.target.classes[index] for index in model.predict(whole.X)]
+    expected = [
+        "" if row[0] in ("5000", "warm") else label for row, label in zip(rows, labels, strict=True)
+    ]
+    assert [row[4] for row in rows] == expected
     assert rows[-2][3] == "'=1+1"
-    assert table.notes[:-1] == list(whole.notes)
-    assert table.notes[-1].endswith("unreliable (30 rows).")
+    assert table.notes[:-2] == list(whole.notes)
+    assert len(table.tally.refused.lines) == 60
 
     scored = predict_labelled_file(model, source, {}, None).predictions
     np.testing.assert_array_equal(scored.truth, whole.y)
@@ -63,8 +67,8 @@ def test_failure_in_a_late_block_leaves_the_earlier_output(model, make_file, tmp
 def test_row_beyond_a_declared_range_costs_only_itself(model, make_file):
     source = make_file(format_table(["1,12,no,", *LINES * 30, "1,13,no,"]), "long.csv")
     table = predict_table(model, source, {}, "-", None)
-    assert len(list(table.rows)) == 3000
+    assert len(list(table.rows)) == 3002
     assert table.tally.refused.lines == {2, 3003}
     assert "line 2 of long.csv, line 3003 of long.csv" in table.notes[-1]
-    with pytest.raises(DataError, match="outside the task's range"):
-        predict_table(model, make_file(format_table(["1,12,no,"] * 9)), {}, "-", None)
+    table = predict_table(model, make_file(format_table(["1,12,no,"] * 9)), {}, "-", None)
+    assert [row[4:] for row in table.rows] == [("", "")] * 9

@@ -31,10 +31,10 @@ export function renderJointPrediction({ id, disclosures }) {
 	return cache.get(id);
 }
 
-const describeModels = ({ rows, joint_rows, variant }) =>
+const describeModels = ({ rows, joint_rows, refused, variant }) =>
 	variant
-		? `${pluralize(rows, "row")} with the ${variant} model`
-		: `${pluralize(joint_rows, "row")} jointly and ${pluralize(rows - joint_rows, "row")} with the local model,`;
+		? `${pluralize(rows - refused, "row")} with the ${variant} model`
+		: `${pluralize(joint_rows, "row")} jointly and ${pluralize(rows - joint_rows - refused, "row")} with the local model,`;
 
 function renderFilePrediction(route, disclosure) {
 	const status = h("div", { role: "status" });
@@ -44,6 +44,7 @@ function renderFilePrediction(route, disclosure) {
 			const result = await downloadPredictions(route, file);
 			status.replaceChildren(
 				h("p", {}, `Predicted ${describeModels(result)} and saved them as ${result.file}.`),
+				result.refused ? h("p", { class: "trouble" }, `No prediction for ${pluralize(result.refused, "row")}.`) : "",
 				...result.notes.map((note) => h("p", { class: "soft" }, note)),
 			);
 		} catch (error) {

@@ -366,13 +366,14 @@ def test_only_transformers_with_a_metric_can_be_evaluated(
     assert found["score"] == pytest.approx(1.0)
 
 
-def test_invalid_cell_is_reported_and_treated_as_missing(
+def test_invalid_cell_gets_no_prediction_but_is_scored_as_missing(
     chinwag: Run, held: Path, tmp_path: Path
 ) -> None:
     (tmp_path / "new.csv").write_text("Temp,rpm,fault\nwarm,1502,no\n,1460,yes\n")
     ran = chinwag("predict", str(tmp_path / "new.csv"))
-    assert [row["prediction"] for row in table(ran.out)] == ["no", "yes"]
-    assert "temp: warm is not a number and counts as missing (1 row)." in ran.err
+    assert [row["prediction"] for row in table(ran.out)] == ["", "yes"]
+    assert ran.code == 6
+    assert "temp is 'warm', which cannot be read as a number" in ran.err
     scored = chinwag("evaluate", str(tmp_path / "new.csv"))
     assert "accuracy 100 % on 2 rows" in scored.out
     assert "temp: warm is not a number" in scored.err
@@ -600,3 +601,14 @@ def test_evaluate_and_the_card_know_the_training_rows(
         in chinwag("evaluate", str(file), "--model", str(tmp_path / "model.npz")).out
     )
     assert "Brier score" in (tmp_path / "model.html").read_text()
+
+
+def test_distant_value_keeps_its_line_and_is_predicted_on_request(chinwag, held, tmp_path):
+    (tmp_path / "new.csv").write_text("Temp,rpm\n29,1460\n29,1e7\n")
+    ran = chinwag("predict", str(tmp_path / "new.csv"))
+    assert ran.code == 6
+    assert [bool(row["prediction"]) for row in table(ran.out)] == [True, False]
+    assert "add --keep-outliers rpm" in ran.err
+    ran = chinwag("predict", str(tmp_path / "new.csv"), "--keep-outliers", "rpm")
+    assert ran.code == 0
+    assert all(row["prediction"] for row in table(ran.out))

@@ -67,6 +67,10 @@ class Row(NamedTuple):
     rate: float
     day: date | None
 
+    @property
+    def is_unreadable(self):
+        return self.cells[1] == "1e300" or np.isnan(self.rate) or self.day is None
+
 
 def draw_notation(seed):
     separator, decimal = [(",", "."), (";", ","), ("\t", ","), (";", ".")][seed % 4]
@@ -138,11 +142,14 @@ def draw_rows(notation, rng):
 
 
 def predict_values(model, row):
-    """Predict from features that are computed without any reader."""
-    features = [row.weight, row.rate, *[np.nan] * 8]
-    if row.day is not None:
-        angle = 2 * np.pi * (row.day - date(2000, 1, 1)).days / 365.25
-        features[2:] = [*(row.day.weekday() == k for k in range(6)), np.sin(angle), np.cos(angle)]
+    """Predict from features that are computed without any reader. Return None for a row that
+    must get no prediction.
+    """
+    if row.is_unreadable:
+        return None
+    angle = 2 * np.pi * (row.day - date(2000, 1, 1)).days / 365.25
+    weekdays = [row.day.weekday() == k for k in range(6)]
+    features = [row.weight, row.rate, *weekdays, np.sin(angle), np.cos(angle)]
     return model.predict(np.array([features], dtype=np.float64))[0]
 
 
@@ -183,13 +190,15 @@ def trial(request, chinwag, home, tmp_path):
 
 
 def read_answers(result):
-    return [
-        (row["key"], float(row["prediction"])) for row in csv.DictReader(io.StringIO(result.out))
-    ]
+    rows = csv.DictReader(io.StringIO(result.out))
+    return [(row["key"], float(row["prediction"]) if row["prediction"] else None) for row in rows]
 
 
 def list_named_lines(result):
-    notes = re.findall(r"No prediction for lines? [\d, ]+|Line \d+ was skipped", result.err)
+    """Return the lines that are reported as left out of the output."""
+    notes = re.findall(
+        r"No prediction for lines? [\d, ]+(?=[^(\n]*\(empty)|Line \d+ was skipped", result.err
+    )
     return sorted(map(int, re.findall(r"\d+", " ".join(notes))))
 
 
@@ -208,7 +217,7 @@ def test_file_gives_each_row_its_own_answer(trial, chinwag, tmp_path, monkeypatc
         path.write_text("".join(lines))
         monkeypatch.setattr(tokenizer, "BLOCK_CHARACTERS", trial.rng.choice([40, 200, 4096]))
         result = chinwag("predict", str(path), *options)
-        assert result.code == 0, result.err
+        assert result.code == (6 if any(row.is_unreadable for row in rows) else 0), result.err
         trial.check(read_answers(result), rows)
         assert list_named_lines(result) == unusable
 
@@ -246,6 +255,21 @@ def test_load_model_gives_each_row_its_own_answer(trial, home, has_numbers):
         if has_numbers:
             frame["weight"] = pd.to_numeric(frame["weight"])
             frame["rate"] = [row.rate for row in rows]
+            # The caller has turned the unreadable rate into a gap.
+            rows = [row for row in rows if not np.isnan(row.rate)]
+            frame = frame.dropna(subset="rate")
+        refused = [position for position, row in enumerate(rows) if row.is_unreadable]
+        if refused:
+            with (
+                warnings.catch_warnings(action="ignore"),
+                pytest.raises(ValueError, match="No prediction") as raised,
+            ):
+                estimator.predict(frame)
+            assert raised.value.rows == refused
+        rows = [row for row in rows if not row.is_unreadable]
+        frame = frame.drop(frame.index[refused])
+        if not rows:
+            continue
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", UserWarning)
             predictions = estimator.predict(frame)

@@ -3,6 +3,7 @@
 import pytest
 
 from peer.tabular.loader import PredictionInput, open_manual_row
+from peer.tabular.refused_rows import RefusedRows
 from protocol.cards.tasks import Column
 
 TEMP = Column("temp", is_gappy=True)
@@ -27,8 +28,8 @@ NOON = "2026-03-14 12:00"
 )
 def test_missing_inputs_are_found(make_task, columns, values, missing, has_inputs):
     task = make_task(columns)
-    reader = PredictionInput(task, open_manual_row(task, values, {}), {})
+    reader = PredictionInput(task, open_manual_row(task, values, {}), {}, refused=RefusedRows())
     [(row, _)] = reader.encode_blocks()
     assert reader.inputs.list_names(row) == missing
     assert reader.inputs.mark_rows_without_inputs(row).tolist() == [not has_inputs]
-    assert bool(reader.describe_rows_without_inputs()) != has_inputs
+    assert bool(reader.refused.lines) != has_inputs

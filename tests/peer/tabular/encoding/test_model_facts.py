@@ -63,8 +63,7 @@ def test_note_names_the_treatment(make_file, n_rare, kind, options, treatment, e
 
 def test_missing_category_is_described_like_an_unlisted_one(make_file):
     model, conventions = train(make_file, 7)
-    prediction, [note, lack] = predict(model, conventions, "")
-    assert "no input" in lack
+    prediction, [note] = predict(model, conventions, "")
     assert AVERAGE in note
     assert prediction == pytest.approx(70, rel=0.1)
 

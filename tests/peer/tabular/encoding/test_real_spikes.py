@@ -9,7 +9,7 @@ from peer.learning.differential_privacy.training import train_privately_alone
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
 from peer.learning.evaluation import compute_evaluation
-from peer.learning.learned_ranges import describe_unlearned_values
+from peer.learning.input_limits import LimitCheck, find_input_limits
 from peer.learning.models import fit
 from peer.learning.secagg.wide_range_sums import decode_wide, encode_wide
 from peer.tabular.encoding.winsorizing import find_largest_real
@@ -151,13 +151,17 @@ def test_prediction_names_a_value_that_training_would_have_clipped(make_file):
     model = fit_local_model(TASK, read_rows(TASK, source, {}))
     table = predict_table(model, source, {}, "-", None)
     assert list(table.rows)
-    [note] = [note for note in table.notes if "far beyond" in note]
-    assert note.startswith(f"watts: {draw_heater([300])[300, 0]:g} ")
+    [note] = [note for note in table.notes if "No prediction" in note]
+    assert note.startswith(f"watts is {draw_heater([300])[300, 0]:.12g},")
+
+
+def list_problems(model, X):
+    return [each.problem for each in LimitCheck(model.task, find_input_limits(model)).inspect(X)]
 
 
 def test_prediction_is_silent_on_learned_spikes(make_file):
     rows = read_rows(TASK, make_file(format_table(draw_heater())), {})
-    assert describe_unlearned_values(fit_local_model(TASK, rows), rows.X) == []
+    assert list_problems(fit_local_model(TASK, rows), rows.X) == []
 
 
 def test_model_with_noise_names_a_value_far_beyond_its_rows():
@@ -165,6 +169,6 @@ def test_model_with_noise_names_a_value_far_beyond_its_rows():
     X = np.random.default_rng(0).normal(50.0, 5.0, (2000, 2))
     parts = train_privately_alone(task, Rows(X, X.sum(axis=1)), Random(0).randbytes)
     model = fit(task, parts["statistics"])
-    assert describe_unlearned_values(model, X) == []
-    [note] = describe_unlearned_values(model, np.array([[5050.0, 50.0]]))
-    assert note.startswith("watts: 5050 ")
+    assert list_problems(model, X) == []
+    [note] = list_problems(model, np.array([[5050.0, 50.0]]))
+    assert note.startswith("watts is 5050,")

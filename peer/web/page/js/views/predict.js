@@ -84,7 +84,7 @@ function renderForm(schema) {
 		while (isStale) {
 			isStale = false;
 			await predict(schema.id, values)
-				.then((output) => show(...(output.targets ? renderTargets : renderPredictions)(schema, output), renderImputed(output)))
+				.then((output) => show(...renderOutput(schema, output)))
 				.catch((error) => show(h("h1", {}, renderTitle(schema)), h("p", { class: "trouble" }, error.message)));
 		}
 		isPending = false;
@@ -207,11 +207,12 @@ function renderProbability(label, chance) {
 	return h("div", { class: "probability" }, `${label}: `, h("b", {}, `${toConfidence(chance)} %`), bar);
 }
 
-/** Name the inputs that the model had to fill in. */
-function renderImputed({ imputed, has_inputs: hasInputs }) {
-	if (!imputed.length) return null;
-	const consequence = hasInputs ? "" : " Without any input, this prediction says nothing about your case.";
-	return h("p", { class: "trouble" }, `Missing and imputed: ${formatList(imputed)}.${consequence}`);
+/** Render the predictions and name the inputs that the model had to fill in, or say why the row has no prediction. */
+function renderOutput(schema, output) {
+	const { refusal, imputed, targets } = output;
+	if (refusal) return [h("h1", {}, renderTitle(schema), "No prediction."), h("p", { class: "trouble" }, refusal)];
+	const note = imputed.length > 0 && h("p", { class: "trouble" }, `Missing and imputed: ${formatList(imputed)}.`);
+	return [...(targets ? renderTargets : renderPredictions)(schema, output), note];
 }
 
 /** Render one row of predictions for each target of a task that has several. */
