@@ -1,10 +1,11 @@
 """Count the sound rows that get no prediction, and the planted errors that get none.
 
-    python -m benchmarks.withheld_predictions [--tuning]
+    python -m benchmarks.withheld_predictions FOLDER [--tuning]
 
-This needs the extra `bench`. Each device of `data_warnings` trains on the first part of its file,
-and predicts the rest with the default model: once with the joint model, and once with its own. A
-log is predicted in time order, in batches of 24 rows, after each of three lengths of training.
+This needs the extra `bench`, and uses the logs that `data_warnings/public_files.py` lists in
+FOLDER. Each device trains the default model on the first part of its file, and predicts the rest:
+once with the joint model, and once with its own. A log is predicted in time order, in batches of 24
+rows, after each of three lengths of training.
 """
 
 from __future__ import annotations
@@ -61,6 +62,10 @@ def count_network(network: Network, share: float, folder: Path) -> Counter[str]:
         X = _read_new_rows(joint, train.conventions, frame[cut:], folder, refused)
         counts["rows"] += len(X)
         counts["empty or unreadable"] += len(refused.lines)
+        if refused.error is not None:
+            print(
+                f"{network.name}: {len(refused.lines)}; {refused.error.sentence}", file=sys.stderr
+            )
         own = summarize_own_values(task, train)
         batch_rows = BATCH_ROWS if network.is_growing else len(X)
         for name, model in (("joint", joint), ("alone", fit_local_model(task, train))):
@@ -106,8 +111,8 @@ def _count_wrong_units(model: Model, limits: InputLimits, X: Floats) -> Counter[
     return counts
 
 
-def list_trials(is_tuning: bool) -> Iterator[tuple[Network, float]]:
-    networks = list_tuning_networks(None) if is_tuning else list_held_out_networks(None)
+def list_trials(logs: Path, is_tuning: bool) -> Iterator[tuple[Network, float]]:
+    networks = list_tuning_networks(logs) if is_tuning else list_held_out_networks(logs)
     for network in networks:
         for share in LOG_SHARES if network.is_growing else TABLE_SHARES:
             yield network, share
@@ -115,10 +120,12 @@ def list_trials(is_tuning: bool) -> Iterator[tuple[Network, float]]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("logs", type=Path, metavar="FOLDER")
     parser.add_argument("--tuning", action="store_true", help="use the tables of the tuning")
+    arguments = parser.parse_args()
     totals: dict[str, Counter[str]] = defaultdict(Counter)
     with tempfile.TemporaryDirectory() as folder:
-        for network, share in list_trials(parser.parse_args().tuning):
+        for network, share in list_trials(arguments.logs, arguments.tuning):
             try:
                 totals[network.group] += count_network(network, share, Path(folder))
                 totals[network.group]["networks"] += 1

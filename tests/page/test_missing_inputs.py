@@ -57,7 +57,7 @@ def upload_log(window, pump):
     status = page.locator("section:has(input[type=file]) [role=status]").first
     status.evaluate("element => element.replaceChildren()")
     page.locator("input[type=file]").set_input_files(upload)
-    status.locator(".trouble, p:text('Predicted')").wait_for()
+    status.locator(".trouble, p:text('Predicted')").first.wait_for()
     if status.locator(".trouble").count():
         return Reading(None, status.inner_text())
     while not downloads:
