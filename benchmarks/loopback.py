@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from peer import cli
 from peer.client.models import load_stored_model
-from peer.client.proposals import find_proposal, send_proposal
+from peer.client.proposals import ProposalQuery, find_proposal, select_proposed
 from peer.client.task_lookup import fetch_task
 from peer.learning.fitted_models import Model
 from peer.local_api.api_client import READ_TIMEOUT_S, Control
@@ -136,10 +136,13 @@ def start_task(devices: Sequence[Device], name: str, files: Sequence[str], *opti
     with ThreadPoolExecutor(len(controls)) as pool:
         proposals = list(
             pool.map(
-                lambda control, file: find_proposal(control, card, file, {}), controls, files[1:]
+                lambda control, file: find_proposal(control, card, ProposalQuery(file, {})),
+                controls,
+                files[1:],
             )
         )
-        send_proposal(controls[0], card, _merge_proposals(proposals))
+        if proposed := select_proposed(_merge_proposals(proposals)):
+            controls[0].post(f"/tasks/{card.id}/propose", proposed)
         until(
             lambda: len({get_task_status(device, name).get("id") for device in devices}) == 1,
             devices[0].read_log_tail,

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
     from .custom_models.exported_weights import load_weights
     from .custom_models.training_loop import participate
+    from .estimators.backend_interface import NetworkUnavailable
     from .forecaster import GossipForecaster
     from .networks import (
         GossipClassifier,
@@ -35,14 +36,16 @@ if TYPE_CHECKING:
     from .served_models import load_model
     from .standing_consent import allow, disallow
     from .studies.study import Study, StudyError
+    from .task_acceptance import accept
     from .validation import validate
     from .vertical import VerticalTask, VerticalTaskError
 
 __all__ = [
     "ControlError", "GossipClassifier", "GossipClusterer", "GossipForecaster", "GossipRegressor",
-    "GossipTransformer", "Message", "ModelError", "Network", "NetworkWarning", "Peer", "Run",
-    "Scenario", "Study", "StudyError", "VerticalTask", "VerticalTaskError", "__version__", "allow",
-    "disallow", "load_model", "load_weights", "main", "participate", "validate",
+    "GossipTransformer", "Message", "ModelError", "Network", "NetworkUnavailable", "NetworkWarning",
+    "Peer", "Run", "Scenario", "Study", "StudyError", "VerticalTask", "VerticalTaskError",
+    "__version__", "accept", "allow", "disallow", "load_model", "load_weights", "main",
+    "participate", "validate",
 ]  # fmt: skip
 
 _LAZY_MODULES = {
@@ -54,7 +57,9 @@ _LAZY_MODULES = {
     "GossipForecaster": "chinwag.forecaster",
     "Message": "scenarios.algorithms.messages",
     "ModelError": "peer.client.model_adapters",
+    "NetworkUnavailable": "chinwag.estimators.backend_interface",
     "Peer": "scenarios.algorithms.user_peer",
+    "accept": "chinwag.task_acceptance",
     "load_model": "chinwag.served_models",
     "load_weights": "chinwag.custom_models.exported_weights",
     "participate": "chinwag.custom_models.training_loop",

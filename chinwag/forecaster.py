@@ -36,7 +36,7 @@ from protocol.cards.task_drafts import NO_TARGET, draft_task
 from protocol.cards.tasks import Task
 
 from .caller_warnings import warn_caller
-from .estimators.backend_interface import NetworkUnavailable, StoppingCriteria
+from .estimators.backend_interface import StoppingCriteria
 from .estimators.daemon_backend import TaskNetwork
 from .estimators.frame_readings import (
     FrameLayout,
@@ -134,8 +134,8 @@ class GossipForecaster(BaseEstimator):
         """Fit the model to a data frame with a row per reading, or to a series with times as its
         index.
 
-        With a task, X replaces this device's data for it. If the daemon cannot be reached, the
-        model is fitted locally, with a warning.
+        With a task, X replaces this device's data for it. Raises NetworkUnavailable if the daemon
+        cannot be reached, or has no joint model.
         """
         if y is not None:
             raise ValueError("a forecaster takes no y; name the readings with column=")
@@ -261,11 +261,7 @@ class GossipForecaster(BaseEstimator):
         """Return the card of the network's task, if it has one. Raises ValueError if the parameters
         contradict it.
         """
-        try:
-            card = network.card() if network is not None else None
-        except NetworkUnavailable as error:
-            warn_caller(f"{error} The model was fitted on local data only.")
-            return None
+        card = network.card() if network is not None else None
         if card is None:
             return None
         if card.forecast is None:
@@ -336,24 +332,20 @@ class GossipForecaster(BaseEstimator):
             name: to_rows(each.series.head(count_training_periods(each.series)))
             for name, each in self._readings.items()
         }
-        try:
-            if isinstance(network, SiteNetwork):
-                splits = {name: (rows, rows) for name, rows in training.items() if len(rows)}
-                result = network.learn_by_site(self.task_, splits, criteria, lambda message: None)
-            elif network is not None and (self._has_several_series or self._list_own_kinds()):
-                content, mapping = encode_series(self.task_, logs, self._readings)
-                result = network.learn_from_csv(self.task_, content, mapping, criteria)
-            elif network is not None:
-                [log] = logs.values()
-                years = (log.times_s / DAY_S - DAYS_TO_2000) / YEAR_DAYS
-                rows = Rows(np.column_stack([years, log.values]), np.zeros(len(years)))
-                result = network.learn(
-                    self.task_, rows, criteria, lambda message: None, is_partial=False
-                )
-            else:
-                return fit_pooled(self.task_, list(training.values())).fleet_model
-        except NetworkUnavailable as error:
-            warn_caller(f"{error} The model was fitted on local data only.")
+        if isinstance(network, SiteNetwork):
+            splits = {name: (rows, rows) for name, rows in training.items() if len(rows)}
+            result = network.learn_by_site(self.task_, splits, criteria, lambda message: None)
+        elif network is not None and (self._has_several_series or self._list_own_kinds()):
+            content, mapping = encode_series(self.task_, logs, self._readings)
+            result = network.learn_from_csv(self.task_, content, mapping, criteria)
+        elif network is not None:
+            [log] = logs.values()
+            years = (log.times_s / DAY_S - DAYS_TO_2000) / YEAR_DAYS
+            rows = Rows(np.column_stack([years, log.values]), np.zeros(len(years)))
+            result = network.learn(
+                self.task_, rows, criteria, lambda message: None, is_partial=False
+            )
+        else:
             return fit_pooled(self.task_, list(training.values())).fleet_model
         if result.warning is not None:
             warn_caller(result.warning)

@@ -20,10 +20,11 @@ ProgressCallback = Callable[[str], None]
 
 
 class NetworkUnavailable(Exception):
-    """Raised when federated training yields no model, for example because the daemon is down.
+    """Raised when federated training yields no model, for example because the daemon is down."""
 
-    The estimator can still fit its local data.
-    """
+
+class NoJointModel(NetworkUnavailable):
+    """Raised when the daemon has taken the rows, but has no model that includes other devices."""
 
 
 class NetworkWarning(UserWarning):

@@ -56,7 +56,7 @@ from ..caller_warnings import detect_search, warn_caller
 from . import task_from_arrays as inmemory
 from .backend_interface import (
     LearningNetwork,
-    NetworkUnavailable,
+    NoJointModel,
     StoppingCriteria,
     TaskResult,
     TrainingResult,
@@ -110,13 +110,10 @@ def _is_iterative(kind: ModelKind) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class TaskLookup:
-    """The result of looking up an estimator's federated task: its training backend and definition,
-    or a connection error.
-    """
+    """An estimator's training backend, and the definition of its federated task."""
 
     network: LearningNetwork | None
     card: Task | None
-    error: NetworkUnavailable | None
 
 
 class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
@@ -295,24 +292,21 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         """Return the training backend that the `network` parameter selects, and the definition of
         its task.
 
-        New classes and categories in X and y are proposed as additions to the task. Raises
+        For `chinwag.accept`, new classes and categories in X and y are added to the task. Raises
         ValueError if the task conflicts with the estimator's parameters.
         """
         self._learns = self._default_model
         self._on_card = ()
         network = self._resolve_network()
-        try:
-            card = network.card() if network is not None else None
-            if card is not None:
-                check_task_parameters(self, card)
-                propose = getattr(network, "propose_values", None)
-                if propose and X is not None and accepts_proposals(card):
-                    card = propose(X, y)
-        except NetworkUnavailable as error:
-            return TaskLookup(None, None, error)
+        card = network.card() if network is not None else None
+        if card is not None:
+            check_task_parameters(self, card)
+            propose = getattr(network, "propose_values", None)
+            if propose and X is not None and accepts_proposals(card):
+                card = propose(X, y)
         if card is not None:
             self._learns, self._on_card = find_target_task(card, self._does).model, card.columns
-        return TaskLookup(network, card, None)
+        return TaskLookup(network, card)
 
     def _fit(
         self, lookup: TaskLookup, X: Any, y: Any, sample_weight: Any, *, is_partial: bool = False
@@ -320,7 +314,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         """Fit the model with other peers if a network is configured, and locally otherwise.
         `is_partial` adds to the previous fit.
 
-        An unreachable network causes a warning and a local fit, or an error if `epsilon` is set.
+        Raises NetworkUnavailable if a network yields no model.
         """
         if self.epsilon is not None and sample_weight is not None:
             raise ValueError(
@@ -331,19 +325,17 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         else:
             weight = validate_sample_weight(sample_weight, len(X))
             check_non_negative(weight, "`sample_weight`")
-        try:
-            if lookup.error is not None:
-                raise lookup.error
-            if lookup.network is not None:
-                return self._fit_federated(
+        if lookup.network is not None:
+            try:
+                self._fit_federated(
                     lookup.network, lookup.card, X, y, weight, is_partial=is_partial
                 )
-        except NetworkUnavailable as error:
-            if self.epsilon is not None:
-                raise  # A local model would be a second release, which no budget records.
-            if is_partial and hasattr(self, "model_"):
-                return warn_caller(f"{error} The model is unchanged.")
-            warn_caller(f"{error} The model was fitted on local data only.")
+            except NoJointModel as error:
+                if not is_partial or not hasattr(self, "model_"):
+                    raise
+                # The rows are stored, and a caller that repeated the call would add them twice.
+                warn_caller(f"{error} The model is unchanged.")
+            return
         previous = getattr(self, "_learned", None) if is_partial else None
         if previous is not None and not self._is_own:
             raise ValueError("this model was fitted with a network, so partial_fit needs one too")
@@ -377,8 +369,6 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             raise ValueError(
                 "a two-dimensional y rules out epsilon, class_weights, threshold, sample_weight and custom models"
             )
-        if lookup.error is not None:
-            warn_caller(f"{lookup.error} The model was fitted on local data only.")
         fit_targets(self, lookup.network, lookup.card, X, y)
 
     def _fit_locally(

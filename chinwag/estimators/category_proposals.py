@@ -11,11 +11,10 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-import msgspec
-
 from chinwag.dataframe_encoding import _to_strings
 from chinwag.estimators.backend_interface import NetworkUnavailable
-from peer.client.proposals import find_proposal, send_proposal
+from peer.client import routes
+from peer.client.proposals import ProposalQuery, find_proposal, select_proposed
 from peer.client.task_lookup import fetch_task, load_saved_task
 from peer.core.tasks.owner_decision import OwnerDecision
 from peer.local_api.api_client import Control
@@ -51,10 +50,10 @@ def propose_frame_values(home: Path, name: str, X: Any, y: Any) -> None:
         path = Path(folder, "frame.csv").absolute()
         with path.open("w", newline="", encoding="utf-8") as file:
             csv.writer(file).writerows([list(columns), *zip(*columns.values(), strict=True)])
-        proposal = find_proposal(control, card, str(path), {})
-    frequent = [label for label in proposal.classes if label not in proposal.rare]
-    proposal = msgspec.structs.replace(proposal, classes=frequent)
-    if send_proposal(control, card, proposal):
+        proposal = find_proposal(control, card, ProposalQuery(str(path), {}, caller="accept"))
+    proposed = select_proposed(proposal)
+    if proposed is not None:
+        routes.PROPOSE_VALUES.call(control, card.id, body=proposed)
         added = {task.target.name: proposal.classes, **proposal.categories}
         listing = "; ".join(
             f"{column}: {', '.join(text or '(missing)' for text in texts)}"

@@ -1,8 +1,8 @@
 """The estimator backend that trains through the local daemon.
 
-It submits the rows over the REST API, as `chinwag task accept --data` does, then waits and reads
-the model from the daemon's store. The rows stay in an owner-only file in the home folder until the
-task receives new ones.
+It gives the rows to a task that the owner has accepted, then waits and reads the model from the
+daemon's store. The rows stay in an owner-only file in the home folder until the task receives new
+ones or is erased.
 """
 
 from __future__ import annotations
@@ -10,11 +10,12 @@ from __future__ import annotations
 import csv
 import io
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,13 +23,13 @@ from numpy.typing import NDArray
 from chinwag.estimators.backend_interface import (
     HistoryPoint,
     NetworkUnavailable,
+    NoJointModel,
     ProgressCallback,
     StoppingCriteria,
     TaskResult,
     TrainedAdapter,
     TrainingResult,
 )
-from chinwag.estimators.category_proposals import propose_frame_values
 from peer.client import routes
 from peer.client.models import find_published_result
 from peer.client.task_lookup import fetch_task, load_saved_task, open_data_sources
@@ -39,6 +40,7 @@ from peer.core.tasks.revisions import TaskLineage
 from peer.daemon.data_sources import build_training_mapping
 from peer.home.atomic_files import make_private_folder, write_atomic
 from peer.home.config import ConfigError, Home, TaskTable
+from peer.home.datasets import FRAMES_FOLDER
 from peer.home.store import StoreError, read_saved
 from peer.learning.encoded_dataset import WEIGHT_KEY, Rows
 from peer.learning.errors import DataError
@@ -50,13 +52,17 @@ from peer.schemas.served_records import read_served
 from peer.tabular.io.file_validation import MAX_FILE_BYTES
 from peer.tabular.loader import read_rows
 from peer.tabular.series.readings import years_to_seconds
+from peer.terminal.output import CommandOutput, GlobalOptions
+from peer.terminal.short_form import format_request
 from peer.text.errors import ControlError, Exit
+from peer.text.formatting import escape_unprintable
 from peer.text.shell_quoting import append_next_step
 from protocol.cards.task_revisions import list_categories
 from protocol.cards.tasks import Column, Task
 
 if TYPE_CHECKING:
     from peer.schemas.responses import TaskStatus
+    from peer.web.routes.datasets import ColumnMapping
 
 DEFAULT_WEIGHT_EXCHANGES: Final = 80
 """Default number of weight exchanges to wait for.
@@ -72,6 +78,9 @@ RELOAD_S: Final = 3.0
 """Seconds after which the daemon's status reflects newly submitted rows, which it has already
 read.
 """
+
+MIN_JOINT_PEERS: Final = 1.5
+"""The fewest devices of a joint model. Gossip only estimates their number."""
 
 UNLISTED_CATEGORY: Final = "(not on the card)"
 
@@ -90,28 +99,43 @@ class TaskNetwork:
     name: str
     home: str | None = None
 
+    caller: ClassVar[str] = "fit"
+    """The `caller` of this backend's requests, by which the daemon refuses to give consent."""
+
     def card(self) -> Task:
-        try:
-            return self._task()[1]
-        except ControlError as error:
-            raise _translate_error(error) from None
-        except (ConfigError, StoreError) as error:
-            raise NetworkUnavailable(str(error)) from None
-
-    def propose_values(self, X: Any, y: Any) -> Task:
-        """Add the frequent labels in y and categories in X to the federated task's definition,
-        and return that definition.
-
-        Nothing is added once this device has joined the task.
+        """Return the task's definition. Raises ValueError, with the task's consent form, unless
+        this backend may supply its rows.
         """
+        with _translate_errors():
+            task_id, task, saved = self._task()
+            if saved.tasks[task_id].decision != OwnerDecision.ACCEPTED:
+                self._require_consent(task_id)
+        return task
+
+    def describe_request(self) -> str:
+        """Return the task's consent form, with the restrictions that an acceptance would keep."""
+        control = Control.of(self._home.path)
+        card = fetch_task(control, self._task()[0].hex())
+        assert card.form
+        lines = []
+        with suppress(ControlError):  # A refused request carries nothing over.
+            lines += self._plan(control, card.id).notes
+        out = CommandOutput(GlobalOptions(is_plain=True))
+        lines += format_request(out, card.form, author=card.author_name or "")
+        return escape_unprintable("\n".join(lines))
+
+    def _plan(self, control: Control, task_id: str) -> ColumnMapping:
+        body = {"source": str(self._locate_rows()), "caller": self.caller}
+        return routes.TASK_MAPPING.call(control, task_id, body=body)
+
+    def _require_consent(self, task_id: TaskId) -> None:
         try:
-            propose_frame_values(self._home.path, self.name, X, y)
+            self._plan(Control.of(self._home.path), task_id.hex())
         except ControlError as error:
-            if error.exit not in UNAVAILABLE_EXITS:  # `learn` reports an unreachable daemon.
-                raise _translate_error(error) from None
-        except (ConfigError, StoreError, OSError) as error:
-            raise NetworkUnavailable(str(error)) from None
-        return self.card()
+            if error.exit != Exit.REFUSED:
+                raise
+            refusal = append_next_step(error.sentence, error.next)
+            raise ValueError(f"{refusal}\n\n{self.describe_request()}") from None
 
     def learn(
         self,
@@ -141,10 +165,7 @@ class TaskNetwork:
 
         def submit(control: Control, task_id: TaskId, path: Path) -> bool:
             is_new = not path.exists() or path.read_bytes() != content
-            if is_new:
-                write_atomic(path, content)
-            request = {"source": str(path), "map": mapping}
-            control.post(f"/tasks/{task_id.hex()}/accept", request, timeout_s=READ_TIMEOUT_S)
+            self._hand_over(control, task_id, path, content, {"map": mapping})
             return is_new
 
         return self._submit_and_wait(task, submit, criteria, lambda message: None)
@@ -159,18 +180,11 @@ class TaskNetwork:
         """Call `submit` with the path for the task's rows, and wait for the model. `submit` returns
         True if the rows have changed.
         """
-        try:
+        with _translate_errors():
             task_id, _, before = self._task()
-            first_id = [task_id, *TaskLineage(before).list_former(task_id)][-1]
             control = Control.of(self._home.path)
             monitor = _FitMonitor(control, self._home.path, task_id, task, criteria)
-            folder = self._home.path / "rows"
-            make_private_folder(folder)
-            is_new = submit(control, task_id, folder / f"{first_id.hex()[:16]}.csv")
-        except ControlError as error:
-            raise _translate_error(error) from None
-        except (ConfigError, StoreError, OSError) as error:
-            raise NetworkUnavailable(str(error)) from None
+        is_new = self._submit(submit)
         warning = None
         try:
             warning = monitor.wait(before if is_new else None, on_progress)
@@ -179,6 +193,37 @@ class TaskNetwork:
         except KeyboardInterrupt:
             warning = "Interrupted: using the daemon's current model. Training continues; fit again to get a newer one."
         return monitor.build_result(read_saved(self._home.path), warning)
+
+    def _submit(self, submit: Callable[[Control, TaskId, Path], bool]) -> bool:
+        with _translate_errors():
+            path = self._locate_rows()
+            make_private_folder(path.parent)
+            return submit(Control.of(self._home.path), self._task()[0], path)
+
+    def _locate_rows(self) -> Path:
+        """Return the file for the task's rows, which all its revisions share."""
+        task_id, _, saved = self._task()
+        first_id = [task_id, *TaskLineage(saved).list_former(task_id)][-1]
+        return self._home.path / FRAMES_FOLDER / f"{first_id.hex()[:16]}.csv"
+
+    def _hand_over(
+        self, control: Control, task_id: TaskId, path: Path, content: bytes, fields: dict[str, Any]
+    ) -> None:
+        """Store the rows and give them to the task. If the daemon does not take them, the file is
+        restored, so that the caller can repeat the call without repeating rows.
+        """
+        before = path.read_bytes() if path.exists() else None
+        if content != before:
+            write_atomic(path, content)
+        request = {"source": str(path), "caller": self.caller, **fields}
+        try:
+            control.post(f"/tasks/{task_id.hex()}/accept", request, timeout_s=READ_TIMEOUT_S)
+        except ControlError:
+            if before is None:
+                path.unlink()
+            elif before != content:
+                write_atomic(path, before)
+            raise
 
     def train_custom(
         self,
@@ -207,7 +252,7 @@ class TaskNetwork:
         *,
         is_partial: bool,
     ) -> bool:
-        """Save the training rows as a CSV file and tell the daemon to join the task with it. Return
+        """Save the training rows as a CSV file and tell the daemon to use it for the task. Return
         True if the training data changed.
 
         With `is_partial`, the rows are appended to the file.
@@ -243,18 +288,13 @@ class TaskNetwork:
         # If the rows equal those of the owner's file, the statistics do not change and there is no
         # new average to wait for.
         is_known = is_in_use and table.source != str(path) and _has_same_rows(table, task, content)
-        write_atomic(path, content)
         if is_weighted:
             weighting = {"sample_weight": WEIGHT_KEY}
         elif table.sample_weight:
             weighting = {"sample_weight": ""}
         else:
             weighting = {}
-        control.post(
-            f"/tasks/{task_id.hex()}/accept",
-            {"source": str(path), "map": {}, **weighting},
-            timeout_s=READ_TIMEOUT_S,
-        )
+        self._hand_over(control, task_id, path, content, weighting)
         return not is_known
 
 
@@ -417,12 +457,14 @@ class _FitMonitor:
     def build_result(self, saved: Saved, warning: str | None) -> TrainingResult:
         """Return the daemon's last saved model with the score history and traffic of this fit.
 
-        Raises NetworkUnavailable if there is no model.
+        Raises NoJointModel if there is none, or only one of this device's own rows.
         """
         publication = find_published_result(saved, self._task_id, self._task)
-        if publication is None:
-            raise NetworkUnavailable(
-                warning or f"The daemon has no model of {self._task.name} yet."
+        is_local = publication is not None and publication[0].facts["peers"] < MIN_JOINT_PEERS
+        if publication is None or is_local:
+            cause = warning or "No other device has contributed."
+            raise NoJointModel(
+                f"{self._task.name} has no joint model yet. {cause} The daemon keeps the rows."
             )
         result, statistics, weights = publication
         first = self._before.exchanges
@@ -541,6 +583,17 @@ def _published_round(saved: Saved, task: TaskId) -> int:
     return int(result.facts["exchanges"]) if result is not None else 0
 
 
-def _translate_error(error: ControlError) -> Exception:
+@contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
+    except ControlError as error:
+        raise translate_error(error) from None
+    except (ConfigError, StoreError, OSError) as error:
+        raise NetworkUnavailable(str(error)) from None
+
+
+def translate_error(error: ControlError) -> Exception:
+    """Return the exception by which the Python API reports a failed request."""
     sentence = append_next_step(error.sentence, error.next)
     return NetworkUnavailable(sentence) if error.exit in UNAVAILABLE_EXITS else ValueError(sentence)

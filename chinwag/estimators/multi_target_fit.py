@@ -19,7 +19,7 @@ from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
 
 from ..caller_warnings import warn_caller
-from .backend_interface import NetworkUnavailable, StoppingCriteria, TrainingResult
+from .backend_interface import StoppingCriteria, TrainingResult
 from .multi_model_task_builder import add_clusters, add_targets, encode_targets, encode_task_targets
 from .parameter_checks import check_task_columns
 from .site_simulation import SiteSplits, build_variants, score_site, select_variant, split_sites
@@ -99,17 +99,14 @@ def _encode(estimator: Any, card: Task | None, X: Any, y: Any) -> tuple[Task, Ro
 
 def _learn(
     estimator: Any, network: Any, card: Task, rows: Rows, splits: SiteSplits
-) -> TrainingResult | None:
-    """Train with the other peers. If they are unavailable, warn and return None."""
+) -> TrainingResult:
+    """Train with the other peers. Raises NetworkUnavailable."""
     options = StoppingCriteria(estimator.exchanges, estimator.timeout_s), estimator._report_progress
-    result: TrainingResult | None = None
     try:
         if splits:
-            result = network.learn_by_site(card, splits, *options)
+            result: TrainingResult = network.learn_by_site(card, splits, *options)
         else:
             result = network.learn(card, rows, *options, is_partial=False)
-    except NetworkUnavailable as error:
-        warn_caller(f"{error} The model was fitted on local data only.")
     finally:
         estimator._report_progress("")
     return result

@@ -163,13 +163,14 @@ class TaskHandler(ActivityHandler):
         else:
             outcome = "its model stays here for predictions"
         removal = self._describe_removal(at_once)
+        notes = answer.notes or ()
         result = unwrap_response(answer) | {"left": True, "erased": erase}
         if removal.why is not None:
             result["is_removed"] = removal.is_removed
             result["why"] = removal.why
         if removal.next is not None:
             result["next"] = removal.next
-        self._out.print_result(result, f"Left {reference}; {outcome}.", *removal.lines)
+        self._out.print_result(result, f"Left {reference}; {outcome}.", *notes, *removal.lines)
         self._out.next(removal.next)
 
     def _print_progress(self) -> None:

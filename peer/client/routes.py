@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     )
     from ..schemas.responses.model_report import ModelReport
     from ..schemas.responses.standing_grants import StandingGrants, StandingGrantSummary
+    from ..schemas.responses.tasks import TaskLeft
     from ..schemas.study_schemas import (
         StudyAccepted,
         StudyList,
@@ -166,7 +167,7 @@ DISMISS_DOUBTS: Route[DoubtsChanged] = Route("POST", "/tasks/{}/dismiss")
 START_TASK: Route[TaskNamed] = Route("POST", "/tasks/{}/start")
 REVISE_TASK: Route[Revised] = Route("POST", "/tasks/{}/revise")
 TAKE_OVER_TASK: Route[TaskNamed] = Route("POST", "/tasks/{}/take-over")
-LEAVE_TASK: Route[TaskNamed] = Route("POST", "/tasks/{}/leave")
+LEAVE_TASK: Route[TaskLeft] = Route("POST", "/tasks/{}/leave")
 CLOSE_TASK: Route[TaskNamed] = Route("POST", "/tasks/{}/close")
 LEAVE_VERTICAL_TASK: Route[VerticalTaskStatus] = Route("POST", "/vertical/tasks/{}/leave")
 DELETE_COPY: Route[TaskNamed] = Route("POST", "/tasks/{}/delete-copy")

@@ -122,12 +122,7 @@ def load_saved_task(
     lineage = TaskLineage(saved)
     matches = {lineage.find_newest(task) for task in matches} & known.keys()
     if len(matches) > 1:
-        from ..core.tasks.notices import NoticeBoard
-
-        board = NoticeBoard(saved)
-        matches = {
-            t for t in matches if not board.is_closed(known[t].amends or t, known[t].author)
-        } or matches
+        matches = _narrow_namesakes(saved, {t: known[t] for t in matches}, for_model=for_model)
     if len(matches) == 1:
         [task] = matches
         if for_model and (former := lineage.list_former(task)):
@@ -148,6 +143,29 @@ def load_saved_task(
             f"There is no task {name!r} here; there are: {names}.", "chinwag task list", Exit.USAGE
         )
     raise ControlError(f"More than one task matches: {names}.", "name one with --task", Exit.USAGE)
+
+
+def _narrow_namesakes(
+    saved: Saved, cards: Mapping[TaskId, Task], *, for_model: bool
+) -> set[TaskId]:
+    """Return the open ones of several tasks, or else the newest closed one of each name.
+
+    With `for_model`, a name stays with its model until the owner has accepted its new task.
+    """
+    from ..core.tasks.notices import NoticeBoard
+    from ..core.tasks.revisions import TaskLineage
+
+    if for_model:
+        lineage = TaskLineage(saved)
+        joined = {lineage.find_newest(task) for task, _ in saved.results}
+        joined |= {task for task in cards if saved.tasks[task].decision == "accepted"}
+        cards = {task: card for task, card in cards.items() if task in joined} or cards
+    board = NoticeBoard(saved)
+    closed = {
+        task for task, card in cards.items() if board.is_closed(card.amends or task, card.author)
+    }
+    by_age = sorted(closed, key=lambda task: cards[task].created)
+    return (cards.keys() - closed) or set({cards[task].name: task for task in by_age}.values())
 
 
 def open_data_sources(home: Path, saved: Saved) -> DataSources:

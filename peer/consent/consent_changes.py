@@ -7,7 +7,6 @@ is, so that no request widens a consent by omission.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -23,12 +22,10 @@ _PLAIN_TERMS: Final = ("hours", "every_s", "only", "not_on_battery", "not_metere
 class ConsentRecord(msgspec.Struct, frozen=True, kw_only=True):
     """What the owner has agreed to for one task or study.
 
-    `mapping` is the column mapping. With `is_reviewed`, each question of a study needs the owner's
-    approval.
+    With `is_reviewed`, each question of a study needs the owner's approval.
     """
 
     grant: Grant = Grant()
-    mapping: Mapping[str, str] = {}
     is_reviewed: bool = False
 
 
@@ -42,7 +39,6 @@ class StandingLink(NamedTuple):
 class ConsentChange(msgspec.Struct, frozen=True, kw_only=True):
     """The parts of a consent that a request names. The terms are those of `Grant`.
 
-    `mapping` replaces the column mapping, except for the withheld `columns` that it does not name.
     `standing` is the standing grant that accepts the work or takes it over.
     """
 
@@ -54,8 +50,6 @@ class ConsentChange(msgspec.Struct, frozen=True, kw_only=True):
     not_metered: bool | UnsetType = UNSET
     publish: PublishTarget | UnsetType | None = UNSET
     is_reviewed: bool | UnsetType = UNSET
-    mapping: Mapping[str, str] | None = None
-    columns: Collection[str] = ()
     standing: StandingLink | None = None
 
 
@@ -74,32 +68,8 @@ def change_consent(record: ConsentRecord, change: ConsentChange, now: float) -> 
         grant = _change_end(grant, change.until, now)
     if change.standing is not None:
         grant = replace(grant, standing=change.standing.id, standing_until=change.standing.until)
-    mapping = record.mapping
-    if change.mapping is not None:
-        withheld = find_withheld(record.mapping, change.columns)
-        mapping = {**withheld, **change.mapping}
-        # An empty value removes an entry.
-        mapping = {key: value for key, value in mapping.items() if value or key not in withheld}
     is_reviewed = record.is_reviewed if change.is_reviewed is UNSET else change.is_reviewed
-    return ConsentRecord(grant=grant, mapping=mapping, is_reviewed=is_reviewed)
-
-
-def find_withheld(mapping: Mapping[str, str], columns: Collection[str]) -> dict[str, str]:
-    """Return the entries of a mapping that keep one of a card's `columns` from being read."""
-    return {
-        name: value
-        for name, value in mapping.items()
-        if name in columns and name != value and is_number_or_missing(value)
-    }
-
-
-def is_number_or_missing(text: str) -> bool:
-    """Return True if the value of a mapping entry is a constant, and so names no column."""
-    try:
-        float(text)
-    except ValueError:
-        return text == "NA"
-    return True
+    return ConsentRecord(grant=grant, is_reviewed=is_reviewed)
 
 
 def _change_end(grant: Grant, until: float | None, now: float) -> Grant:

@@ -72,12 +72,23 @@ class DataSources:
             return table
         return msgspec.structs.replace(table, source=self.config.rows.source)
 
+    def find_table(self, task: TaskId, name: str) -> TaskTable | None:
+        """Return the section of config.toml for a task or an earlier revision of it, or None."""
+        config = self._load()
+        return config.tasks.get(self._find_id_key(config, task) or name)
+
     def has_table(self, task: TaskId, name: str) -> bool:
-        """Return True if config.toml has data settings for a task or for an earlier revision of
-        it.
+        """Return True if config.toml has data settings for a task."""
+        return self.find_table(task, name) is not None
+
+    def release_name(self, task: TaskId, name: str) -> None:
+        """Copy a task's data settings from its name to its id, so that they stay its own when
+        another task takes the name.
         """
         config = self._load()
-        return (self._find_id_key(config, task) or name) in config.tasks
+        if name in config.tasks and self._find_id_key(config, task) is None:
+            table = self._load_table(config, name)
+            self._save(config, tasks={**config.tasks, short_id(task): table})
 
     @staticmethod
     def apply_overrides(

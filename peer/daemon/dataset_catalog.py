@@ -28,7 +28,6 @@ from ..home.config import Home, TaskTable
 from ..home.dataset_mappings import (
     SavedMapping,
     WantedColumn,
-    complete_mapping,
     list_entries,
     remember_mapping,
 )
@@ -38,14 +37,17 @@ from ..home.datasets import (
     find_by_reference,
     find_by_source,
     find_successor,
+    is_feed_table,
+    is_frame,
     merge_budgets,
 )
 from ..home.uploads import is_upload
+from ..home.withheld_columns import drop_columns, list_local_names, list_unread, withhold
 from ..learning.measurement_units import find_column_unit, unit_key
 from ..tabular.io.source_spec import Source
 from ..tabular.mapping.column_names import match_ignoring_case
 from ..text.errors import ControlError, Exit
-from ..worker.requests import AddDataset, RegisterSources
+from ..worker.requests import AddDataset, InspectSource, RegisterSources
 from .data_sources import DataSources
 
 
@@ -74,7 +76,10 @@ class DatasetFields(TypedDict):
     columns: Sequence[str]
     is_default: bool
     is_copy: bool
+    is_fed: bool
+    is_frame: bool
     map: Mapping[str, str]
+    withheld: Sequence[str]
     split_by: str | None
     split_time: str | None
     budget: str
@@ -217,40 +222,45 @@ class DatasetCatalog:
 
     # Settings that tasks and studies share
 
-    def complete_mapping(
-        self, source: str | None, wanted: Sequence[WantedColumn], given: Mapping[str, str]
-    ) -> dict[str, str]:
-        """Return the mapping `given`, completed with the entries that the source's dataset has
-        saved for the `wanted` columns.
+    async def inspect(self, source: str) -> Dataset | None:
+        """Return the dataset of a source, or the one that its registration would create. Return
+        None if the file cannot be read.
         """
-        dataset = self.registry.find(source) if source else None
-        if dataset is None:
-            return dict(given)
-        return complete_mapping(dataset.mapping, dataset.columns, wanted, given)
-
-    def find_former_dataset(self, task: TaskId, name: str) -> Dataset | None:
-        """Return the dataset with which this device has accepted a task or an earlier revision of
-        it.
-        """
-        if not self._sources.has_table(task, name):
+        dataset = self.registry.find(source)
+        if dataset is not None:
+            return dataset
+        try:
+            result = await self._run_job(InspectSource(source))
+        except ControlError:
             return None
-        source = self._sources.table(task, name).source
-        return self.registry.find(source) if source else None
+        return msgspec.convert(result.dataset, Dataset)
 
-    def complete_table(self, table: TaskTable, task: Mapping[str, Any]) -> TaskTable:
-        """Return the data settings of an offered task, completed with its dataset's mapping and
-        split options.
+    def withhold(self, source: str, names: Sequence[str]) -> None:
+        """Make the dataset of a source withhold the columns that stand for these of a card."""
+        with self.registry.edit() as datasets:
+            dataset = find_by_source([each for each in datasets if not each.is_removed], source)
+            if dataset is not None:
+                withhold(dataset, names)
+
+    async def adopt_frame(self, source: str, parent: Dataset) -> None:
+        """Make the rows that an estimator has stored count as part of another dataset, so that both
+        spend one privacy budget.
         """
+        if self.registry.find(source) is None:
+            await self.register([source])
+        with self.registry.edit() as datasets:
+            frame = find_by_source(datasets, source)
+            if frame is None or frame.parent == parent.id:
+                return
+            frame.parent = parent.id
+            budget = next(dataset.budget for dataset in datasets if dataset.id == parent.id)
+            merge_budgets(datasets, kept=budget, merged=frame.budget)
+        await self.synchronize()
+
+    def complete_split(self, table: TaskTable) -> TaskTable:
+        """Return the data settings of an offered task, completed with its dataset's split."""
         dataset = self.registry.find(table.source) if table.source else None
-        if dataset is None:
-            return table
-        table = msgspec.structs.replace(
-            table,
-            map=complete_mapping(
-                dataset.mapping, dataset.columns, list_task_columns(task), table.map
-            ),
-        )
-        if table.split_by or table.split_time:
+        if dataset is None or table.split_by or table.split_time:
             return table
         return msgspec.structs.replace(
             table, split_by=dataset.split_by, split_time=dataset.split_time
@@ -325,17 +335,21 @@ class DatasetCatalog:
             if dataset is not None:
                 dataset.is_kept = True
 
-    def remove(self, reference: str) -> None:
-        """Remove a dataset that nothing uses from the list, and forget its settings. Its privacy
-        budget stays.
-        """
-        dataset = self.require(reference)
+    def require_unused(self, dataset: Dataset) -> None:
+        """Raise ControlError if any work still reads a dataset."""
         for use in self.list_uses():
             if find_by_source([dataset], use.source) and not use.reads_copy:
                 command = f"{use.leave_command} {use.id[:16]}"
                 raise ControlError(
                     f"The {use.noun} {use.name} still reads {dataset.name}.", command, Exit.REFUSED
                 )
+
+    def remove(self, reference: str) -> None:
+        """Remove a dataset that nothing uses from the list, and forget its settings. Its privacy
+        budget and its withheld columns stay.
+        """
+        dataset = self.require(reference)
+        self.require_unused(dataset)
         self._sources.forget_dataset(lambda source: find_by_source([dataset], source) is not None)
         self._mark_removed(lambda other: other.id == dataset.id)
 
@@ -370,6 +384,7 @@ class DatasetCatalog:
         await self.move_vertical_tables()
         default = self._sources.load_defaults().source
         sources = [*([default] if default else []), *(use.source for use in self.list_uses())]
+        sources += self._list_forgotten_copies()
         current = self.registry.list_current()
         unknown = [
             source for source in dict.fromkeys(sources) if find_by_source(current, source) is None
@@ -380,6 +395,15 @@ class DatasetCatalog:
         aliases = find_budget_aliases(self.registry.load(), self._get_node().budgets)
         if aliases:
             await self._submit(MergeBudgets(aliases))
+
+    def _list_forgotten_copies(self) -> list[str]:
+        """Return the tables of removed datasets that this device has written and still holds. They
+        are listed again, so that the owner can delete them.
+        """
+        home = self._home.path
+        removed = [dataset.source for dataset in self.registry.load() if dataset.is_removed]
+        copies = [each for each in removed if is_frame(home, each) or is_feed_table(home, each)]
+        return [source for source in copies if Source.parse(source).path.exists()]
 
     async def move_vertical_tables(self) -> None:
         """Point vertical offers and tasks at the current file of their dataset, which may have
@@ -440,7 +464,11 @@ def _remember_for_columns(
     # A dataset that was not registered when the mapping was completed has not had its names matched
     # yet.
     matches = match_ignoring_case(card_units, dataset.columns, mapping)
-    remember_mapping(dataset.mapping, {**mapping, **matches}, card_units, card_units)
+    # An entry that withholds a column must not replace the alias by which that column is found.
+    unread = list_unread(mapping, card_units, dataset)
+    withheld = [name for name in unread if list_local_names(dataset, name)]
+    entries = drop_columns({**mapping, **matches}, withheld)
+    remember_mapping(dataset.mapping, entries, card_units, card_units)
 
 
 def _describe_column(
@@ -522,7 +550,10 @@ def describe_datasets(
                 "columns": dataset.columns,
                 "is_default": dataset is default_dataset,
                 "is_copy": is_upload(home.path, dataset.source),
+                "is_frame": is_frame(home.path, dataset.source),
+                "is_fed": is_feed_table(home.path, dataset.source),
                 "map": list_entries(dataset.mapping),
+                "withheld": dataset.withheld,
                 "split_by": dataset.split_by,
                 "split_time": dataset.split_time,
                 "budget": dataset.budget,

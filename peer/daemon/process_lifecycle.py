@@ -70,6 +70,7 @@ from .served_models import ServedModels
 from .serving_warning import add_serving_warning, add_stored_model_notices, add_threshold_warning
 from .stop_signals import handle_signals, watch_stdin
 from .task_tables import TaskTables
+from .work_history import WorkHistory
 
 if TYPE_CHECKING:
     from ..feeds.supervisor import FeedSupervisor
@@ -140,6 +141,9 @@ class Daemon:
             home, self.sources, lambda: self.node, self.read_file, self.ask
         )
         self.tables = TaskTables(self.sources, self.datasets, lambda: self.node)
+        self.history = WorkHistory(
+            home, self.sources, self.datasets, self.declined, lambda: self.node
+        )
         self.data_file = DataFile(
             home,
             self.sources,
@@ -161,7 +165,7 @@ class Daemon:
             clock_watch = self._start_essential("clock", self._follow_clock())
             try:
                 await self._start_runtime(self.sources.config.peer.port)
-                await self._synchronize_feeds()
+                await self.synchronize_feeds()
                 url = await self._server.start(self)
                 if self._stop_with_stdin:
                     watch_stdin(self.stop)
@@ -197,6 +201,9 @@ class Daemon:
         at = self.clock.now()
         log_event(kind, facts)
         self.ring.publish(kind, {"at": at, **facts})
+        if kind in ("task.left", "grant.changed"):
+            # The core also leaves tasks by itself, and a later revision no longer shows that.
+            self.history.synchronize()
         if (
             self.sources.config.peer.notices
             and (notice := build_notification(kind, facts, self.tasks)) is not None
@@ -542,7 +549,7 @@ class Daemon:
         async with self._restart_lock:
             self._supervisor.reloading()
             try:
-                await self._synchronize_feeds()
+                await self.synchronize_feeds()
                 settings = load_config(self.home)
                 if settings.peer == self.sources.config.peer:
                     await self.read_appended_rows()
@@ -633,10 +640,11 @@ class Daemon:
             await self.datasets.move_vertical_tables()
             if self.datasets.list_uses() or self.node.budgets.describe():
                 await self.datasets.synchronize()
+            self.history.synchronize()
         except ControlError as error:
             log.error("the list of datasets is incomplete: %s", error.sentence)
 
-    async def _synchronize_feeds(self) -> None:
+    async def synchronize_feeds(self) -> None:
         """Run the feeds that are stored in the home folder. A device without feeds does not load
         their code.
         """

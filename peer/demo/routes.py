@@ -22,9 +22,9 @@ from ..client import routes
 from ..local_api.api_client import Control
 from ..schemas.requests import Entry, RequestModel
 from ..schemas.responses import Entered, Number, ResponseModel
-from ..text.errors import ControlError, Exit
+from ..text.errors import ControlError, Exit, NotFound
 from ..web import static
-from ..web.auth import AuthMiddleware, JsonResponse, NotFound, RequestRefused, build_error_response
+from ..web.auth import AuthMiddleware, JsonResponse, RequestRefused, build_error_response
 from ..web.routing import json_route
 from .digits import CLASSES, COLUMNS
 from .peer_processes import TASK, DemoNetwork, DemoPeer

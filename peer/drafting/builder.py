@@ -118,9 +118,8 @@ def build_task(
     warnings = (*resolved.warnings, *range_warnings, *plan.warnings)
     if earlier := network.abandoned.get(task.name):
         warnings += (
-            f"This replaces the earlier task {task.name} ({earlier[:8]}), whose model then stops answering on every device, "
-            "and is deleted if it is open. To keep that model, choose another name, or first run: "
-            f"chinwag model export {earlier[:8]} -o {earlier[:8]}.safetensors",
+            f"The earlier task {task.name} ({earlier[:8]}) ends, and its name passes to this one. "
+            "Every device keeps its model under that id.",
         )
     return Draft(request, task, (*warnings, *_warn_of_submodels(task, network)), plan.open_reason)
 

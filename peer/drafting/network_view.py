@@ -134,6 +134,6 @@ class NetworkView:
 
 
 def is_abandoned_by(card: Mapping[str, Any], peer: str) -> bool:
-    """Return True if a new task of `peer` with the same name would replace the given one."""
+    """Return True if a new task of `peer` may take the name of the given one."""
     is_over = card.get("decision") == OwnerDecision.LEFT or bool(card.get("is_closed"))
     return is_over and card.get("maintainer") == peer and not card.get("obstacle")

@@ -228,16 +228,13 @@ def find_taught_examples(feed: Feed) -> TaughtExamples | None:
     return TaughtExamples.of_feed(feed, settings) if isinstance(settings, MediaSettings) else None
 
 
-def delete_with_feed(home: Path, removed: Feed) -> None:
-    """Delete the vectors of a feed whose dataset was removed, and its examples unless another feed
-    reads them.
-    """
+def delete_examples(home: Path, removed: Feed) -> None:
+    """Delete the examples of a feed whose dataset is removed, unless another feed reads them."""
     with suppress(ControlError):
         examples = find_taught_examples(removed)
         others = [find_taught_examples(feed) for feed in list_feeds(home) if feed != removed]
         if examples is not None and examples not in others:
             examples.delete_all()
-    removed.delete_folder()
 
 
 def delete_abandoned_uploads(home: Path) -> None:

@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from ..consent.consent_changes import find_withheld, is_number_or_missing
 from ..learning.suspect_cells import OUTLIERS_KEY_SUFFIX
 from ..tabular.mapping.column_names import (
     KIND_KEY_SUFFIX,
@@ -178,16 +177,13 @@ def describe_saved_mapping(mapping: Mapping[str, str], given: Collection[str]) -
     return [f"The dataset's saved mapping applies: {', '.join(entries)}."] if entries else []
 
 
-def describe_kept_columns(
-    before: Mapping[str, str], given: Collection[str], columns: Collection[str]
-) -> list[str]:
-    """Return a note that names the `columns` which stay withheld, because the owner's request does
-    not mention them.
-    """
-    kept = [name for name in find_withheld(before, columns) if name not in given]
-    if not kept:
-        return []
-    return [f"Still withheld: {', '.join(kept)}. To share one, map it to a column of the file."]
+def is_number_or_missing(text: str) -> bool:
+    """Return True if the value of a mapping entry is a constant, and so names no column."""
+    try:
+        float(text)
+    except ValueError:
+        return text == "NA"
+    return True
 
 
 def _set_entry(entries: dict[str, str], key: str, value: str) -> None:

@@ -10,8 +10,9 @@ This module reads no tables. `peer/worker/dataset_registration.py` inspects a fi
 from __future__ import annotations
 
 import os
+import re
 import sqlite3
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
@@ -19,7 +20,6 @@ from typing import Final
 import msgspec
 
 from ..tabular.io.source_spec import Source
-from ..tabular.mapping.column_names import ABSENT
 from ..text.errors import ControlError, Exit
 from .atomic_files import make_private_file, make_private_folder, write_atomic
 from .dataset_mappings import SavedMapping
@@ -31,6 +31,9 @@ FEEDS_FOLDER: Final = "feeds"
 """The folder of the tables that `peer.feeds` keeps up to date. That package is loaded only if the
 folder exists.
 """
+
+FRAMES_FOLDER: Final = "rows"
+"""The folder of the rows that estimators have given to tasks, in one file for each task."""
 
 LOCK_TIMEOUT_S: Final = 30.0
 """Seconds for which a writer waits for another one. No table is read while the lock is held, so
@@ -59,6 +62,13 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
         for the default one.
     sketch
         The smallest row hashes, by which a copy of the rows is recognized under another name.
+    withheld
+        The columns that no later task or study reads, unless its own mapping names them.
+    has_collected_withheld
+        True once the columns that stored tasks and studies withhold have been added to `withheld`.
+    parent
+        For the rows that `fit` has stored, the id of the dataset whose withheld columns and budget
+        apply to them.
     is_kept
         True if the owner added the dataset explicitly. Its stored upload is then kept while nothing
         uses it.
@@ -82,6 +92,9 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
     mapping: SavedMapping = msgspec.field(default_factory=SavedMapping)
     split_by: str | None = None
     split_time: str | None = None
+    withheld: list[str] = []
+    has_collected_withheld: bool = False
+    parent: str = ""
     is_kept: bool = False
     is_migrated: bool = False
     is_removed: bool = False
@@ -121,15 +134,9 @@ class DatasetRegistry:
         """
         return find_by_source(self.list_current(), source)
 
-    def list_unmapped(
-        self, source: str | None, mapping: Mapping[str, str], names: Iterable[str]
-    ) -> list[str]:
-        """Return those of a card's column `names` that a mapping does not read from another column
-        of `source`. Only the file tells a column named 2024 from a constant.
-        """
-        dataset = self.find(source) if source else None
-        local_names = set(() if dataset is None else dataset.columns) - {ABSENT}
-        return [name for name in names if mapping.get(name) not in local_names]
+    def is_removed(self, source: str) -> bool:
+        """Return True if the owner has removed the dataset of a source."""
+        return self.find(source) is None and find_by_source(self.load(), source) is not None
 
     def resolve(self, reference: str) -> str:
         """Return the source of the dataset with this name or id. Any other text is taken for a
@@ -176,6 +183,20 @@ class DatasetRegistry:
             raise ControlError(
                 f"{self._path} cannot be written: {error}.", "free some disk space", Exit.FAILED
             ) from None
+
+
+def is_frame(home: Path, source: str) -> bool:
+    """Return True if a source holds the rows that an estimator has given to a task."""
+    path = Source.parse(source).path
+    has_task_name = re.fullmatch(r"[0-9a-f]{16}\.csv", path.name) is not None
+    return has_task_name and path.parent == home / FRAMES_FOLDER
+
+
+def is_feed_table(home: Path, source: str) -> bool:
+    """Return True if a source is the table that a feed writes, or has written."""
+    path = Source.parse(source).path
+    is_in_feed = path.parent.parent == home / FEEDS_FOLDER
+    return is_in_feed and path.name == f"{path.parent.name.partition('-')[2]}.csv"
 
 
 def find_by_reference(datasets: Iterable[Dataset], reference: str) -> Dataset | None:

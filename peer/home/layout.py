@@ -49,6 +49,9 @@ ENTRIES: Final = (
     HomeEntry("identity.old", "the identity before the last change of network", is_moved=False),
     HomeEntry("config.toml", "settings", is_moved=True),
     HomeEntry("declined.json", "declined requests", is_moved=True),
+    HomeEntry(
+        "decisions.json", "the last decision under each name of a task or study", is_moved=True
+    ),
     HomeEntry("dismissed.json", "dismissed doubts about data", is_moved=True),
     HomeEntry("threshold-classes.json", "the inferred classes of thresholds", is_moved=True),
     HomeEntry("standing-grants.json", "standing consent", is_moved=True),

@@ -9,6 +9,7 @@ ended, because the consent records in the audit log refer to them.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, Literal
@@ -18,6 +19,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from ..consent.consent_changes import StandingLink
+from ..consent.grants import Grant
 from ..consent.short_forms import ShortForm
 from ..consent.signed_grant import NAME_DIGITS
 from ..consent.standing_consent import StandingTerms
@@ -54,9 +56,9 @@ class AcceptedRequest(msgspec.Struct, frozen=True):
 class StandingGrant(msgspec.Struct):
     """A stored standing grant.
 
-    `text` is a `Statement` as JSON. `refused_names` holds the names of the device's requests that
-    the owner has left or declined. A revision or successor has a new id but the same name, and it
-    must not undo that decision.
+    `text` is a `Statement` as JSON. `refused_names` holds the names of the requests that the owner
+    had left or declined under release 0.15.0 or an earlier one. It is only read, for the records of
+    those names.
     """
 
     text: str
@@ -128,3 +130,23 @@ def save_standing_grants(home: Path, grants: Sequence[StandingGrant]) -> None:
             "free some disk space",
             Exit.FAILED,
         ) from None
+
+
+def list_readable_grants(home: Path) -> list[StandingGrant]:
+    """Return the stored grants, or none if their file is damaged."""
+    try:
+        return load_standing_grants(home)
+    except ControlError:
+        return []
+
+
+def separate_ends(grant: Grant, home: Path) -> Grant:
+    """Return the terms of a task with the owner's own end. Release 0.14.0 stored one date, which is
+    the owner's unless it is that of the standing grant.
+    """
+    if grant.standing_until is None:
+        return grant
+    ends = {standing.id: standing.link.until for standing in list_readable_grants(home)}
+    if grant.standing_until == ends.get(grant.standing):
+        return grant
+    return replace(grant, until=grant.end)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
+from typing import Final
 
 from msgspec import Struct
 
@@ -12,6 +13,11 @@ from protocol.cards.tasks import Task
 
 from ..text.formatting import format_list, plural
 from ..text.user_messages import UserMessage, add_hint
+
+MIN_UNNAMED_ROWS: Final = 5
+"""The fewest rows with which a label reaches a card unless the owner names it. A rarer one could
+identify a person.
+"""
 
 
 class UnknownLabel(Struct, frozen=True):
@@ -40,10 +46,16 @@ def list_revision_options(task: Task, labels: Sequence[UnknownLabel]) -> list[st
     return options
 
 
+def list_proposal_options(labels: Sequence[UnknownLabel]) -> list[str]:
+    """Return the options of `chinwag task accept` that add the labels. A rare one must be named."""
+    rare = [f"--class={label.text}" for label in labels if label.n_rows < MIN_UNNAMED_ROWS]
+    return ["--propose", *rare]
+
+
 def suggest_addition(task: Task, labels: Sequence[UnknownLabel]) -> str:
     """Return the step that makes classes of the labels."""
     if can_propose(task, labels):
-        return shlex.join(["chinwag", "task", "accept", task.name, "--propose"])
+        return shlex.join(["chinwag", "task", "accept", task.name, *list_proposal_options(labels)])
     command = ["chinwag", "task", "revise", task.name, *list_revision_options(task, labels)]
     return f"ask its author for {shlex.join(command)}"
 
@@ -57,7 +69,7 @@ def describe_unknown_labels(labels: Sequence[UnknownLabel], task_name: str) -> U
     if guesses:
         return add_hint(
             f"{statement} {format_list(guesses)}.",
-            "For a class of its own, accept the task again with --propose.",
+            f"For a class of its own, accept the task again with {shlex.join(list_proposal_options(labels))}.",
         )
     entry = f"{labels[0].target}:{labels[0].text}=CLASS"
     command = shlex.join(["chinwag", "data", "map", task_name, entry])

@@ -260,7 +260,7 @@ def match_tasks(tasks: list[dict[str, Any]], reference: str) -> list[dict[str, A
     """Return the tasks that the user means by `reference`: a task name, or a prefix of a task's
     current or former id.
 
-    Closed tasks are returned only if no other task matches.
+    A closed task is returned only if no open one matches, and its name belongs to the newest one.
     """
     prefix = reference.lower()
     matches = [task for task in tasks if reference in (task["name"], task["id"])] or [
@@ -269,6 +269,9 @@ def match_tasks(tasks: list[dict[str, Any]], reference: str) -> list[dict[str, A
         if len(prefix) >= 6
         and any(id.startswith(prefix) for id in (task["id"], *task.get("former_ids", ())))
     ]
+    is_dated_name = all(task["name"] == reference and "created" in task for task in matches)
+    if is_dated_name and all(task.get("is_closed") for task in matches):
+        return sorted(matches, key=lambda task: task["created"])[-1:]
     return [task for task in matches if not task.get("is_closed")] or matches
 
 

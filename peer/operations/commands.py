@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from protocol.cards.task_notices import NOTICES
+from protocol.membership.identity import PeerId
 
 from ..core.events import Event, ExtensionCommand, TaskId
 from ..core.notifications import CommandRejected
-from ..text.errors import ControlError, Exit
+from ..text.errors import ControlError, Exit, NotFound
 from ..text.formatting import format_sentence
 from ..text.user_messages import UserMessage, get_plain_text
 
@@ -46,3 +47,31 @@ async def send_notice(daemon: Daemon, verb: str, task: bytes, **arguments: Any) 
     (add classes or categories).
     """
     await submit_command(daemon, ExtensionCommand(NOTICES, verb, {"task": task, **arguments}))
+
+
+def find_summary(daemon: Daemon, task_id: TaskId) -> Mapping[str, Any]:
+    """Return the entry of `GET /tasks` for the newest revision of a task."""
+    newest = daemon.node.lineage.find_newest(task_id).hex()
+    return next(summary for summary in daemon.tasks() if summary["id"] == newest)
+
+
+def resolve_peer(daemon: Daemon, reference: str) -> PeerId:
+    """Resolve a full id, short id or unique name to a peer id, or raise NotFound. Revoked peers
+    match only by id.
+    """
+    known = daemon.peers()
+    matches = [p for p in known if reference.lower() == p["id"] or reference.upper() == p["short"]]
+    matches = matches or [
+        p for p in known if p["name"] == reference and p.get("state") != "revoked"
+    ]
+    matches = matches or [
+        p for p in known if p.get("own_name") == reference and p.get("state") != "revoked"
+    ]
+    if len(matches) != 1:
+        text = reference[:64]
+        if matches:
+            message = f"{len(matches)} peers are called {text!r}; name one by its id."
+        else:
+            message = f"No peer {text!r} is known here."
+        raise NotFound(message, "chinwag peers")
+    return PeerId(bytes.fromhex(matches[0]["id"]))

@@ -33,6 +33,9 @@ MAX_AUDIT_ENTRIES = 10_000
 """Maximum number of audit log entries per response, about 4 MB."""
 
 
+Caller = Literal["owner", "accept", "fit"]
+
+
 class ServingChoice(RequestModel, frozen=True):
     """A request to change the model variant, class weights or decision threshold used for
     predictions. `positive` names the class of the threshold. Omitted fields are unchanged.
@@ -84,12 +87,25 @@ class ServingChoice(RequestModel, frozen=True):
         )
 
 
+class Proposal(RequestModel, frozen=True):
+    """A request to add classes and categories to a task definition, where every member sees
+    them.
+    """
+
+    classes: tuple[str, ...] = ()
+    categories: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
+
+
 class Acceptance(ServingChoice, frozen=True):
     """A request to take part in a task, with the local data to use.
 
-    Omitted fields keep their current value or default to [rows] in config.toml. If `at_once` is
+    Omitted fields keep the value that they last had for a task of this name, or default to [rows]
+    in config.toml. So do the entries of `map`, where an empty value removes one. If `at_once` is
     true, the data is aggregated immediately, even if other members could then infer it by
-    subtracting two aggregates.
+    subtracting two aggregates. `proposal` is added to the task's card first.
+
+    The Python API sets `caller`. With "fit", the request only gives rows to an accepted task. With
+    "accept", it cannot undo a refusal or agree to more than the owner last did.
     """
 
     source: str | None = None
@@ -102,6 +118,8 @@ class Acceptance(ServingChoice, frozen=True):
     cluster: str | None = None
     share_rare_columns: bool | None = None
     sample_weight: str | None = None
+    proposal: Proposal | None = None
+    caller: Caller = "owner"
 
 
 class Departure(RequestModel, frozen=True):

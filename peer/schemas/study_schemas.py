@@ -38,8 +38,8 @@ class StudyAcceptance(RequestModel, frozen=True):
     """A request to contribute a local data file to a federated analytics study.
 
     With `review`, each query needs the owner's approval. With `optional`, the owner waives the
-    release rule. A device that takes part already keeps its review unless `review` is given, and
-    each withheld column unless `map` names it.
+    release rule. The file, the mapping and the review of the last study of this name stay unless
+    the request changes them. An empty value in `map` removes an entry.
     """
 
     source: str | None = None
@@ -201,6 +201,8 @@ class StudySummary(StudyProposal, frozen=True):
     wait: WaitStatus | None
     why: str | None
     next: str | None
+    former_source: str | None
+    """For a study that this device takes no part in, the file last given to one of its name."""
 
     key_order = (
         "id name about analyst is_analyst state decision source has_plan is_reviewed columns "

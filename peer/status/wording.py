@@ -348,7 +348,7 @@ REMEDIES: Final[Mapping[RemedyKind, Instruction]] = {
         "chinwag task revise {reference} --min-peers {values}", "choose “Revise” under Sharing"
     ),
     RemedyKind.PROPOSE_CLASSES: Instruction(
-        "chinwag task accept {reference} --propose", "choose “Add the classes” on Home"
+        "chinwag task accept {reference} {values}", "choose “Add the classes” on Home"
     ),
     RemedyKind.REVISE_CLASSES: Instruction(
         "chinwag task revise {reference} {values}", "choose “Revise” under Sharing"

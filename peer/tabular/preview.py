@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, replace
 from itertools import chain, compress, islice
@@ -66,12 +66,14 @@ def inspect_source(
     units: Mapping[str, str] | None = None,
     define: Sequence[str] = (),
     where: Sequence[str] = (),
+    withheld: Collection[str] = (),
 ) -> dict[str, Any]:
     """Profile a source and propose a task for it, returning a JSON-serializable dict.
 
     If the file lacks `target`, another column is guessed, unless `require_target` makes this a
     DataError. An unreadable source also raises DataError. `units` holds the units that the dataset
-    has saved, and `define` and `where` the texts of the task's definitions.
+    has saved, and `define` and `where` the texts of the task's definitions. The proposed task lacks
+    the `withheld` columns.
 
     In the result, `card` is the proposed task, or None with the reason in `obstacle`. `private` is
     its secure aggregation variant, if the model supports that. `unfit` lists the `tasks` whose
@@ -89,9 +91,12 @@ def inspect_source(
     )
     profile = replace(profile, units={**profile.units, **(units or {})})
     card, obstacle = None, _describe_empty_target(profile)
+    needed = [chosen, *(column.name for column in definitions.columns)] if definitions else [chosen]
+    for name in set(withheld).intersection(needed):
+        obstacle = f"The task would need the column {name}, which you withhold."
     try:
         if chosen is not None and obstacle is None:
-            fields = derive_card_fields(profile, min_classes=1)
+            fields = derive_card_fields(profile, leave_out=withheld, min_classes=1)
             card = propose_card(omit_classes(fields, find_rare_classes(fields, profile.classes)))
             profile = replace(profile, notes=(*profile.notes, *warn_of_lost_gaps(fields, profile)))
     except DataError as error:
@@ -133,11 +138,17 @@ def inspect_source(
     about |= {"dataset": source_id(source), "layout": dict(table.source.layout)}
     about |= _group_notes([*profile.problems, *profile.notes], overrides)
     if card:
-        fields = derive_card_fields(profile, min_classes=1, keep_single_categories=True)
+        fields = derive_card_fields(
+            profile, leave_out=withheld, min_classes=1, keep_single_categories=True
+        )
         extended = propose_card(fields)
         about["extensible_columns"] = extended["columns"][len(card["columns"]) :]
         about["class_choices"] = list(map(asdict, list_class_choices(profile.classes)))
-        about["tree_columns"] = _list_tree_columns(profile, card["model"])
+        about["tree_columns"] = [
+            column
+            for column in _list_tree_columns(profile, card["model"])
+            if column["source"] not in withheld
+        ]
     return (
         asdict(profile)
         | about

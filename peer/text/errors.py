@@ -36,3 +36,10 @@ class ControlError(Exception):
     def __reduce__(self) -> tuple[type[ControlError], tuple[str, str | None, int]]:
         """Preserve all fields when the error is pickled for another process."""
         return type(self), (self.sentence, self.next, self.exit)
+
+
+class NotFound(ControlError):
+    """A request names something that does not exist."""
+
+    def __init__(self, sentence: str, next: str | None = None, exit: int = Exit.USAGE) -> None:
+        super().__init__(sentence, next, exit)

@@ -11,12 +11,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import shlex
 from collections.abc import Mapping
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
-import msgspec
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
@@ -28,26 +26,23 @@ from protocol.signed_envelopes import card_id, sign_card
 from protocol.wire import WireError
 
 from ..core.events import (
-    AcceptTask,
     AddTask,
-    LeaveTask,
     PauseSharing,
     ResumeSharing,
-    RowsChanged,
     SetGrant,
     TaskId,
 )
+from ..core.jobs import RowsOpened
 from ..core.studies.coordinator import Studies
-from ..core.tasks.activity_kinds import decode_task
-from ..core.tasks.owner_decision import OwnerDecision
 from ..core.tasks.summary import check_size
 from ..daemon.device_warnings import explain_internal_error
 from ..home.audit_log import AuditReport, read_audit_log
 from ..home.database import StoreError
 from ..local_api.api_client import check_task_supported
-from ..operations.commands import explain_task_limit, send_notice, submit_command
+from ..operations.commands import explain_task_limit, resolve_peer, submit_command
+from ..operations.departures import leave_task
 from ..operations.standing.acceptor import StandingAcceptor
-from ..schemas.grant_schemas import AcceptanceOnTerms, TermChanges, Terms, describe_grant
+from ..schemas.grant_schemas import AcceptanceOnTerms, Terms, describe_grant
 from ..schemas.requests import Departure, Entry, Newest, NewTask
 from ..schemas.responses import (
     Accepted,
@@ -61,6 +56,7 @@ from ..schemas.responses import (
     TaskNamed,
     Tasks,
 )
+from ..schemas.responses.tasks import TaskLeft
 from ..text.errors import ControlError, Exit
 from . import static
 from .auth import AuthMiddleware, JsonResponse, RequestRefused, build_error_response
@@ -282,7 +278,7 @@ class Api:
         task_id = card_id(card).hex()
         if all(summary["id"] != task_id for summary in self._daemon.tasks()):
             raise explain_task_limit(self._daemon)
-        await task_lifecycle.supersede_abandoned(self._daemon, card_id(card), task)
+        await task_lifecycle.close_abandoned(self._daemon, task)
         return TaskNamed(id=task_id)
 
     async def accept_task(self, request: Request, params: AcceptanceOnTerms) -> Mapping[str, Any]:
@@ -290,84 +286,27 @@ class Api:
 
         If the data does not fit, the response describes the problem and the task is not accepted.
         """
-        task, summary = resolve_task(self._daemon, request)
-        check_task_supported(summary)
-        acceptors = {"task": self._accept_built_in, "custom": self._accept_custom}
-        accept = acceptors[decode_task(summary).kind]
-        return await accept(request, task, summary, params)
-
-    async def _accept_custom(
-        self, request: Request, task: TaskId, summary: Mapping[str, Any], params: AcceptanceOnTerms
-    ) -> Mapping[str, Any]:
-        from .routes import custom_models
-
-        await self._change_terms(task, params.terms, is_in_advance=True)
-        accepted = await custom_models.accept_custom_task(self._daemon, task, params.cluster)
-        return accepted.to_dict()
-
-    async def _accept_built_in(
-        self, request: Request, task: TaskId, summary: Mapping[str, Any], params: AcceptanceOnTerms
-    ) -> Mapping[str, Any]:
+        from ..operations.acceptance.joining import apply_acceptance
+        from ..operations.acceptance.planning import plan_acceptance
         from .routes import task_lifecycle
 
-        task_lifecycle.reject_revised(request, summary)
-        if params.holdout is not None and not 0 <= params.holdout < 1:
-            raise ControlError(
-                "holdout must be a fraction of the rows: at least 0 and less than 1.",
-                None,
-                Exit.USAGE,
-            )
-        if "forecast" in summary and (
-            params.test or params.holdout is not None or params.split_by or params.split_time
-        ):
-            raise ControlError(
-                "A forecast always holds out the latest readings.",
-                "leave out the options on test rows",
-                Exit.USAGE,
-            )
-        if "forecast" in summary and params.sample_weight:
-            raise ControlError("A forecast does not support sample weights.", None, Exit.USAGE)
-        overrides = params.source, params.map, params.test, params.holdout
-        is_split_chosen = bool(params.split_by or params.split_time)
-        table = self._daemon.tables.resolve(
-            task, summary["name"], *overrides, may_end_holdout=not is_split_chosen
-        )
-        table = params.apply(table, summary)
-        if not table.source:
-            message = f"This device has no rows for the task {summary['name']!r} yet."
-            raise ControlError(
-                message,
-                f"chinwag task accept {shlex.quote(summary['name'])} --data FILE",
-                Exit.SCHEMA,
-            )
-        report = await self._daemon.try_rows(task, table)
-        is_author = summary["author"] == self._daemon.identity.peer.hex()
-        ignored = None if is_author else report.ignored_columns
-        if ignored and not self._daemon.sources.has_table(task, summary["name"]):
-            report = msgspec.structs.replace(report, notes=[*report.notes, ignored])
-        if params.cluster not in (None, summary.get("cluster", "")):
-            await send_notice(self._daemon, "declare", task, cluster=params.cluster or None)
-            task, summary = resolve_task(self._daemon, request)
-            table = params.apply(table, summary)
-        await self._change_terms(task, params.terms, is_in_advance=True)
-        self._daemon.tables.save(task, summary["name"], table)
-        if summary["decision"] == OwnerDecision.ACCEPTED and not params.at_once:
-            await submit_command(self._daemon, RowsChanged(task))
-        else:
-            await submit_command(self._daemon, AcceptTask(task, params.at_once))
-        return {"id": task.hex(), "report": report.to_json()}
-
-    async def leave_task(self, request: Request, params: Departure) -> TaskNamed:
-        """Leave a task, or refuse to take part in it."""
         task, summary = resolve_task(self._daemon, request)
-        await submit_command(self._daemon, LeaveTask(task, params.erase, params.at_once))
-        if params.erase:
-            try:
-                self._daemon.dismissed.restore(summary["original_id"], None)
-            except OSError as error:
-                sentence = f"The task is erased, but its dismissed doubts remain: {error.strerror}."
-                raise ControlError(sentence, "free some disk space", Exit.FAILED) from None
-        return TaskNamed(id=task.hex())
+        check_task_supported(summary)
+        task_lifecycle.reject_revised(request, summary)
+        if params.proposal is not None:
+            task_lifecycle.require_extensible(self._daemon, summary)
+        plan = await plan_acceptance(self._daemon, task, params)
+        report = await apply_acceptance(self._daemon, plan)
+        accepted = {"id": self._daemon.node.lineage.find_newest(task).hex()}
+        if isinstance(report, RowsOpened):
+            return accepted | {"report": report.to_json()}
+        return accepted
+
+    async def leave_task(self, request: Request, params: Departure) -> TaskLeft:
+        """Leave a task, or refuse to take part in it."""
+        task, _ = resolve_task(self._daemon, request)
+        notes = await leave_task(self._daemon, task, erase=params.erase, at_once=params.at_once)
+        return TaskLeft(id=task.hex(), notes=notes)
 
     async def grants(self, request: Request) -> activities.AllGrants:
         """List the owner's consent terms for each accepted task, and the activities of every kind
@@ -386,20 +325,11 @@ class Api:
         a task.
         """
         task, _ = resolve_task(self._daemon, request)
-        await self._change_terms(task, params)
-        return TaskNamed(id=task.hex())
-
-    async def _change_terms(
-        self, task: TaskId, changes: TermChanges | None, *, is_in_advance: bool = False
-    ) -> None:
-        if changes is None:
-            return
         daemon = self._daemon
-        # A member's proposal may have revised the task while its rows were read.
-        task = daemon.node.lineage.find_newest(task) if is_in_advance else task
-        resolve_peer = partial(devices.resolve_peer, daemon)
-        grant = changes.apply(daemon.node.get_terms(task), resolve_peer, daemon.clock.now())
-        await submit_command(daemon, SetGrant(task, grant, is_in_advance))
+        find_peer = partial(resolve_peer, daemon)
+        grant = params.apply(daemon.node.get_terms(task), find_peer, daemon.clock.now())
+        await submit_command(daemon, SetGrant(task, grant))
+        return TaskNamed(id=task.hex())
 
     async def pause(self, request: Request) -> Paused:
         """Pause all sharing of data derived from this device's rows."""

@@ -23,7 +23,7 @@ from ..local_api.response_model import order_keys
 from ..schemas.responses.base import Fault, MessageDetails
 from ..status.controls import describe_step
 from ..status.status_fields import WaitAction
-from ..text.errors import ControlError, Exit
+from ..text.errors import ControlError, Exit, NotFound
 from ..text.shell_quoting import adapt_message_fields
 from ..text.user_messages import UserMessage, describe_message, get_plain_text
 from .browser_sessions import CSRF_HEADER, KEY_PARAMETER, Sessions, is_same_origin
@@ -55,13 +55,6 @@ class RequestRefused(ControlError):
     def __init__(self, status: int, sentence: str, next: str | None, exit: int) -> None:
         super().__init__(sentence, next, exit)
         self.status = status
-
-
-class NotFound(RequestRefused):
-    """A request names something that does not exist."""
-
-    def __init__(self, sentence: str, next: str | None = None) -> None:
-        super().__init__(404, sentence, next, Exit.USAGE)
 
 
 STATUS: dict[int, int] = {
@@ -115,6 +108,8 @@ class JsonResponse(Response):
 def build_error_response(error: ControlError) -> Response:
     """Convert an error to the standard JSON error response."""
     status = error.status if isinstance(error, RequestRefused) else STATUS.get(error.exit, 500)
+    if isinstance(error, NotFound):
+        status = 404
     action: WaitAction | msgspec.UnsetType = msgspec.UNSET
     if error.next:
         action = describe_step(error.next)

@@ -19,8 +19,8 @@ from ..core.events import TaskId
 from ..local_api.api_client import API, match_tasks
 from ..schemas.requests import RequestModel, parse_body
 from ..schemas.responses import ResponseModel
-from ..text.errors import ControlError, Exit
-from .auth import PASSWORD_SESSION, JsonResponse, NotFound, read_bounded_body
+from ..text.errors import ControlError, Exit, NotFound
+from .auth import PASSWORD_SESSION, JsonResponse, read_bounded_body
 from .file_access import check_phone_rights, require_known_files
 
 if TYPE_CHECKING:
@@ -130,12 +130,17 @@ def parse_query(request: Request, schema: type[B]) -> B:
         raise ControlError(f"{str(error).replace('`', chr(39))}.", None, Exit.USAGE) from None
 
 
-def resolve_task(daemon: Daemon, request: Request) -> tuple[TaskId, Mapping[str, Any]]:
+def resolve_task(
+    daemon: Daemon, request: Request, *, for_model: bool = False
+) -> tuple[TaskId, Mapping[str, Any]]:
     """Resolve the id, id prefix or name in the request path to a task id and summary, or raise a
-    404 error.
+    404 error. With `for_model`, a name stays with its model until the owner has accepted its new
+    task.
     """
     reference = request.path_params["id"]
-    result = match_tasks(daemon.tasks(), reference)
+    tasks = daemon.tasks()
+    decided = [task for task in tasks if task["decision"] != "offered" or task["former_ids"]]
+    result = match_tasks(decided if for_model else [], reference) or match_tasks(tasks, reference)
     if len(result) != 1:
         if result:
             message = f"There are {len(result)} tasks {reference[:64]!r}; name one by its id."

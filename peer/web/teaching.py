@@ -99,7 +99,7 @@ class Teacher:
         """Return the dataset of the task in the request's path."""
         task_id, task = resolve_task(self.daemon, request)
         require_embedding(task)
-        source = self.daemon.tables.resolve(task_id, task["name"]).source
+        source = self.daemon.sources.table(task_id, task["name"]).source
         feed = find_feed(self.daemon.home.path, source or "")
         settings = None if feed is None else feed.load_settings()
         if (
@@ -144,7 +144,7 @@ class Teacher:
         """Update the table and read it now, instead of at the next polls."""
         await self.encoder.update(dataset.feed, dataset.settings)
         task_id, task = resolve_task(self.daemon, request)  # A new class has revised the task.
-        table = self.daemon.tables.resolve(task_id, task["name"])
+        table = self.daemon.sources.table(task_id, task["name"])
         opened = await self.daemon.try_rows(task_id, table)
         await submit_command(self.daemon, RowsChanged(task_id))
         participation = self.daemon.node.participations[task_id]

@@ -29,7 +29,7 @@ def propose_categories(job: ProposeCategories, home: str) -> CategoriesProposed:
         source,
         job.mapping,
         is_forced=job.is_forced,
-        with_rare=job.with_rare,
+        named=job.named,
         has_one_owner=owns_all_devices(Home(Path(home))),
     )
     extended = extend_task(task, proposal.classes, proposal.categories)

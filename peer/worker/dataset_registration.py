@@ -31,6 +31,7 @@ from ..home.datasets import (
     merge_budgets,
     split_source,
 )
+from ..home.withheld_columns import apply_dataset_entries
 from ..learning.errors import DataError
 from ..tabular.io.file_validation import source_id, source_label
 from ..tabular.io.source_spec import Source
@@ -137,12 +138,30 @@ def predict_budget(home: str | None, source: str) -> str:
     """
     if home is None:
         return source_id(source)
-    datasets = DatasetRegistry(Path(home)).load()
-    dataset = find_by_source(datasets, source)
+    return predict_dataset(Path(home), source).budget
+
+
+def predict_dataset(home: Path, source: str) -> Dataset:
+    """Return the dataset that a source belongs to or would become, without registering it. Raises
+    DataError.
+    """
+    datasets = DatasetRegistry(home).load()
+    dataset = find_by_source([each for each in datasets if not each.is_removed], source)
+    dataset = dataset or find_by_source(datasets, source)
     if dataset is None:
-        inspection = inspect_file(Path(home), source)
-        dataset = _find_or_create(datasets, inspection, _find_repeated(Path(home), inspection))
-    return dataset.budget
+        inspection = inspect_file(home, source)
+        dataset = _find_or_create(datasets, inspection, _find_repeated(home, inspection))
+        dataset.columns = inspection.columns
+    return dataset
+
+
+def list_withheld(home: Path, source: str) -> list[str]:
+    """Return the columns that the owner withholds from a source, or from a dataset whose rows it
+    repeats. Raises DataError.
+    """
+    if not any(dataset.withheld for dataset in DatasetRegistry(home).load()):
+        return []
+    return predict_dataset(home, source).withheld
 
 
 def load_saved_mapping(home: Path, source: str) -> SavedMapping:
@@ -351,6 +370,8 @@ def _find_or_create(
             dataset.mapping = msgspec.json.decode(
                 msgspec.json.encode(other.mapping), type=SavedMapping
             )
+            dataset.withheld = list(other.withheld)
+            dataset.has_collected_withheld = other.has_collected_withheld
             dataset.split_by = other.split_by if other.split_by in inspection.columns else None
             dataset.split_time = (
                 other.split_time if other.split_time in inspection.columns else None
@@ -439,6 +460,7 @@ def _repoint(
     if duplicate is not None:
         merge_budgets(datasets, kept=dataset.budget, merged=duplicate.budget)
         duplicate.is_removed = True
+        dataset.withheld = list(dict.fromkeys([*dataset.withheld, *duplicate.withheld]))
     path, _ = identify_location(dataset.source)
     former = [*dataset.former_locations, *((path, part) for part in dataset.parts)]
     dataset.former_locations = [
@@ -460,7 +482,7 @@ def _remember_entries(dataset: Dataset, mapping: Mapping[str, str]) -> None:
             problem = f"{source_label(dataset.source)} has no column {key.partition(':')[0] if ':' in key else value!r}."
             raise DataError(problem, "write --map THEIRS=OURS or --map COLUMN:CELL=VALUE")
         names.append(key)
-    remember_mapping(dataset.mapping, mapping, names)
+    remember_mapping(dataset.mapping, apply_dataset_entries(dataset, mapping), names)
 
 
 def _choose_name(datasets: Sequence[Dataset], source: str) -> str:

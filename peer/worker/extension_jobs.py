@@ -4,21 +4,25 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import msgspec
+
 from protocol.tensors import Arrays
 
 from ..core.jobs import Job, JobDone, JobResult, ReadAppStep
 from ..core.release_rule.jobs import CompareRows, DeleteCopies
 from ..core.studies.jobs import StudyJob
 from ..core.vertical.jobs import VerticalJob
-from .dataset_registration import add_dataset, register_sources
+from .dataset_registration import add_dataset, predict_dataset, register_sources
 from .requests import (
     AddDataset,
     ComputeForecast,
     FollowLog,
+    InspectSource,
     JobOutput,
     ProposeCategories,
     ProposeForecast,
     RegisterSources,
+    SourceInspected,
 )
 
 
@@ -36,6 +40,8 @@ def run_extension_job(job: Job[JobResult], task: bytes, arrays: Arrays, home: st
         case RegisterSources():
             register_sources(Path(home), job.sources, adopt_layout=job.adopt_layout)
             return {}, JobDone()
+        case InspectSource():
+            return {}, SourceInspected(msgspec.to_builtins(predict_dataset(Path(home), job.source)))
         case AddDataset():
             return {}, add_dataset(
                 Path(home), job.source, job.name, replace=job.replace, mapping=job.mapping

@@ -12,7 +12,12 @@ from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.io.table import process_table
 from ..tabular.mapping.unmatched_values import list_unmatched_values
 from ..tabular.preview import inspect_source, preview
-from .dataset_registration import add_saved_recodes, load_saved_mapping, predict_budget
+from .dataset_registration import (
+    add_saved_recodes,
+    list_withheld,
+    load_saved_mapping,
+    predict_budget,
+)
 from .remembered_headers import restore_header
 from .requests import FileProfiled, PreviewRows, ProfileFile, RowsPreviewed
 
@@ -35,6 +40,7 @@ def profile_file(
         units=units,
         define=job.define,
         where=job.where,
+        withheld=[] if home is None else list_withheld(Path(home), source),
     )
     profile["dataset"] = predict_budget(home, source)
     columns = [column["name"] for column in profile["columns"]]

@@ -186,7 +186,7 @@ class CategoriesProposed(JobResult, frozen=True):
     classes: list[str] = field(default_factory=list)
     categories: dict[str, list[str]] = field(default_factory=dict)
     doubtful: list[str] = field(default_factory=list)
-    rare: list[str] = field(default_factory=list)
+    rare: dict[str, int] = field(default_factory=dict)
     preview: Mapping[str, Any] | None = None
     omitted: list[str] = field(default_factory=list)
 
@@ -199,7 +199,7 @@ class ProposeCategories(Job[CategoriesProposed], frozen=True):
     mapping: Mapping[str, str]
     is_forced: bool = False
     with_preview: bool = False
-    with_rare: bool = True
+    named: Sequence[str] = ()
 
 
 class RegisterSources(Job[JobDone], frozen=True):
@@ -207,6 +207,18 @@ class RegisterSources(Job[JobDone], frozen=True):
 
     sources: Sequence[str]
     adopt_layout: bool
+
+
+class SourceInspected(JobResult, frozen=True):
+    """The fields of a `peer.home.datasets.Dataset`."""
+
+    dataset: dict[str, Any]
+
+
+class InspectSource(Job[SourceInspected], frozen=True):
+    """Find the dataset that the registration of a file would create, without storing it."""
+
+    source: str
 
 
 class DatasetAdded(JobResult, frozen=True):

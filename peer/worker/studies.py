@@ -69,7 +69,12 @@ from ..tabular.io.file_validation import source_label
 from ..tabular.mapping.unit_conversion import UnitMismatch
 from ..text.unmatched_labels import format_unmatched
 from .algorithm_steps import advance_algorithm
-from .dataset_registration import describe_shared_budget, load_saved_mapping, register_source
+from .dataset_registration import (
+    describe_shared_budget,
+    list_withheld,
+    load_saved_mapping,
+    register_source,
+)
 from .dataset_snapshots import get_store
 from .last_reads import OpenedRows, get_last_reads
 from .release_rule.source_cells import attach_all_rows
@@ -128,7 +133,8 @@ def _infer_columns(job: InferStudyColumns, home: str) -> StudyColumnsInferred:
     saved = load_saved_mapping(Path(home), job.source)
     source = restore_header(home, job.source)
     columns = infer_columns(source, job.columns, job.person, list_recodes(saved), saved.units)
-    return StudyColumnsInferred([column.encode() for column in columns])
+    withheld = set(list_withheld(Path(home), job.source)) - set(job.columns)
+    return StudyColumnsInferred([each.encode() for each in columns if each.name not in withheld])
 
 
 def _read_rows(job: ReadStudyRows, study: bytes, home: str) -> StudyViewTaken | StudyFileRegistered:

@@ -183,7 +183,7 @@ def test_readings_of_a_data_frame_reach_the_daemon_with_their_times(tmp_path):
         forecaster = chinwag.GossipForecaster(
             network=chinwag.Network.task("load", device.home), timeout_s=0.0
         )
-        with pytest.warns(chinwag.NetworkWarning):
+        with pytest.raises(chinwag.NetworkUnavailable, match="keeps the rows"):
             forecaster.fit(make_log("ada", 20))
         steps = Control.of(device.home).get("/forecast/load")["steps"]
         online = subprocess.run(
@@ -193,16 +193,17 @@ def test_readings_of_a_data_frame_reach_the_daemon_with_their_times(tmp_path):
             check=False,
         )
 
+        logs = pd.concat(make_log(name, 10).assign(meter=name) for name in ("barn", "house"))
         several = chinwag.GossipForecaster(
             "kwh by meter", network=forecaster.network, timeout_s=0.0
         )
-        with pytest.warns(chinwag.NetworkWarning):
-            several.fit(
-                pd.concat(make_log(name, 10).assign(meter=name) for name in ("barn", "house"))
-            )
+        with pytest.raises(chinwag.NetworkUnavailable, match="keeps the rows"):
+            several.fit(logs)
         series = Control.of(device.home).get("/forecast/load")["series"]
     finally:
         device.stop()
+    forecaster = chinwag.GossipForecaster(horizon="24h").fit(make_log("ada", 20))
+    several = chinwag.GossipForecaster("kwh by meter", horizon="24h").fit(logs)
     served = [
         (each["summary"]["column"], step["time"]) for each in series for step in each["steps"]
     ]

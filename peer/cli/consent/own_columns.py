@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from ...client import routes
 from ...client.responses import unwrap_response, view_response
-from ...local_api.api_client import Control
+from ...local_api.api_client import READ_TIMEOUT_S, Control
 from ...text.errors import ControlError
 
 if TYPE_CHECKING:
     from ...consent.short_forms import ShortForm
+    from ...web.routes.datasets import ColumnMapping
 
 
 ABSENT: Final = "NA"
@@ -41,19 +42,14 @@ def name_own_columns(form: ShortForm, mapping: Mapping[str, str]) -> ShortForm:
     return renamed
 
 
-def fetch_task_mapping(
-    control: Control, task_id: str, source: str | None, given: Mapping[str, str]
-) -> dict[str, str]:
-    """Return the column mapping with which a task would read `source`: the `given` entries,
-    completed with the saved ones.
+def fetch_task_plan(
+    control: Control, task_id: str, fields: Mapping[str, Any], given: Mapping[str, str]
+) -> ColumnMapping:
+    """Return the file and the column mapping with which a task would be accepted, and notes on what
+    is carried over. `fields` and the entries `given` belong to the request.
     """
-    try:
-        answer = routes.TASK_MAPPING.call(
-            control, task_id, body={"source": source, "map": dict(given) or None}
-        )
-    except ControlError:
-        return dict(given)  # The daemon is older than this command.
-    return dict(answer.map)
+    body = {"source": fields.get("source"), "map": dict(given)}
+    return routes.TASK_MAPPING.call(control, task_id, body=body, timeout_s=READ_TIMEOUT_S)
 
 
 def fetch_mappings(control: Control) -> dict[str, dict[str, str]]:

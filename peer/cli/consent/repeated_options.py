@@ -32,6 +32,7 @@ _FILE_OPTIONS: Final = ("--data", "--sheet", "--header", "--pivot", "--carry")
 _DATA_OPTIONS: Final = (
     "--map",
     "--holdout",
+    "--class",
     "--cluster",
     "--predictions",
     "--text",

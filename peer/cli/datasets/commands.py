@@ -155,7 +155,8 @@ def map_columns(
 
     temp=Temp_C reads the task's column temp from the local column Temp_C. color_green=0 sets a
     column to 0 in every row. fault:Yes=1 maps the local value Yes in the column fault to the task's
-    value 1. chol=NA declares a column that the file lacks as missing.
+    value 1. chol=NA declares a column that the file lacks as missing. If the file has that column,
+    the entry withholds it, also from every later task and study.
 
     temp:-200=-200 defines how a value in a numeric column is read: as a number, or as missing (NA).
     A single example such as 1.476=1476 sets the number format of the whole column.
@@ -170,8 +171,9 @@ def map_columns(
 
     A task that is only offered is joined, on the terms given as in `chinwag task accept`.
     """
-    from ...client.proposals import find_proposal, send_proposal
+    from ...client.proposals import ProposalQuery, find_proposal, select_proposed
     from ..consent.grants import print_terms
+    from ..consent.own_columns import fetch_task_plan
     from ..tasks.accept import format_proposal
 
     if not texts and not units and not readings:
@@ -204,21 +206,24 @@ def map_columns(
     updates |= _parse_kinds(readings, task_info)
     if readings and not texts and source is None:
         _check_series(control, task_info, readings)
-    mapping = _merge_mappings(load_mapping(out.home, task_info.id, task_info.name), updates)
     fields = build_dataset_fields(source, test, holdout)
     fields |= {} if cluster is None else {"cluster": cluster}
+    plan = fetch_task_plan(control, task_info.id, fields, updates)
+    mapping = dict(plan.map)
+    proposed = None
     if task_info.decision != OwnerDecision.ACCEPTED:
-        propose = False if no_propose else None
-        proposal = find_proposal(control, task_info, fields.get("source"), mapping, propose)
+        query = ProposalQuery(fields.get("source"), updates, False if no_propose else None)
+        proposal = find_proposal(control, task_info, query)
         handler = create_handler(out, control, decode_task(unwrap_response(task_info)))
-        out.print_info(*handler.format_card(), "", *format_proposal(task_info, proposal))
+        lines = [*format_proposal(task_info, proposal), *plan.notes]
+        out.print_info(*handler.format_card(), "", *lines)
         require_consent(out, is_sure, "Take part in this task with these columns?")
-        send_proposal(control, task_info, proposal)
+        proposed = select_proposed(proposal)
     else:
         _confirm_absent_columns(out, updates, is_sure=is_sure)
     with repeat_typed_options([f"{key}={value}" for key, value in updates.items()]):
         answer = accept_task(
-            out, control, task_info.id, task_info.name, fields, mapping, updates, terms
+            out, control, task_info.id, task_info.name, fields, updates, terms, proposed
         )
     out.print_result(
         unwrap_response(answer) | {"map": mapping},
@@ -254,8 +259,7 @@ def _offer_to_other_tasks(
             and shlex.join(["chinwag", "data", "map", task.name, *entries]) in steps
         )
         if is_needed and click.confirm(f"Repair {task.name} in the same way?", default=True):
-            mapping = load_mapping(out.home, task.id, task.name) | updates
-            accept_task(out, control, task.id, task.name, {}, mapping, updates)
+            accept_task(out, control, task.id, task.name, {}, updates)
 
 
 @repeat_typed_options()
@@ -427,6 +431,8 @@ def _save_mapping(
     import msgspec
 
     from ...home.config import Home, TaskTable, load_config, save_config
+    from ...home.datasets import DatasetRegistry, find_by_source
+    from ...home.withheld_columns import list_unread, withhold
 
     folder = Home(home)
     config = load_config(folder)
@@ -434,6 +440,10 @@ def _save_mapping(
     mapping = _merge_mappings(dict(table.map), updates)
     table = msgspec.structs.replace(table, map=mapping, **fields)
     save_config(folder, msgspec.structs.replace(config, tasks={**config.tasks, task: table}))
+    with DatasetRegistry(home).edit() as datasets:
+        dataset = find_by_source(datasets, table.source or config.rows.source or "")
+        if dataset is not None:
+            withhold(dataset, list_unread(updates, updates, dataset))
     return mapping
 
 

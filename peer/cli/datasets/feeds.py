@@ -235,13 +235,6 @@ def refresh_feed(
     )
 
 
-def delete_feed(home: Path, feed: Feed) -> None:
-    """Stop a feed, and delete its settings and its table."""
-    feed.deactivate()
-    reload_daemon(home)
-    feed.delete_folder()
-
-
 def _build_sql_settings(out: CommandOutput, text: str, options: FeedOptions) -> SqlSettings:
     options.reject(("topic", "max_size"), "a database")
     if [options.table, options.query, options.query_file].count(None) != 2:

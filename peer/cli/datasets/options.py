@@ -209,24 +209,24 @@ def accept_task(
     task_id: str,
     name: str,
     fields: dict[str, Any],
-    mapping: dict[str, str] | None,
-    new: dict[str, str],
+    entries: dict[str, str],
     terms: TermOptions | None = None,
+    proposed: dict[str, Any] | None = None,
 ) -> Accepted:
     """Ask the daemon to load the local dataset and join a task, and return its response.
 
-    Raise ControlError, with a suggested fix, if the data is incompatible with the task.
+    `entries` changes the column mapping, and `proposed` is added to the task's card. Raise
+    ControlError, with a suggested fix, if the data is incompatible with the task.
     """
-    from ...consent.consent_changes import find_withheld
     from ...home.dataset_mappings import describe_saved_mapping
 
     source = fields.get("source") or out.load_config().rows.source
     before = load_mapping(out.home, task_id, name)
     body = dict(fields)
-    if mapping is not None:
-        # The daemon keeps a withheld column unless the request names it.
-        cleared = {key: "" for key in find_withheld(before, new) if not new[key]}
-        body["map"] = cleared | mapping
+    if entries:
+        body["map"] = entries
+    if proposed is not None:
+        body["proposal"] = proposed
     if terms is not None and terms.to_body():
         body["terms"] = terms.to_body()
     try:
@@ -236,12 +236,10 @@ def accept_task(
         with progress:
             answer = routes.ACCEPT_TASK.call(control, task_id, body=body, timeout_s=READ_TIMEOUT_S)
     except ControlError as error:
-        error.next = extend_map_suggestion(error.next, name, fields, new)
+        error.next = extend_map_suggestion(error.next, name, fields, entries)
         raise
     out.print_info(
-        *describe_saved_mapping(
-            load_mapping(out.home, task_id, name), {**before, **(mapping or {})}
-        )
+        *describe_saved_mapping(load_mapping(out.home, answer.id, name), {**before, **entries})
     )
     return answer
 

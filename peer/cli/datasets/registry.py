@@ -15,7 +15,6 @@ from ...client import routes
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import FEED_URL, resolve_storable_source
 from ...local_api.api_client import READ_TIMEOUT_S, Control
-from ...tabular.mapping.column_names import ABSENT
 from ...terminal.output import CommandOutput, get_output
 from ...text.errors import ControlError, Exit
 from ...text.formatting import plural
@@ -98,7 +97,7 @@ def add(
 
     A dataset keeps its privacy budget, its mapping and its split when its file changes. Give a
     dataset's name as FILE to rename it or to edit its mapping. --map THEIRS= with an empty right
-    side deletes an entry.
+    side deletes an entry. --map COLUMN=NA withholds a column from every later task and study.
 
     FILE may also be the address of a database or an MQTT broker. The daemon then keeps a local
     table up to date from it:
@@ -140,23 +139,9 @@ def add(
     summary = f"The dataset {out.strong(dataset.name)} reads {dataset.source}: {plural(result.rows, 'row')}."
     out.print_result(unwrap_response(result), summary, *_format_mapping(dataset), *result.notes)
     out.print_info(*describe_unread_media(source))
-    _warn_of_present_columns(out, mapping, dataset.columns)
     if replace:
         _print_replacement_notes(out, dataset.used_by)
     out.next(shlex.join(["chinwag", "data", "check", dataset.name]), "to see how it is read")
-
-
-def _warn_of_present_columns(
-    out: CommandOutput, mapping: dict[str, str], columns: list[str]
-) -> None:
-    """Warn of entries that seem to withhold a column. They apply only while the file lacks it."""
-    for column, value in mapping.items():
-        if value == ABSENT and column in columns and ABSENT not in columns:
-            option = shlex.join(["--map", f"{column}={value}"])
-            out.note(
-                f"The file has the column {column}, so this entry does not withhold it. To withhold "
-                f"it, give {option} when you accept a task or study."
-            )
 
 
 def _print_replacement_notes(out: CommandOutput, uses: list[DatasetReader]) -> None:
@@ -250,9 +235,9 @@ def refresh(name: str, new_password: bool, password_file: str | None, new_column
 def remove(name: str, is_sure: bool) -> None:
     """Remove the dataset NAME, which no task or study may still use, and forget its mapping.
 
-    Your own file stays where it is. A copy that was uploaded in the web page is deleted, and so are
-    a feed's table and password. The privacy budget that the dataset has spent still counts if the
-    file is added again.
+    Your own file stays where it is. A copy that was uploaded in the web page or stored by an
+    estimator is deleted, and so are a feed's table and password. The dataset's withheld columns and
+    spent privacy budget still count if the file is added again.
     """
     from ..tasks.display import require_consent
 
@@ -262,21 +247,18 @@ def remove(name: str, is_sure: bool) -> None:
     dataset = next((each for each in datasets if name in (each.name, each.id)), None)
     if dataset is None:
         raise ControlError(f"There is no dataset {name!r}.", "chinwag data list", Exit.USAGE)
-    if dataset.is_copy and not dataset.used_by:
-        require_consent(out, is_sure, f"Delete the uploaded copy of {dataset.label}?")
-    feed = _find_feed(out.home, dataset.source)
-    if feed is not None and not dataset.used_by:
+    is_stored = dataset.is_copy or dataset.is_frame
+    if is_stored and not dataset.used_by:
+        require_consent(out, is_sure, f"Delete the stored copy of {dataset.label}?")
+    if dataset.is_fed and not dataset.used_by:
         require_consent(
             out,
             is_sure,
             f"Stop the feed of {dataset.name} and delete the rows that it has collected?",
         )
     result = routes.REMOVE_DATASET.call(control, dataset.id)
-    file = "Its uploaded copy was deleted." if dataset.is_copy else "Its file was not touched."
-    if feed is not None:
-        from .feeds import delete_feed
-
-        delete_feed(out.home, feed)
+    file = "Its stored copy was deleted." if is_stored else "Its file was not touched."
+    if dataset.is_fed:
         file = "Its feed was stopped, and its table and password were deleted."
     out.print_result(unwrap_response(result), f"Removed {dataset.name}. {file}")
 
@@ -368,4 +350,7 @@ def _format_encoder(feed: Feed) -> list[str]:
 
 def _format_mapping(dataset: DatasetSummary) -> list[str]:
     entries = ", ".join(f"{key}={value}" for key, value in dataset.map.items())
-    return [f"  mapping   {entries}"] if entries else []
+    lines = [f"  mapping   {entries}"] if entries else []
+    if dataset.withheld:
+        lines.append(f"  withheld  {', '.join(dataset.withheld)}")
+    return lines

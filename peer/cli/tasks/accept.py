@@ -10,20 +10,25 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from ...client import routes
-from ...client.proposals import find_proposal, send_proposal
+from ...client.proposals import (
+    ProposalQuery,
+    describe_rare_label,
+    describe_rare_labels,
+    find_proposal,
+    select_proposed,
+)
 from ...client.responses import unwrap_response, view_response
 from ...client.sources import resolve_storable_source
-from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput
 from ...text.errors import ControlError, Exit
+from ...text.formatting import escape_unprintable
 from ..consent.approve import offer_approval
-from ..consent.own_columns import fetch_task_mapping
+from ..consent.own_columns import fetch_task_plan
 from ..consent.standing_consent import offer_standing_consent
 from ..datasets.options import (
     accept_task,
     build_dataset_fields,
-    load_mapping,
     parse_mapping,
     select_sheet,
 )
@@ -48,8 +53,6 @@ def accept_built_in(
     """Show the terms of a task with a built-in model, ask the owner for consent, and join the task
     with local data.
     """
-    from ...home.dataset_mappings import describe_kept_columns
-    from ...home.datasets import DatasetRegistry
     from ...learning.embeddings import parse_embedding
 
     media = None
@@ -57,54 +60,47 @@ def accept_built_in(
         from .media import prepare_acceptance
 
         given = select_sheet(out, chosen.source, chosen.sheet)
-        media = prepare_acceptance(out, card, given or _find_saved_source(out, card), chosen)
+        given = given or fetch_task_plan(control, card.id, {}, {}).source
+        media = prepare_acceptance(out, card, given, chosen)
         chosen = media.options
-    mapping = parse_mapping(chosen.texts, card)
+    entries = parse_mapping(chosen.texts, card)
     source = select_sheet(out, chosen.source, chosen.sheet)
     fields = build_dataset_fields(source, chosen.test, chosen.holdout)
     fields |= {"at_once": True} if chosen.at_once else {}
-    dataset = source or _find_saved_source(out, card)
-    if dataset is None and card.decision == OwnerDecision.OFFERED and not card.former_ids:
-        message = f"This device has no rows for the task {card.name!r} yet."
+    plan = fetch_task_plan(control, card.id, fields, entries)
+    dataset = plan.source
+    if dataset is None:
+        message = " ".join([*plan.notes, f"This device has no rows for the task {card.name!r}."])
         raise ControlError(message, out.settings.extend_command("--data", "FILE"), Exit.SCHEMA)
     is_prompted = out.is_terminal and not chosen.is_sure
-    own_mapping = fetch_task_mapping(control, card.id, fields.get("source"), mapping)
-    if is_prompted and dataset and (answers := _ask_for_columns(card, dataset, own_mapping)):
-        own_mapping |= answers
-        mapping = own_mapping
-    proposal = find_proposal(control, card, fields.get("source"), mapping, chosen.propose)
-    if is_prompted and 0 < len(proposal.doubtful) <= MAX_ASKED_LABELS and not card.extra_targets:
-        own_mapping |= _ask_for_labels(out, card, proposal.doubtful)
-        mapping = own_mapping
-        proposal = find_proposal(control, card, fields.get("source"), mapping, True)
+    if is_prompted:
+        entries |= _ask_for_columns(card, dataset, plan.map)
+    query = ProposalQuery(fields.get("source"), entries, chosen.propose, chosen.classes)
+    if is_prompted:
+        query = _ask_about_labels(out, control, card, query)
+    proposal = find_proposal(control, card, query)
+    entries = dict(query.mapping)
+    plan = fetch_task_plan(control, card.id, fields, entries)
     if not chosen.is_sure and media is None:
-        out.print_info(*_preview_rows(out, card, proposal, dataset, own_mapping))
+        out.print_info(*_preview_rows(out, card, proposal, dataset, plan.map))
     out.print_info(
         *format_proposal(card, proposal), *([describe_at_once(card)] if chosen.at_once else [])
     )
     add_local_choices(out, card, fields, chosen)
-    if card.decision != OwnerDecision.OFFERED or card.former_ids:
-        names = [*card.form.targets, *card.form.columns] if card.form else []
-        columns = DatasetRegistry(out.home).list_unmapped(dataset, own_mapping, names)
-        out.print_info(*describe_kept_columns(own_mapping, mapping, columns))
-    out.print_info(*format_consent_request(out, card, dataset, own_mapping), "")
-    if card.epsilon and dataset:
+    out.print_info(*plan.notes, *format_consent_request(out, card, dataset, plan.map), "")
+    if card.epsilon:
         from .budget_warning import warn_of_budget
 
-        for warning in warn_of_budget(
-            out.home, fields.get("source", dataset), card.epsilon, bytes.fromhex(card.id)
-        ):
+        for warning in warn_of_budget(out.home, dataset, card.epsilon, bytes.fromhex(card.id)):
             out.note(f"{out.bad('warning')}: {warning}")
     require_consent(out, chosen.is_sure, "Take part in this task?")
     if media is not None:
         media.register(out, control)
     may_need_approval = is_prompted and _changes_protected_total(control, card, proposal)
-    proposed = send_proposal(control, card, proposal)
-    answer = accept_task(
-        out, control, card.id, card.name, fields, mapping or None, mapping, chosen.terms
-    )
+    proposed = select_proposed(proposal)
+    answer = accept_task(out, control, card.id, card.name, fields, entries, chosen.terms, proposed)
     out.print_result(
-        unwrap_response(answer) | proposed,
+        unwrap_response(answer) | ({"proposed": proposed} if proposed else {}),
         f"Joined {out.strong(card.name)}.",
         *format_acceptance(answer),
     )
@@ -138,10 +134,30 @@ def _ask_for_columns(card: Task, source: str, mapping: dict[str, str]) -> dict[s
     return {}
 
 
-def _ask_for_labels(out: CommandOutput, card: Task, labels: list[str]) -> dict[str, str]:
-    """Ask which class each label stands for. One without an entry is a class of its own."""
-    values = [{"column": card.target, "value": label, "choices": card.classes} for label in labels]
-    return ask_for_meanings(out, [view_response(value) for value in values])
+def _ask_about_labels(
+    out: CommandOutput, control: Control, card: Task, query: ProposalQuery
+) -> ProposalQuery:
+    """Ask which class each doubtful label stands for, and whether to add each rare one. Return the
+    query with the answers.
+    """
+    proposal = find_proposal(control, card, query)
+    doubtful = proposal.doubtful
+    if 0 < len(doubtful) <= MAX_ASKED_LABELS and not card.extra_targets:
+        values = [
+            {"column": card.target, "value": text, "choices": card.classes} for text in doubtful
+        ]
+        meanings = ask_for_meanings(out, [view_response(value) for value in values])
+        # The owner has called each label without a meaning a class of its own.
+        classes = (*query.classes, *doubtful)
+        query = query._replace(mapping={**query.mapping, **meanings}, propose=True, classes=classes)
+        proposal = find_proposal(control, card, query)
+    if len(proposal.rare) > MAX_ASKED_LABELS:
+        return query
+    for label, n_rows in proposal.rare.items():
+        question = f"{describe_rare_label(label, n_rows)} Show it to every member as a new class?"
+        if click.confirm(escape_unprintable(question), err=True):
+            query = query._replace(classes=(*query.classes, label))
+    return query
 
 
 def _changes_protected_total(control: Control, card: Task, proposal: ProposedValues) -> bool:
@@ -152,20 +168,6 @@ def _changes_protected_total(control: Control, card: Task, proposal: ProposedVal
     return any(
         task.contributors and (proposal.classes or not task.is_included) for task in statuses
     )
-
-
-def _find_saved_source(out: CommandOutput, card: Task) -> str | None:
-    """Return the data file that config.toml names for a task, or else the device's default file."""
-
-    config = out.load_config()
-    for key in (
-        card.id[:16],
-        *(former[:16] for former in card.former_ids or ()),
-        card.name,
-    ):
-        if key in config.tasks and config.tasks[key].source:
-            return config.tasks[key].source
-    return config.rows.source
 
 
 def format_proposal(card: Task, proposal: ProposedValues) -> list[str]:
@@ -187,10 +189,7 @@ def format_proposal(card: Task, proposal: ProposedValues) -> list[str]:
             *lines,
             "  If one is another name for a value on the card, map it instead: --map COLUMN:YOURS=THEIRS",
         ]
-    if proposal.rare:
-        lines.append(
-            f"  So few of your rows have {', '.join(proposal.rare)} that the label could identify a person."
-        )
+    lines += describe_rare_labels(card.name, proposal)
     if incomplete := ", ".join(column for column, texts in added.items() if "" in texts):
         lines.append(
             f"This device has missing values in {incomplete}. It will add a missing-value indicator to the card, where every member "
@@ -211,7 +210,7 @@ def _preview_rows(
     out: CommandOutput,
     card: Task,
     proposal: ProposedValues,
-    source: str | None,
+    source: str,
     mapping: dict[str, str],
 ) -> list[str]:
     """Return text lines that show a few local rows as a task will parse them, or say why the data
@@ -225,19 +224,14 @@ def _preview_rows(
 
     task = extend_task(draft_from_card(card), proposal.classes, proposal.categories)
     try:
-        source = require_source(out, source)
         label = f"reading {source_label(source)}"
         with out.progress(label) if is_large(source) else nullcontext() as on_progress:
             return [
-                *format_row_preview(
-                    task, source, load_mapping(out.home, card.id, card.name) | mapping, on_progress
-                ),
+                *format_row_preview(task, source, mapping, on_progress),
                 "",
             ]
     except DataError as error:
         return [f"{out.bad('warning')}: the rows cannot be previewed. {error}", ""]
-    except ControlError:
-        return []
 
 
 def require_source(out: CommandOutput, source: str | None) -> str:

@@ -201,6 +201,13 @@ def show(name: str) -> None:
     help="Add the classes and frequent categories that the card lacks (default: unless a class looks like a renamed one).",
 )
 @click.option(
+    "--class",
+    "classes",
+    metavar="LABEL",
+    multiple=True,
+    help="Add this label to the card although fewer than five of your rows have it.",
+)
+@click.option(
     "--cluster",
     metavar="NAME",
     help='Train only with the devices that declare the same cluster. "" removes the declaration.',
@@ -222,15 +229,13 @@ def accept(name: str, **values: Any) -> None:
     activity = resolve_activity(out, control, name)
     names = []
     is_restricted = False
-    inherits_terms = False
     if activity.collection == "tasks":
         card: Task = view_response(activity.description)
         is_restricted = bool(card.grant and (card.grant.only or card.grant.shut))
-        inherits_terms = bool(card.custom and card.custom.earlier_rounds)
         names = [column.name for column in card.columns or ()]
     if parse_embedding(names) is None:
         reject_media_options(activity.name, chosen.text, chosen.encoder)
     with repeat_typed_options():
         create_handler(out, control, activity).accept(chosen)
-    if chosen.terms.to_body() or is_restricted or inherits_terms:
+    if chosen.terms.to_body() or is_restricted:
         print_terms(out, control, activity.id)

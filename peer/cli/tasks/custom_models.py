@@ -17,6 +17,7 @@ from ...terminal.output import CommandOutput, sparkline
 from ...terminal.short_form import format_request
 from ...text.errors import ControlError, Exit
 from ...text.formatting import escape_unprintable, format_bytes, plural
+from ..consent.own_columns import fetch_task_plan
 from .display import format_custom_card, name_requester, require_consent
 
 if TYPE_CHECKING:
@@ -93,6 +94,7 @@ def accept_custom(out: CommandOutput, control: Control, card: Task, chosen: Acce
         raise click.UsageError(
             f"{card.name} reads no table. Your training script loads its own data."
         )
+    out.print_info(*fetch_task_plan(control, card.id, {}, {}).notes)
     if card.form:
         out.print_info(*format_request(out, card.form, author=name_requester(out, card)), "")
     else:

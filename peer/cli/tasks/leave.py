@@ -28,7 +28,7 @@ from .resolve import resolve_activity
     "erase",
     flag_value=True,
     type=bool,
-    help="Delete the model and all other local state of the task.",
+    help="Delete the model, the rows that `fit` has stored, and all other local state of the task.",
 )
 @at_once_option
 @yes_option

@@ -213,7 +213,7 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
     require_consent(out, is_sure, "Replace the task by this revision?")
     revised = routes.REVISE_TASK.call(control, card.id, body=changes)
     if card.decision == OwnerDecision.ACCEPTED:
-        answer = unwrap_response(accept_task(out, control, revised.id, card.name, {}, None, {}))
+        answer = unwrap_response(accept_task(out, control, revised.id, card.name, {}, {}))
     else:
         answer = {}
     result = answer | {

@@ -160,9 +160,7 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     gc.collect()
     release_free_memory()
     created = routes.NEW_TASK.call(control, body=draft.request)
-    answer = accept_task(
-        out, control, created.id, name, fields, draft.mapping or None, draft.mapping
-    )
+    answer = accept_task(out, control, created.id, name, fields, draft.mapping)
     result = unwrap_response(created) | unwrap_response(answer)
     result["privacy"] = summary.privacy
     result["min_peers"] = summary.thresholds.min_peers

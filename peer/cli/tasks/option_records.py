@@ -45,6 +45,7 @@ class AcceptOptions(JoinOptions):
     """The options of `chinwag task accept`. `texts` holds the values of --map."""
 
     texts: tuple[str, ...]
+    classes: tuple[str, ...]
     at_once: bool
     terms: TermOptions
 

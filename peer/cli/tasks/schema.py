@@ -26,7 +26,7 @@ from ...tabular.profiling.dataset_profile import CardFields, DataReport, derive_
 from ...terminal.output import CommandOutput
 from ...text.cell_text import find_similar_name
 from ...text.errors import ControlError, Exit
-from ...worker.dataset_registration import load_saved_mapping
+from ...worker.dataset_registration import list_withheld, load_saved_mapping
 from ...worker.remembered_headers import restore_header
 from ..datasets.profile_cache import load_profile
 from .evaluation_options import get_evaluation_fields
@@ -72,6 +72,11 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
     """
     target = _choose_target(out, chosen)
     units = dict(chosen.units)
+    withheld = list_withheld(out.home, source)
+    shared = {name: name for name in withheld if (name, name) in chosen.meanings}
+    withheld = [name for name in withheld if name not in shared]
+    meanings = tuple(entry for entry in chosen.meanings if entry[0] not in shared)
+    chosen = replace(chosen, meanings=meanings)
     source = restore_header(out.home, source)
     definitions = infer_definitions(
         source,
@@ -90,7 +95,11 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
     ]:
         _require_column(column, [each.name for each in profile.columns])
     leaking = _list_leaking_columns(definitions, target, chosen)
-    chosen = replace(chosen, drop=(*chosen.drop, *leaking))
+    needed = [target, *list_targets(chosen)]
+    needed += [column.name for column in definitions.columns] if definitions else []
+    withheld = [column.name for column in profile.columns if column.name in withheld]
+    _leave_out_withheld(out, withheld, needed)
+    chosen = replace(chosen, drop=(*chosen.drop, *leaking, *withheld))
     dropped = _list_dropped_columns(chosen)
     # At a prompt, a column of many values changes neither the model nor the allowance for blanks.
     uncounted = profile.list_many_valued() if out.is_terminal and not chosen.is_sure else ()
@@ -107,7 +116,7 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
         note = f"Left out, because they would give away the target: {', '.join(leaking)}. To use one anyway, add --keep COLUMN."
         fields = replace(fields, notes=(*fields.notes, note))
 
-    mapping = dict(chosen.meanings)
+    mapping = dict(chosen.meanings) | shared
     for feature in fields.columns:
         # A unit given with --unit states or corrects that of the file, so the values must not be
         # converted, and the dataset keeps it.
@@ -119,6 +128,18 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
         if source_column.name in units and source_column.unit == units[source_column.name]:
             mapping[source_column.name + UNIT_KEY_SUFFIX] = units[source_column.name]
     return TableSchema(profile, fields, frozenset(dropped), mapping, definitions)
+
+
+def _leave_out_withheld(out: CommandOutput, withheld: list[str], needed: list[str | None]) -> None:
+    """Say which withheld columns a new task lacks. Raises ControlError if it needs one of them."""
+    for name in withheld:
+        if name in needed:
+            remedy = out.settings.extend_command("--map", f"{name}={name}")
+            sentence = f"The task needs the column {name}, which you withhold."
+            raise ControlError(sentence, remedy, Exit.REFUSED)
+    if withheld:
+        advice = "To use one in this task, add --map COLUMN=COLUMN."
+        out.print_info(f"Left out, because you withhold them: {', '.join(withheld)}. {advice}")
 
 
 def _list_leaking_columns(

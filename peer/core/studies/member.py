@@ -185,7 +185,7 @@ class Member:
         actions = self.interrupt("the owner changed the consent", now)
         self._report_data_use()
         if not self.has_data and self.log.record.enrolment is not None:
-            self.log.record.end_enrolment()
+            self.log.record.enrolment = None
             actions.append(Train(self.log.id, DeleteStudyRows()))
             actions += self.ledger.delete_unused_copies(self.log.id)
         return actions + self.log.persist()
@@ -193,7 +193,6 @@ class Member:
     def close(self, now: Seconds) -> list[Action]:
         self.log.record.is_closed, self.state = True, StudyState(self.log.id, True, False, ())
         self.partners = []
-        self.log.record.former_enrolment = None
         actions = self.reset_dataset(now)
         for number in sorted(self.log.unfinished):
             actions += self.log.finish(

@@ -58,7 +58,7 @@ class Enrolment(msgspec.Struct, frozen=True):
 
     @property
     def consent(self) -> ConsentRecord:
-        return ConsentRecord(grant=self.grant, mapping=self.mapping, is_reviewed=self.is_reviewed)
+        return ConsentRecord(grant=self.grant, is_reviewed=self.is_reviewed)
 
     def with_consent(self, record: ConsentRecord) -> Enrolment:
         """Return a copy with the review, the standing grant and the end of a consent record."""
@@ -109,19 +109,9 @@ class StudyRecord(msgspec.Struct):
     therefore still opens circuits.
     """
     former_enrolment: Enrolment | None = None
-    """The enrolment that the owner has left, without its standing grant. Its review and withheld
-    columns apply if the owner accepts again.
+    """The enrolment that the owner had left under release 0.15.0. It is only read, for the record
+    of the study's name.
     """
-
-    @property
-    def latest_enrolment(self) -> Enrolment | None:
-        return self.enrolment or self.former_enrolment
-
-    def end_enrolment(self) -> None:
-        """Take the enrolment out of force."""
-        if self.enrolment is not None and not self.is_closed:
-            self.former_enrolment = msgspec.structs.replace(self.enrolment, until=None, standing="")
-        self.enrolment = None
 
 
 class Checkpoint(msgspec.Struct, frozen=True):

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from ...learning.unknown_labels import can_propose, describe_unknown_labels, list_revision_options
+from ...learning.unknown_labels import (
+    can_propose,
+    describe_unknown_labels,
+    list_proposal_options,
+    list_revision_options,
+)
 from ...status.waits import Remedy, RemedyKind, Wait, WaitCause
 from .participation import Participation
 
@@ -48,7 +53,7 @@ def find_label_wait(participation: Participation, maintainer: Sequence[str]) -> 
     if entries:
         action = Remedy(RemedyKind.MAP_LABELS, values=entries)
     elif can_propose(task, labels):
-        action = Remedy(RemedyKind.PROPOSE_CLASSES)
+        action = Remedy(RemedyKind.PROPOSE_CLASSES, values=list_proposal_options(labels))
     else:
         options = list_revision_options(task, labels)
         action = Remedy(RemedyKind.REVISE_CLASSES, maintainer, values=options)

@@ -213,7 +213,6 @@ class StudyReporter:
         card = log.card
         record = log.record
         enrolment = record.enrolment
-        latest = record.latest_enrolment
         state: StudyState = "enrolling"
         if record.is_closed:
             state = "closed"
@@ -238,8 +237,9 @@ class StudyReporter:
             state=state,
             decision=msgspec.convert(record.decision, Decision),
             source=enrolment.source if enrolment else None,
+            former_source=None,
             has_plan=card.plan is not None,
-            is_reviewed=latest is not None and latest.is_reviewed,
+            is_reviewed=enrolment is not None and enrolment.is_reviewed,
             until=enrolment.until if enrolment else None,
             columns=describe_columns(columns),
             disclosure=self.disclosure,

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ...background_loops import start_loop
 from ...consent.standing_consent import StandingTerms, Subscription, find_excess
-from ...core.events import ExtensionCommand
 from ...core.studies.coordinator import Studies
 from ...core.tasks.owner_decision import OwnerDecision
 from ...home.standing_grants import (
@@ -24,8 +23,10 @@ from ...home.standing_grants import (
     save_standing_grants,
 )
 from ...text.errors import ControlError
-from ..commands import submit_command
-from .requests import OwnerRequest, SpellingWaits, list_study_requests, list_task_requests, refuse
+from ..acceptance.joining import apply_acceptance
+from ..acceptance.planning import AcceptancePlan, plan_acceptance, refuse
+from ..departures import leave_study
+from .requests import MessageWaits, OwnerRequest, list_study_requests, list_task_requests
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -35,6 +36,7 @@ log = logging.getLogger(__name__)
 TRIGGERS: Final = (
     "task.offered", "task.revised", "task.left", "study.offered", "questions.changed",
     "sharing.resumed", "data.read", "standing.changed", "task.changed", "peer.connected", "gap",
+    "grant.changed",
 )  # fmt: skip
 """The events after which a request may have arrived, or have become acceptable."""
 
@@ -43,9 +45,9 @@ MAX_WAIT_S: Final = 600.0
 repaired.
 """
 
-SPELLINGS_POLL_S: Final = 0.25
-"""Seconds between reviews while a study waits for the analyst's spellings, whose arrival causes no
-event.
+MESSAGE_POLL_S: Final = 0.25
+"""Seconds between reviews while a request waits for a message. The arrival of an analyst's
+spellings causes no event.
 """
 
 
@@ -57,7 +59,7 @@ class StandingAcceptor:
         self._running: asyncio.Task[None] | None = None
         self._is_due = asyncio.Event()
         self._lock = asyncio.Lock()
-        self._spelling_waits = SpellingWaits()
+        self._waits = MessageWaits()
         self.reasons: dict[bytes, str] = {}
         """The reason why each waiting request of a device with standing consent was not
         accepted.
@@ -98,8 +100,8 @@ class StandingAcceptor:
     def list_requests(self) -> list[OwnerRequest]:
         """Return the open tasks with built-in models and the open studies."""
         return [
-            *list_task_requests(self._daemon),
-            *list_study_requests(self._daemon, self._spelling_waits),
+            *list_task_requests(self._daemon, self._waits),
+            *list_study_requests(self._daemon, self._waits),
         ]
 
     def add_reason(self, status: dict[str, Any]) -> dict[str, Any]:
@@ -119,9 +121,8 @@ class StandingAcceptor:
         """
         async with self._lock:
             await self._leave_expired_studies()
-            self._remember_refusals()
             reasons = {}
-            self._spelling_waits.is_pending = False
+            self._waits.is_pending = False
             for request in self.list_requests():
                 if request.decision != OwnerDecision.OFFERED:
                     continue
@@ -147,8 +148,8 @@ class StandingAcceptor:
                     # The studies of a revoked grant still end on its date.
                     ends = [grant.link.until or now for grant in self.load()]
                     wait_s = min([wait_s, *(end - now for end in ends if end > now)])
-                    if self._spelling_waits.is_pending:
-                        wait_s = min(wait_s, SPELLINGS_POLL_S)
+                    if self._waits.is_pending:
+                        wait_s = min(wait_s, MESSAGE_POLL_S)
                 except ControlError as error:
                     log.error("standing consent was not applied: %s", error.sentence)
                 with suppress(TimeoutError):
@@ -162,21 +163,6 @@ class StandingAcceptor:
             if any(line in event for line in lines):
                 self._is_due.set()
 
-    def _remember_refusals(self) -> None:
-        grants = self.load()
-        refused = [
-            request for request in self.list_requests() if request.decision == OwnerDecision.LEFT
-        ]
-        has_changed = False
-        for grant in grants:
-            device = grant.statement.terms.device
-            for request in refused:
-                if request.author == device and request.card.name not in grant.refused_names:
-                    grant.refused_names.append(request.card.name)
-                    has_changed = True
-        if has_changed:
-            self.save(grants)
-
     async def _leave_expired_studies(self) -> None:
         """Leave the studies whose consent has ended. The egress gate already blocks them, but the
         analyst would wait for this device.
@@ -188,9 +174,7 @@ class StandingAcceptor:
                 and enrolment.until is not None
                 and enrolment.until <= self._daemon.clock.now()
             ):
-                await submit_command(
-                    self._daemon, ExtensionCommand(Studies.name, "leave", {"study": study_id})
-                )
+                await leave_study(self._daemon, study_id)
 
     async def _review_request(self, request: OwnerRequest) -> None:
         """Accept a request, unless its author has no standing consent. Raises ControlError with the
@@ -201,36 +185,33 @@ class StandingAcceptor:
         ]
         if not grants:
             return
-        excesses = [self._find_obstacle(grant, request) for grant in grants]
-        covering = [grant for grant, excess in zip(grants, excesses, strict=True) if excess is None]
-        if not covering:
-            raise refuse(str(excesses[-1]))
-        if len(covering) > 1:
+        plans = []
+        for grant in grants:
+            try:
+                plans.append((grant, await self._plan(grant, request)))
+            except ControlError:
+                if grant is grants[-1] and not plans:
+                    raise
+        if len(plans) > 1:
             raise refuse("it fits several of your datasets")
-        [grant] = covering
-        source = self._get_source(grant.statement.terms)
-        await request.accept(grant, source, partial(self._confirm, grant))
+        [(grant, plan)] = plans
+        plan = await request.check_values(plan)
+        await apply_acceptance(self._daemon, plan, partial(self._confirm, grant, request, plan))
         self._record(grant, request)
 
-    def _find_obstacle(self, grant: StandingGrant, request: OwnerRequest) -> str | None:
+    async def _plan(self, grant: StandingGrant, request: OwnerRequest) -> AcceptancePlan:
+        """Plan the acceptance of a request under a grant. Raises ControlError with the reason if
+        the grant does not cover it.
+        """
         terms = grant.statement.terms
-        if (
-            request.card.name in grant.refused_names
-            or request.author in self._daemon.declined.authors
-        ):
-            return "you have left or declined an earlier request of this name or device"
-        datasets = {each.id: each.statement.terms.dataset for each in self.list_active()}
-        if any(request.may_revise(other, datasets) for other in self.list_requests()):
-            # A revision can arrive before the notice that gives it the owner's terms.
-            return "it has the name of a task that runs on other terms or waits for your answer"
-        if request.has_other_dataset(terms.dataset):
-            return "you have accepted its earlier revision with another dataset"
-        if request.has_expired():
-            return "your grant for its earlier revision has expired"
+        if request.author in self._daemon.declined.authors:
+            raise refuse("you have declined the requests of this device")
         if self.studies.context.gate.paused_since is not None:
-            return "sharing is paused"
-        mapping = request.get_mapping(self._get_source(terms))
-        return self.find_excess(terms, request, mapping)
+            raise refuse("sharing is paused")
+        acceptance = request.build_acceptance(terms, self._get_source(terms))
+        plan = await plan_acceptance(self._daemon, request.id, acceptance, grant)
+        self._confirm(grant, request, plan)
+        return plan
 
     def find_excess(
         self, terms: StandingTerms, request: OwnerRequest, mapping: dict[str, str]
@@ -261,17 +242,20 @@ class StandingAcceptor:
             raise refuse(f"the dataset {terms.dataset_name} was removed")
         return dataset.source
 
-    def _confirm(
-        self, grant: StandingGrant, request: OwnerRequest, mapping: dict[str, str]
-    ) -> None:
-        """Raise ControlError unless the request is still covered. Reading a file takes time, in
-        which the owner may have decided.
+    def _confirm(self, grant: StandingGrant, request: OwnerRequest, plan: AcceptancePlan) -> None:
+        """Raise ControlError unless a request is covered now. Reading a file takes time, in which
+        the owner may have decided.
         """
         if all(active.id != grant.id for active in self.list_active()):
             raise refuse("the standing consent has ended")
-        if request not in self.list_requests():
+        current = next(
+            (each for each in self.list_requests() if each.original_id == request.original_id), None
+        )
+        if current is None or current.decision != OwnerDecision.OFFERED:
             raise refuse("it has changed")
-        excess = self.find_excess(grant.statement.terms, request, mapping)
+        if self._daemon.history.find_record(plan.work) != plan.earlier:
+            raise refuse("you have meanwhile changed an earlier request of this name")
+        excess = self.find_excess(grant.statement.terms, current, plan.data.mapping)
         if excess is not None:
             raise refuse(excess)
 

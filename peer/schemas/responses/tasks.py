@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
+import msgspec
 from msgspec import UNSET, UnsetType
 
 from protocol.cards.forecasts import ReadingKind
@@ -242,16 +243,23 @@ class Accepted(ResponseModel, frozen=True):
     report: RowsReport | UnsetType = UNSET
 
 
+class TaskLeft(ResponseModel, frozen=True):
+    """The response to leaving a task: its id, and notes on erased rows that other work keeps."""
+
+    id: str
+    notes: list[str]
+
+
 class ProposedValues(ResponseModel, frozen=True):
     """The local classes and categories that this device could propose for a task.
 
     `doubtful` lists labels that may be other names for existing classes. If there are any, nothing
-    is proposed. `rare` lists the proposed classes with fewer than five rows. `omitted` names the
-    columns for whose values the card has no room.
+    is proposed. `rare` counts the rows of each label that is left out, because fewer than five have
+    it. `omitted` names the columns for whose values the card has no room.
     """
 
     classes: list[str]
     categories: dict[str, list[str]]
     doubtful: list[str]
-    rare: tuple[str, ...] = ()
+    rare: dict[str, int] = msgspec.field(default_factory=dict)
     omitted: tuple[str, ...] = ()

@@ -55,14 +55,15 @@ class Proposal:
     definition.
 
     `doubtful` lists unknown labels that are not proposed, because they may be other spellings of
-    existing classes. `rare` lists the proposed classes that so few rows have that the name could
-    identify a person. `omitted` names the columns for whose values the card has no room.
+    existing classes. `rare` counts the rows of each label that is not proposed, because so few have
+    it that it could identify a person. `omitted` names the columns for whose values the card has no
+    room.
     """
 
     classes: list[str] = field(default_factory=list)
     categories: dict[str, list[str]] = field(default_factory=dict)
     doubtful: list[str] = field(default_factory=list)
-    rare: list[str] = field(default_factory=list, compare=False)
+    rare: dict[str, int] = field(default_factory=dict, compare=False)
     omitted: list[str] = field(default_factory=list)
 
 
@@ -72,14 +73,15 @@ def find_proposal(
     mapping: Mapping[str, str],
     *,
     is_forced: bool = False,
-    with_rare: bool = True,
+    named: Collection[str] = (),
     has_one_owner: bool = False,
 ) -> Proposal:
     """Find the class labels and frequent categories in a local data file that the task does not
     define yet, and return them as proposed additions.
 
-    Without `with_rare`, the rare classes are not proposed. `has_one_owner` says that one person
-    owns all devices. Raises DataError if the file would not fit the task even with the additions.
+    A rare label is proposed only if the owner has `named` it, or if one person owns all devices
+    (`has_one_owner`). A named label is never doubtful. Raises DataError if the file would not fit
+    the task even with the additions.
     """
     target = task.target.name
     known = list_categories(task) if task.is_extensible else {}
@@ -87,7 +89,9 @@ def find_proposal(
     if accepts_classes(task):
         targets[target] = task.target.classes
     added = {}
-    rare = []
+    rare: dict[str, int] = {}
+    named_keys = {card_key(label) for label in named}
+    unseen = dict.fromkeys(named)
     doubtful = []
     for name, classes in targets.items():
         labels = _count_labels(task, source, mapping, name, classes)
@@ -99,21 +103,25 @@ def find_proposal(
             added[name] += [
                 label for label in labels if _is_number(label) and label not in known_or_added
             ]
-        frequent = [label for label in added[name] if labels[label] >= MIN_CATEGORY_ROWS]
-        if not with_rare:
-            added[name] = frequent
+        unseen = {text: None for text in unseen if card_key(text) not in map(card_key, labels)}
+        unnamed = [label for label in added[name] if card_key(label) not in named_keys]
+        frequent = [label for label in unnamed if labels[label] >= MIN_CATEGORY_ROWS]
+        slips = []
         if not is_forced:
             if frequent and _are_doubtful(frequent, labels, classes, has_one_owner):
-                return Proposal(doubtful=added[name])
+                return Proposal(doubtful=unnamed)
             # A slip in a few rows does not hold back the other classes.
             slips = [
-                label
-                for label in added[name]
-                if _are_doubtful([label], labels, classes, has_one_owner)
+                label for label in unnamed if _are_doubtful([label], labels, classes, has_one_owner)
             ]
-            added[name] = [label for label in added[name] if label not in slips]
             doubtful += slips
-        rare += [label for label in added[name] if label not in frequent]
+        scarce = (
+            [] if has_one_owner else [each for each in unnamed if each not in (*frequent, *slips)]
+        )
+        rare |= {label: labels[label] for label in scarce}
+        added[name] = [label for label in added[name] if label not in (*slips, *scarce)]
+    if unseen:
+        raise DataError(f"No row has the label {next(iter(unseen))!r}.", "correct --class")
     counts = _count_values(task, source, mapping, known) if known else {}
     added |= {name: _list_unknown(counts[name], known[name], MIN_CATEGORY_ROWS) for name in counts}
     # The classes of further targets are proposed like categories, under the target's name.

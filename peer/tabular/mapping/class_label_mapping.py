@@ -215,7 +215,7 @@ class LabelMapper:
         if self._is_media and accepts_classes(self._task):
             # The owner does not know the table of vectors, and `status` shows only the sentence.
             labels = format_list([quote_cell(label) for label in self._unknown])
-            accept = shlex.join(["chinwag", "task", "accept", self._task.name, "--propose"])
+            accept = suggest_addition(self._task, self.list_unknown(Counter()))
             raise DataError(
                 f"The task has no class {labels}. To add the classes of your training examples, "
                 f"run `{accept}`.",

@@ -23,7 +23,6 @@ from starlette.types import Receive, Scope, Send
 
 from protocol.cards.tasks import TASK
 from protocol.custom_models.messages import (
-    CLUSTER_NAME,
     CONTROL_VARIATES,
     CUSTOM,
     MAX_EXAMPLES,
@@ -229,19 +228,6 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         ),
         json_route("POST", "/tasks/{id}/checkpoint", api.save, command="chinwag model export"),
     ]
-
-
-async def accept_custom_task(daemon: Daemon, task: TaskId, cluster: str | None) -> TaskNamed:
-    """Join a task that trains a user-defined model, and return its id as a response body.
-
-    `cluster` names the group of devices to train with, or is None to keep the current group.
-    """
-    try:
-        CLUSTER_NAME.check(cluster or "", "cluster")
-    except WireError as error:
-        raise ControlError(f"Invalid {error}.", None, Exit.USAGE) from None
-    await send_command(daemon, task, "accept", cluster)
-    return TaskNamed(id=task.hex())
 
 
 class ScriptApi:

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from starlette.requests import Request
 
-from ...core.events import ExtensionCommand
-from ...core.release_rule.coordinator import DELETE_UNUSED_COPIES, LedgerCoordinator
-from ...feeds.storage import find_feed
+from ...operations.departures import remove_dataset
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
 from ..routing import ApiRoute, json_route
@@ -47,9 +44,10 @@ class DatasetReader(ResponseModel, frozen=True):
 class DatasetSummary(ResponseModel, frozen=True):
     """A named dataset. Routes that take a `source` also take its `id` or `name`.
 
-    `map` is proposed to every new task and study. `budget` is its id in `/budgets`, and
-    `shares_budget_with` names the dataset whose rows it repeats. `is_copy` is true if the file is a
-    stored upload.
+    `map` is proposed to every new task and study, and `withheld` lists the columns that those do
+    not read. `budget` is its id in `/budgets`, and `shares_budget_with` names the dataset whose
+    rows it repeats. `is_copy` is true if the file is an upload, `is_fed` if a feed has written it,
+    and `is_frame` if an estimator has.
     """
 
     id: str
@@ -59,7 +57,10 @@ class DatasetSummary(ResponseModel, frozen=True):
     columns: list[str]
     is_default: bool
     is_copy: bool
+    is_fed: bool
+    is_frame: bool
     map: dict[str, str]
+    withheld: list[str]
     split_by: str | None
     split_time: str | None
     budget: str
@@ -109,18 +110,10 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
         return await list_datasets(request)
 
     async def remove(request: Request) -> DatasetList:
-        """Remove an unused dataset, and delete its file if it is a stored upload. The examples that
-        were taught in the page are deleted too, and so are the stored copies that nothing reads.
+        """Remove an unused dataset. Its file is deleted if it is an upload, the table of a feed or
+        the rows of an estimator, and so are the examples that were taught in the page.
         """
-        await daemon.datasets.synchronize()
-        source = daemon.datasets.require(request.path_params["id"]).source
-        feed = find_feed(daemon.home.path, source)
-        await daemon.data_file.remove(request.path_params["id"])
-        await daemon.ask(ExtensionCommand(LedgerCoordinator.name, DELETE_UNUSED_COPIES, {}))
-        if feed is not None and feed.kind == "media":
-            from ...feeds.taught_examples import delete_with_feed
-
-            await asyncio.to_thread(delete_with_feed, daemon.home.path, feed)
+        await remove_dataset(daemon, request.path_params["id"])
         return describe_datasets()
 
     binary = "application/octet-stream"

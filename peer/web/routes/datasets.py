@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -16,12 +15,16 @@ from protocol.cards.task_definitions import TaskDefinitions
 from ...core.events import TaskId
 from ...core.tasks.owner_decision import OwnerDecision
 from ...local_api.api_client import check_task_supported
+from ...operations.acceptance.joining import plan_table
+from ...operations.acceptance.notes import describe_carried_choices
+from ...operations.acceptance.planning import plan_acceptance
 from ...operations.descriptions.noise_forecast import NoiseForecast, forecast_noise
-from ...schemas.requests import Acceptance, RequestModel
+from ...schemas.grant_schemas import AcceptanceOnTerms
+from ...schemas.requests import RequestModel
 from ...schemas.responses import Number, ResponseModel
 from ...tabular.encoding.row_display import EMPTY_PREVIEW
 from ...tabular.profiling.rare_classes import ClassChoice
-from ...text.errors import ControlError, Exit
+from ...text.errors import ControlError
 from ..routing import json_route, resolve_task
 from . import dataset_registry, default_updates
 from .boosting_privacy_limits import enforce_tree_limits
@@ -40,13 +43,15 @@ class FileName(RequestModel, frozen=True):
 
 
 class ColumnMapping(ResponseModel, frozen=True):
-    """The entries by which a task's columns and values are read from a local file, as in
-    `chinwag data map`.
+    """The file and the entries by which a task's columns and values would be read, as in
+    `chinwag data map`. `notes` says what is carried over from earlier decisions.
     """
 
+    source: str | None
     map: dict[str, str]
+    notes: list[str]
     former_dataset: str | None
-    """The id of the dataset with which this device has accepted the task or an earlier revision."""
+    """The id of the dataset with which this device has last accepted a task of this name."""
 
 
 class Aim(RequestModel, frozen=True):
@@ -298,6 +303,8 @@ class Preview(ResponseModel, frozen=True):
     units: list[UnitQuestion] | UnsetType = UNSET
     absent_targets: list[str] | UnsetType = UNSET
     """In a task with several targets, those that the file lacks and can do without."""
+    carried: list[str] | UnsetType = UNSET
+    """Notes on the restrictions that an acceptance would carry over."""
     refusal: str | UnsetType = UNSET
     dataset: str | UnsetType = UNSET
     forecast: NoiseForecast | UnsetType = UNSET
@@ -311,8 +318,7 @@ def routes(daemon: Daemon) -> list[Route]:
             "others": daemon.tables.list_other_files(),
             "is_copy": daemon.data_file.is_copy,
         }
-        # An unknown task gets the default file.
-        source = daemon.tables.resolve(TaskId(bytes(32)), "").source
+        source = daemon.sources.load_defaults().source
         return profile | ({"source": source} if source else {})
 
     async def delete_copy(request: Request) -> Mapping[str, Any]:
@@ -371,42 +377,37 @@ def routes(daemon: Daemon) -> list[Route]:
 def _create_preview_routes(daemon: Daemon) -> list[Route]:
     async def preview(request: Request) -> Mapping[str, Any]:
         """Preview three local rows as the task would read them, or explain why they do not fit."""
-        return await build_preview(request, Acceptance())
+        return await build_preview(request, AcceptanceOnTerms())
 
-    async def preview_with(request: Request, params: Acceptance) -> Mapping[str, Any]:
+    async def preview_with(request: Request, params: AcceptanceOnTerms) -> Mapping[str, Any]:
         """Preview a task's data with a different file or column mapping."""
         return await build_preview(request, params)
 
-    async def complete_mapping(request: Request, params: Acceptance) -> ColumnMapping:
-        """Return the column mapping with which a task would read a file. The file is not read, and
-        nothing is saved.
+    async def complete_mapping(request: Request, params: AcceptanceOnTerms) -> ColumnMapping:
+        """Return the file and the column mapping with which a task would be accepted. Nothing is
+        saved.
         """
-        task, summary = resolve_task(daemon, request)
-        table = daemon.tables.resolve(
-            task, summary["name"], params.source, params.map, params.test, params.holdout
+        task, _ = resolve_task(daemon, request)
+        plan = await plan_acceptance(daemon, task, params)
+        former = daemon.datasets.registry.find(plan.earlier.source or "")
+        return ColumnMapping(
+            source=plan.data.source,
+            map=plan.data.mapping,
+            notes=describe_carried_choices(daemon, plan),
+            former_dataset=former.id if former else None,
         )
-        dataset = daemon.datasets.find_former_dataset(task, summary["name"])
-        return ColumnMapping(map=table.map, former_dataset=dataset.id if dataset else None)
 
-    async def build_preview(request: Request, params: Acceptance) -> Mapping[str, Any]:
+    async def build_preview(request: Request, params: AcceptanceOnTerms) -> Mapping[str, Any]:
         task, summary = resolve_task(daemon, request)
-        table = daemon.tables.resolve(
-            task, summary["name"], params.source, params.map, params.test, params.holdout
-        )
         try:
             check_task_supported(summary)
-            if not table.source:
-                remedy = f"chinwag task accept {shlex.quote(summary['name'])} --data FILE"
-                raise ControlError(
-                    "This device has no rows yet that the task could learn from.",
-                    remedy,
-                    Exit.SCHEMA,
-                )
-            return _add_privacy_checks(
-                daemon, task, await daemon.preview(task, table), table.holdout
-            )
+            plan = await plan_acceptance(daemon, task, params)
+            table = plan_table(daemon, plan, params)
+            preview = await daemon.preview(task, table)
         except ControlError as error:
             return {**EMPTY_PREVIEW, "error": error.sentence, "next": error.next}
+        carried = describe_carried_choices(daemon, plan)
+        return _add_privacy_checks(daemon, task, {**preview, "carried": carried}, table.holdout)
 
     return [
         json_route("GET", "/tasks/{id}/preview", preview, Preview, command="chinwag task accept"),

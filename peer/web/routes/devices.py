@@ -21,7 +21,7 @@ from protocol.membership.revocations import MayNotRevoke
 from ...core.events import ConfirmMember, ExtensionCommand, NamePeer, RevokePeer
 from ...doctor.unreachable_peers import explain_unreachable
 from ...links.verification_words import derive_verification_words
-from ...operations.commands import submit_command
+from ...operations.commands import resolve_peer, submit_command
 from ...operations.descriptions.connection_reports import (
     ConnectionReporter,
     MissingLinkReport,
@@ -30,9 +30,8 @@ from ...operations.descriptions.connection_reports import (
 from ...operations.descriptions.revocation_effects import describe_effects, list_trained_tasks
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
-from ...text.errors import ControlError, Exit
+from ...text.errors import ControlError, Exit, NotFound
 from ...text.formatting import format_list
-from ..auth import NotFound, RequestRefused
 from ..routing import ApiRoute, json_route
 from . import invites
 
@@ -383,7 +382,7 @@ class DeviceEndpoints:
         """
         try:
             return resolve_peer(self._daemon, reference)
-        except RequestRefused:
+        except NotFound:
             waiting = self._daemon.status().get("membership", {}).get("pending_revocations", [])
             known = [*self._daemon.peers(), *waiting]
             matches = {
@@ -440,25 +439,3 @@ def describe_peer(
         next=next,
         command=command,
     )
-
-
-def resolve_peer(daemon: Daemon, reference: str) -> PeerId:
-    """Resolve a full id, short id or unique name to a peer id, or raise a 404 error. Revoked peers
-    match only by id.
-    """
-    known = daemon.peers()
-    matches = [p for p in known if reference.lower() == p["id"] or reference.upper() == p["short"]]
-    matches = matches or [
-        p for p in known if p["name"] == reference and p.get("state") != "revoked"
-    ]
-    matches = matches or [
-        p for p in known if p.get("own_name") == reference and p.get("state") != "revoked"
-    ]
-    if len(matches) != 1:
-        text = reference[:64]
-        if matches:
-            message = f"{len(matches)} peers are called {text!r}; name one by its id."
-        else:
-            message = f"No peer {text!r} is known here."
-        raise NotFound(message, "chinwag peers")
-    return PeerId(bytes.fromhex(matches[0]["id"]))

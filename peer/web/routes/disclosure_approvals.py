@@ -27,8 +27,7 @@ from ...local_api.api_client import match_tasks
 from ...operations.commands import submit_command
 from ...schemas.requests import RequestModel
 from ...schemas.responses import PendingApproval, ResponseModel, TaskNamed
-from ...text.errors import ControlError, Exit
-from ..auth import NotFound
+from ...text.errors import ControlError, Exit, NotFound
 from ..routing import json_route, resolve_task
 
 if TYPE_CHECKING:

@@ -19,9 +19,9 @@ from ...operations.commands import submit_command
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
 from ...tabular.mapping.column_names import KIND_KEY_SUFFIX
-from ...text.errors import ControlError, Exit
+from ...text.errors import ControlError, Exit, NotFound
 from ...worker.requests import ProposeForecast
-from ..auth import NotFound, RequestRefused
+from ..auth import RequestRefused
 from ..routing import json_route, parse_query, resolve_task
 
 if TYPE_CHECKING:
@@ -123,7 +123,7 @@ def _resolve_forecast_task(daemon: Daemon, request: Request) -> tuple[TaskId, Ma
     return task, card
 
 
-def _refuse_series(task: str, series: str) -> RequestRefused:
+def _refuse_series(task: str, series: str) -> ControlError:
     return NotFound(f"{task} has no forecast of {series}.", "chinwag forecast")
 
 
@@ -155,7 +155,7 @@ def routes(daemon: Daemon) -> list[Route]:
         task, card = _resolve_forecast_task(daemon, request)
         if card["forecast"].get("is_mixed") and not choice.serves_mixture:
             raise ControlError(f"{card['name']} always serves the mixture.", None, Exit.USAGE)
-        table = daemon.tables.resolve(task, card["name"])
+        table = daemon.sources.table(task, card["name"])
         daemon.tables.save(
             task, card["name"], msgspec.structs.replace(table, serves_mixture=choice.serves_mixture)
         )
@@ -167,7 +167,7 @@ def routes(daemon: Daemon) -> list[Route]:
         report = await daemon.forecasts.get(task)
         if report.select(choice.series) is None:
             raise _refuse_series(card["name"], choice.series)
-        table = daemon.tables.resolve(task, card["name"])
+        table = daemon.sources.table(task, card["name"])
         mapping = table.map | {choice.series + KIND_KEY_SUFFIX: choice.kind}
         table = msgspec.structs.replace(table, map=mapping)
         await daemon.try_rows(task, table)

@@ -19,8 +19,7 @@ from ...home.mqtt_settings import broker_for_invite, load_brokers
 from ...operations.commands import submit_command
 from ...schemas.requests import DEFAULT_INVITE_S, MAX_INVITE_S, MIN_INVITE_S, RequestModel
 from ...schemas.responses import ResponseModel
-from ...text.errors import ControlError, Exit
-from ..auth import NotFound
+from ...text.errors import ControlError, Exit, NotFound
 from ..routing import ApiRoute, json_route
 
 if TYPE_CHECKING:

@@ -17,9 +17,8 @@ from ...core.model_jobs import PredictRow
 from ...learning.embeddings import Embedding, Medium, parse_embedding
 from ...operations.commands import find_task_status
 from ...schemas.responses import ResponseModel
-from ...text.errors import ControlError, Exit
+from ...text.errors import ControlError, Exit, NotFound
 from ...worker.requests import ReviewModel
-from ..auth import NotFound
 from ..byte_ranges import build_range_response
 from ..routing import json_route, resolve_task
 from .datasets import FileName
@@ -90,7 +89,7 @@ def routes(daemon: Daemon) -> list[Route]:
         embedding = require_embedding(card)
         _, reviewed = await run_model_job(daemon, request, ReviewModel())
         result = reviewed.review
-        table = daemon.tables.resolve(task, card["name"])
+        table = daemon.sources.table(task, card["name"])
         vectors = [mistake.vector for mistake in result.mistakes]
         examples = []
         if vectors:

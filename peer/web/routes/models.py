@@ -156,7 +156,7 @@ def routes(daemon: Daemon) -> list[Route]:
         """
         task, card = resolve_task(daemon, request)
         check_task_supported(card)
-        table = choice.apply(daemon.tables.resolve(task, card["name"]), card)
+        table = choice.apply(daemon.sources.table(task, card["name"]), card)
         daemon.tables.save(task, card["name"], table)
         return Serving(**table.serving)
 
@@ -185,7 +185,7 @@ def routes(daemon: Daemon) -> list[Route]:
         `notes` on how they were read.
         """
         task, card = resolve_task(daemon, request)
-        mapping = dict(daemon.tables.resolve(task, card["name"]).map)
+        mapping = dict(daemon.sources.table(task, card["name"]).map)
         async with receive_file(daemon, request) as source:
             path = Path(f"{source}.csv")
             _, result = await run_model_job(

@@ -11,8 +11,7 @@ from starlette.routing import Route
 
 from ...discovery.interfaces import Interface, read_interfaces
 from ...schemas.responses import ResponseModel
-from ...text.errors import ControlError, Exit
-from ..auth import NotFound
+from ...text.errors import ControlError, Exit, NotFound
 from ..file_access import require_owner
 from ..phone_sessions import CODE_TTL_S, PhoneSession, PhoneSessions
 from ..routing import json_route

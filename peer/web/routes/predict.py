@@ -119,7 +119,7 @@ async def run_model_job(
 
     Return the task's summary and the job's result. Raises a 409 error if there is no model yet.
     """
-    task, card = resolve_task(daemon, request)
+    task, card = resolve_task(daemon, request, for_model=True)
     result = await daemon.ask_model(task, query)
     if result is None:
         raise RequestRefused(
@@ -133,7 +133,7 @@ async def run_model_job(
 
 async def _encode_text(daemon: Daemon, request: Request, values: Values) -> Values:
     """Replace the single value of a question to a model of text by its vector."""
-    _, card = resolve_task(daemon, request)
+    _, card = resolve_task(daemon, request, for_model=True)
     embedding = parse_embedding([column["name"] for column in card.get("columns", ())])
     if embedding is None or embedding.medium != "text" or len(values) != 1:
         return values

@@ -21,8 +21,7 @@ from ...local_api.api_client import match_tasks
 from ...operations.commands import send_notice
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
-from ...text.errors import ControlError, Exit
-from ..auth import NotFound
+from ...text.errors import ControlError, Exit, NotFound
 from ..routing import json_route, resolve_task
 
 if TYPE_CHECKING:
@@ -171,6 +170,7 @@ class SharingEndpoints:
                 declined.block_author(author, task["author_name"], now)
             else:
                 declined.postpone(task["original_id"], now)
+        self._daemon.history.note_refusal(bytes.fromhex(task["id"]))
         await announce_declined(self._daemon)
         return Declined(id=task["id"], declined="forever" if params.forever else "later")
 

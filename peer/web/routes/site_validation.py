@@ -98,7 +98,7 @@ def describe_validation(daemon: Daemon, request: Request) -> ValidationStatus:
         footnotes = list_footnotes(report)
         for site in report.sites:
             if site.name == device.name and summary.decision == OwnerDecision.ACCEPTED:
-                table = daemon.tables.resolve(task_id, task.name)
+                table = daemon.sources.table(task_id, task.name)
                 footnotes += _describe_own_rows(task, table, progress, site.rows)
         return msgspec.structs.replace(
             status, state="done", result=report, table=format_table(report), footnotes=footnotes

@@ -25,6 +25,7 @@ from ...core.tasks.owner_decision import OwnerDecision
 from ...home.config import load_config
 from ...home.datasets import Dataset
 from ...home.standing_grants import StandingGrant, Statement
+from ...operations.commands import resolve_peer
 from ...operations.standing.acceptor import StandingAcceptor
 from ...operations.standing.renewal import plan_renewal
 from ...operations.standing.requests import OwnerRequest
@@ -35,11 +36,9 @@ from ...schemas.responses.standing_grants import (
     StandingGrantSummary,
     UncoveredRequest,
 )
-from ...text.errors import ControlError, Exit
-from ..auth import NotFound
+from ...text.errors import ControlError, Exit, NotFound
 from ..routing import json_route
 from .default_updates import read_default_updates
-from .devices import resolve_peer
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -184,7 +183,6 @@ class StandingGrantApi:
             problem = f"{terms.device_name} already has standing consent for {terms.dataset_name}."
             command = ["chinwag", "allow", terms.device_name, "--data", terms.dataset_name]
             raise ControlError(problem, shlex.join(command), Exit.REFUSED)
-        grant.refused_names = list(earlier.refused_names)
         earlier.revoked_at = grant.statement.at
         return await self._add(grant, grants)
 
@@ -198,16 +196,7 @@ class StandingGrantApi:
         requests that it covers.
         """
         terms = grant.statement.terms
-        requests = self._acceptor.list_requests()
-        revised = {each.card.name for each in requests if set(each.known_ids) != {each.id}}
         for earlier in grants:
-            if earlier.statement.terms.device == terms.device:
-                refused = set(earlier.refused_names)
-                if earlier.revoked_at is not None:
-                    # Its refusals end with it, but a task that was left must not rejoin as a
-                    # revision.
-                    refused &= revised
-                grant.refused_names = sorted(refused.union(grant.refused_names))
             if earlier.has_subject_of(terms) and earlier.revoked_at is None:
                 earlier.revoked_at = grant.statement.at
         self._acceptor.save([*grants, grant])

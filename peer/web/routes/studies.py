@@ -17,7 +17,6 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from protocol.cards.task_record import PER_SITE
-from protocol.cards.tasks import DEFAULT_MIN_ROWS
 from protocol.signed_envelopes import card_id, sign_card
 from protocol.studies.messages import STUDIES_3, STUDY_UNITS
 from protocol.studies.queries import StudyColumn
@@ -29,26 +28,31 @@ from ...analytics.display import format_csv
 from ...analytics.labels import Labels, label_plot
 from ...analytics.queries.query_results import Answer, is_drawable
 from ...analytics.queries.request_schemas import StudyOptions
-from ...consent.consent_changes import ConsentChange, ConsentRecord, change_consent, find_withheld
 from ...consent.short_forms import build_study_form
-from ...consent.study_disclosures import OPTIONAL_WARNING, derive_study_record
+from ...consent.study_disclosures import derive_study_record
 from ...core.events import ExtensionCommand, Seconds
 from ...core.studies.commands import find_repeat
 from ...core.studies.coordinator import Studies
 from ...core.studies.jobs import (
     InferStudyColumns,
     PreviewStudy,
-    RegisterStudyFile,
     StudyFile,
     UnitsUnknown,
 )
-from ...core.studies.stored_state import Enrolment
-from ...daemon.dataset_catalog import list_study_columns
 from ...expressions.errors import StudyError, require_per_site
 from ...home.config import UpdatePolicy, load_config
-from ...home.dataset_mappings import describe_kept_columns, describe_saved_mapping
 from ...local_api.api_client import match_tasks
+from ...operations.acceptance.joining import apply_acceptance
+from ...operations.acceptance.notes import describe_carried_choices
+from ...operations.acceptance.planning import plan_acceptance
+from ...operations.acceptance.study_joining import (
+    SPELLINGS_NOTE,
+    StudyJoined,
+    plan_study_file,
+    warn_of_few_rows,
+)
 from ...operations.commands import submit_command
+from ...operations.departures import leave_study
 from ...operations.descriptions.study_file_reviews import FileReviews, describe_doubts
 from ...operations.descriptions.study_reports import (
     StudyReporter,
@@ -61,11 +65,9 @@ from ...schemas import study_schemas as schemas
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
 from ...schemas.responses.base import MessageDetails
-from ...tabular.mapping.column_names import SCALE_KEY_SUFFIX
-from ...text.errors import ControlError, Exit
+from ...text.errors import ControlError, Exit, NotFound
 from ...text.reading_doubt import ReadingDoubt
 from ...text.user_messages import UserMessage, add_hint, describe_message, get_error_message
-from ..auth import NotFound
 from ..routing import ApiRoute, json_route, parse_query
 from ..static import HEADERS
 from . import study_plans
@@ -85,9 +87,6 @@ ACCEPTANCE_WAIT_S: Final = 3.0
 """Seconds for which a request to start a study waits for acceptances that may still be in
 transit.
 """
-
-
-SPELLINGS_NOTE: Final = "If this device contributes, all members see its categories that have at least {min_cell} rows, so that they can match the spelling."
 
 
 class StudyCheckRequest(RequestModel, frozen=True):
@@ -182,29 +181,6 @@ def _convert_study_errors() -> Iterator[None]:
         yield
     except StudyError as error:
         raise ControlError(get_error_message(error), None, Exit.USAGE) from None
-
-
-def _warn_of_few_rows(card: StudyCard, n_rows: int) -> list[str]:
-    """Return the warning for a site whose rows the per-site rule would hold back. Accepting after
-    it approves their first release.
-    """
-    if card.update_policy != "per-site" or not 0 < n_rows < DEFAULT_MIN_ROWS:
-        return []
-    rows = "1 row" if n_rows == 1 else f"{n_rows} rows"
-    return [
-        f"This site has only {rows}, so the totals that other members can work out are nearly the rows themselves. "
-        "Accepting approves their release. Later changes will ask you again."
-    ]
-
-
-def _get_consent(study: StudyReporter) -> ConsentRecord:
-    enrolment = study.log.record.latest_enrolment
-    return ConsentRecord() if enrolment is None else enrolment.consent
-
-
-def _may_settle(study: StudyReporter) -> bool:
-    enrolment = study.log.record.enrolment
-    return enrolment is None or enrolment.settles
 
 
 async def _require_quorum(study: StudyReporter) -> None:
@@ -318,10 +294,12 @@ class StudyApi:
         This shares nothing.
         """
         study = self._find_open_study(request)
-        source = self._choose_source(params.source)
-        mapping = self._complete_mapping(study, source, params.map)
+        acceptance = schemas.StudyAcceptance(params.source, params.map)
+        plan = await plan_acceptance(self._daemon, study.log.id, acceptance)
+        file = plan_study_file(self._daemon, plan)
+        source = file.source
+        mapping = file.mapping
         spellings = study.log.record.spellings if study.analyst is None else {}
-        file = StudyFile(source, mapping, settles=_may_settle(study))
         job = PreviewStudy(study.log.card.encode(), file, spellings)
         report = await self._daemon.read_file(job)
         if isinstance(report, UnitsUnknown):
@@ -339,9 +317,9 @@ class StudyApi:
             if doubt.if_no.keys().isdisjoint(params.map)
         ]
         notes = [
-            *self._describe_mapping(study, mapping, params.map),
+            *describe_carried_choices(self._daemon, plan),
             *report.notes,
-            *_warn_of_few_rows(study.log.card, report.rows),
+            *warn_of_few_rows(study.log.card, report.rows),
         ]
         return {
             "source": source,
@@ -358,44 +336,12 @@ class StudyApi:
     ) -> schemas.StudyAccepted:
         """Contribute a dataset to a study, after checking that it has the study's columns."""
         study = self._find_open_study(request)
-        log = study.log
-        source = self._choose_source(params.source)
-        mapping = self._complete_mapping(study, source, params.map)
-        file = StudyFile(source, mapping, settles=_may_settle(study))
-        report = await self._daemon.read_file(RegisterStudyFile(log.card.encode(), log.id, file))
-        warnings = _warn_of_few_rows(log.card, report.rows)
-        few_rows = report.rows if warnings else 0
-        enrolment = Enrolment(
-            source,
-            mapping | report.settled,
-            report.origin,
-            report.label,
-            dataset=report.dataset,
-            few_rows=few_rows,
-            settles=file.settles,
-        )
-        change = ConsentChange(is_reviewed=params.review)
-        record = change_consent(_get_consent(study), change, self._daemon.clock.now())
-        enrolment = enrolment.with_consent(record)
-        notes = [*self._describe_mapping(study, mapping, params.map), *report.notes, *warnings]
-        self._daemon.datasets.remember_mapping(
-            source, params.map | mapping | report.units, list_study_columns(log.card)
-        )
-        disclosure = study.disclosure + [OPTIONAL_WARNING] * (
-            params.optional and not log.card.epsilon and not log.card.is_per_site
-        )
-        disclosure += warnings
-        spellings = report.spellings if study.analyst is not None else None
-        if spellings:
-            disclosure.append(SPELLINGS_NOTE.format(min_cell=log.card.min_cell))
-        await self._submit(
-            study,
-            "accept",
-            enrolment=enrolment,
-            is_optional=params.optional,
-            disclosure=disclosure,
-            spellings=spellings,
-        )
+        plan = await plan_acceptance(self._daemon, study.log.id, params)
+        notes = describe_carried_choices(self._daemon, plan)
+        joined = await apply_acceptance(self._daemon, plan)
+        assert isinstance(joined, StudyJoined)
+        report = joined.rows
+        notes += [*report.notes, *joined.warnings]
         notes += describe_doubts(study, report.doubts)
         problem = study.member.find_budget_problem(study.member.get_unspent())
         if problem:
@@ -408,7 +354,8 @@ class StudyApi:
         """Decline or leave an analytics study, and delete the snapshot of local data that was taken
         for it.
         """
-        await self._submit(study := self.find_study(request), "leave")
+        study = self.find_study(request)
+        await leave_study(self._daemon, study.log.id)
         return study.describe()
 
     async def start(self, request: Request, params: schemas.StudyStart) -> schemas.StudyQuestion:
@@ -610,6 +557,12 @@ class StudyApi:
         if summary.is_analyst and summary.state == "enrolling":
             warnings = [*summary.warnings, *self._list_unit_check_notes(study.log.card)]
             summary = msgspec.structs.replace(summary, warnings=warnings)
+        if summary.source is None and summary.state != "closed":
+            history = self._daemon.history
+            earlier = history.find_record(history.find_work(study.log.id))
+            summary = msgspec.structs.replace(
+                summary, is_reviewed=earlier.is_reviewed, former_source=earlier.source
+            )
         reason = self._acceptor.reasons.get(study.log.id)
         if reason is not None and summary.decision == "offered" and summary.why is None:
             why = f"Your standing consent does not cover this study. {reason}"
@@ -734,43 +687,6 @@ class StudyApi:
         return [
             f"Too old to see a study that has a plan attached: {', '.join(outdated)}. Update Chinwag there."
         ]
-
-    def _complete_mapping(
-        self, study: StudyReporter, source: str, given: Mapping[str, str]
-    ) -> dict[str, str]:
-        """Return the owner's mapping for a study, completed with the columns that stay withheld and
-        the entries that the dataset has saved.
-        """
-        columns = list_study_columns(study.log.card)
-        enrolment = study.log.record.enrolment
-        if enrolment is not None and enrolment.source == source:
-            # Confirming the unit of one column must not undo the confirmation of another.
-            entries = enrolment.mapping.items()
-            given = {key: value for key, value in entries if key.endswith(SCALE_KEY_SUFFIX)} | dict(
-                given
-            )
-        change = ConsentChange(mapping=given, columns=self._list_unmapped(study))
-        record = change_consent(_get_consent(study), change, self._daemon.clock.now())
-        return self._daemon.datasets.complete_mapping(source, columns, record.mapping)
-
-    def _describe_mapping(
-        self, study: StudyReporter, mapping: Mapping[str, str], given: Mapping[str, str]
-    ) -> list[str]:
-        """Return notes on the entries of a mapping that the owner's request does not hold."""
-        before = _get_consent(study).mapping
-        columns = self._list_unmapped(study)
-        saved = describe_saved_mapping(mapping, [*given, *find_withheld(before, columns)])
-        return [*saved, *describe_kept_columns(before, given, columns)]
-
-    def _list_unmapped(self, study: StudyReporter) -> list[str]:
-        """Return the study's columns that the consent in force may withhold."""
-        enrolment = study.log.record.latest_enrolment
-        if enrolment is None:
-            return []
-        registry = self._daemon.datasets.registry
-        source = registry.follow(enrolment.dataset_id, enrolment.source)
-        names = [column.name for column in study.log.card.columns]
-        return registry.list_unmapped(source, enrolment.mapping, names)
 
     async def _submit(self, study: StudyReporter, verb: str, **arguments: Any) -> None:
         await submit_command(

@@ -26,8 +26,7 @@ from ...operations.descriptions.study_reports import StudyReporter
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
 from ...schemas.study_schemas import ReportOptions
-from ...text.errors import ControlError, Exit
-from ..auth import NotFound
+from ...text.errors import ControlError, Exit, NotFound
 from ..routing import ApiRoute, json_route
 from ..static import HEADERS
 

@@ -33,14 +33,16 @@ from ...drafting.planning import warn_of_fixed_settings
 from ...drafting.revision import Revision, warn_of_older_members
 from ...learning.local_statistics import uses_stored_statistics
 from ...local_api.api_client import check_task_supported
+from ...operations.acceptance.joining import find_proposal
+from ...operations.acceptance.planning import plan_acceptance
 from ...operations.commands import explain_task_limit, send_notice, submit_command
-from ...schemas.requests import RequestModel
+from ...schemas.grant_schemas import AcceptanceOnTerms
+from ...schemas.requests import Caller, Proposal, RequestModel
 from ...schemas.responses import ResponseModel, TaskNamed
 from ...schemas.responses.tasks import ProposedValues
 from ...status.waits import WaitCause
 from ...text.errors import ControlError, Exit
 from ...text.formatting import join_names
-from ...worker.requests import ProposeCategories
 from ..routing import json_route, resolve_task
 from .boosting_privacy_limits import enforce_tree_limits
 from .datasets import Preview
@@ -72,12 +74,15 @@ class ProposalQuery(RequestModel, frozen=True):
     """A request to find the classes and categories in a local file that a task definition lacks.
 
     `is_forced` also includes labels that look like alternative spellings of existing classes.
+    `classes` names the labels to include although fewer than five rows have them.
     """
 
     source: str | None = None
     map: dict[str, str] | None = None
     is_forced: bool = False
     with_preview: bool = False
+    classes: tuple[str, ...] = ()
+    caller: Caller = "owner"
 
 
 class FoundProposal(ProposedValues, frozen=True, kw_only=True):
@@ -86,15 +91,6 @@ class FoundProposal(ProposedValues, frozen=True, kw_only=True):
     """
 
     preview: Preview | None
-
-
-class Proposal(RequestModel, frozen=True):
-    """A request to add classes and categories to a task definition, where every member sees
-    them.
-    """
-
-    classes: tuple[str, ...] = ()
-    categories: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
 
 
 def routes(daemon: Daemon) -> list[Route]:
@@ -136,14 +132,34 @@ def reject_revised(request: Request, task: Mapping[str, Any]) -> None:
         )
 
 
-async def supersede_abandoned(daemon: Daemon, task_id: bytes, task: Task) -> None:
-    """Announce that a new task replaces any earlier tasks with the same name and author that the
-    author has left or closed.
+def require_extensible(daemon: Daemon, summary: Mapping[str, Any]) -> None:
+    """Raise ControlError unless this device may add classes or categories to a task."""
+    remedy = f"ask {summary['maintainer_name'] or 'a member that takes it over'} to run chinwag task revise with --class or --category"
+    if not summary["accepts_proposals"]:
+        raise ControlError(
+            f"Only its author can add classes or categories to {summary['name']}.",
+            remedy,
+            Exit.REFUSED,
+        )
+    members = daemon.node.extensions.get(TaskLifecycle).versions.describe()
+    if summary["updates"] is None and (
+        older := [member["name"] for member in members if not member["is_current"]]
+    ):
+        raise ControlError(
+            f"Chinwag on {join_names(older)} is too old to follow a proposal.",
+            remedy,
+            Exit.REFUSED,
+        )
+
+
+async def close_abandoned(daemon: Daemon, task: Task) -> None:
+    """Close the tasks that the author of a new one has left under the same name. Their models stay
+    under their ids.
     """
     for old in daemon.tasks():
-        is_namesake = old["name"] == task.name and old["id"] != task_id.hex()
-        if is_namesake and is_abandoned_by(old, task.author.hex()):
-            await send_notice(daemon, "close", bytes.fromhex(old["id"]), successor=task_id)
+        is_open_namesake = old["name"] == task.name and not old["is_closed"]
+        if is_open_namesake and is_abandoned_by(old, task.author.hex()):
+            await send_notice(daemon, "close", bytes.fromhex(old["id"]))
 
 
 ENDED_BY_START: Final = (
@@ -318,17 +334,17 @@ class LifecycleEndpoints:
         """List the local classes and frequent categories that a task definition lacks. Nothing
         leaves this device.
         """
-        task, summary = self.resolve_extensible(request)
-        table = self._daemon.tables.resolve(task, summary["name"], params.source, params.map)
-        if not table.source:
-            raise ControlError(
-                "This device has no rows yet.", "chinwag init --data FILE", Exit.SCHEMA
-            )
-        card = self._daemon.node.card(task)
-        job = ProposeCategories(
-            card, table.source, dict(table.map), params.is_forced, params.with_preview
+        task, _ = self.resolve_extensible(request)
+        acceptance = AcceptanceOnTerms(source=params.source, map=params.map, caller=params.caller)
+        plan = await plan_acceptance(self._daemon, task, acceptance)
+        proposal = await find_proposal(
+            self._daemon,
+            plan,
+            is_forced=params.is_forced,
+            with_preview=params.with_preview,
+            named=params.classes,
         )
-        return (await self._daemon.read_file(job)).to_json()
+        return proposal.to_json()
 
     async def propose(self, request: Request, params: Proposal) -> TaskNamed:
         """Add classes and categories to a task definition on all devices, and return the id of the
@@ -348,20 +364,5 @@ class LifecycleEndpoints:
         """
         task, summary = resolve_task(self._daemon, request)
         reject_revised(request, summary)
-        remedy = f"ask {summary['maintainer_name'] or 'a member that takes it over'} to run chinwag task revise with --class or --category"
-        if not summary["accepts_proposals"]:
-            raise ControlError(
-                f"Only its author can add classes or categories to {summary['name']}.",
-                remedy,
-                Exit.REFUSED,
-            )
-        members = self._daemon.node.extensions.get(TaskLifecycle).versions.describe()
-        if summary["updates"] is None and (
-            older := [member["name"] for member in members if not member["is_current"]]
-        ):
-            raise ControlError(
-                f"Chinwag on {join_names(older)} is too old to follow a proposal.",
-                remedy,
-                Exit.REFUSED,
-            )
+        require_extensible(self._daemon, summary)
         return task, summary

@@ -16,9 +16,8 @@ from ...core.tasks.class_coverage import ClassSummary
 from ...feeds.media_sources import list_source
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
-from ...text.errors import ControlError, Exit
+from ...text.errors import ControlError, Exit, NotFound
 from ...text.formatting import format_list
-from ..auth import NotFound
 from ..example_uploads import report_data_errors
 from ..routing import json_route
 from ..teaching import Label, Taught, TaughtDataset, Teacher, match_label
@@ -116,7 +115,7 @@ class ClassEndpoints:
         self, request: Request, dataset: TaughtDataset, former: str, label: str | None
     ) -> list[str]:
         """Rename a class, or delete it if `label` is None. Return the keys of its stored files."""
-        mapping = self._teacher.daemon.tables.resolve(dataset.task_id, dataset.task["name"]).map
+        mapping = self._teacher.daemon.sources.table(dataset.task_id, dataset.task["name"]).map
         prefix = f"{dataset.task['target']}:"
         aliases = [key.removeprefix(prefix) for key, value in mapping.items() if value == former]
         with report_data_errors():

@@ -18,8 +18,7 @@ from starlette.routing import Route
 from ...feeds.encoder_requests import Encode
 from ...media.examples import MAX_EXCERPT_CHARACTERS
 from ...schemas.responses import ResponseModel
-from ...text.errors import ControlError, Exit
-from ..auth import NotFound
+from ...text.errors import ControlError, Exit, NotFound
 from ..example_uploads import choose_suffix, receive_example, report_data_errors
 from ..routing import json_route
 from ..teaching import Label, Taught, TaughtDataset, Teacher, match_label

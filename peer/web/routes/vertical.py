@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
+import shlex
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from datetime import date, timedelta
@@ -33,18 +34,16 @@ from ...core.vertical.stored_state import TableSettings, VerticalTask, VerticalT
 from ...core.vertical.task_builder import TableInspection, build_offer, build_task
 from ...core.vertical.task_summary import OFFER_DISCLOSURE
 from ...learning.errors import DataError, describe_os_error
-from ...operations.commands import submit_command
+from ...operations.commands import resolve_peer, submit_command
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel, VerticalTaskStatus
 from ...schemas.responses.vertical import JointPredictions
-from ...text.errors import ControlError, Exit
+from ...text.errors import ControlError, Exit, NotFound
 from ...text.user_messages import UserMessage, add_hint, get_plain_text, suggest_options
 from ...vertical.protocol_generators import CURRENT_DAY
 from ...vertical.table_copies import copy_if_uploaded, delete_unused_copies
-from ..auth import NotFound
 from ..routing import json_route
 from .datasets import FileName
-from .devices import resolve_peer
 from .models import BINARY, MAX_NOTES, receive_file, send_file
 
 if TYPE_CHECKING:
@@ -538,7 +537,15 @@ class VerticalApi:
         table = TableSettings(
             body.source, body.join_on, body.timezone, body.duplicates, target=target
         )
-        job = InspectTable(table, join.encode(), model, body.drop, body.kinds)
+        dataset = await self._daemon.datasets.inspect(body.source)
+        withheld = []
+        if dataset is not None:
+            withheld = [name for name in dataset.withheld if name in dataset.columns]
+        for name in set(withheld).intersection([body.join_on, target]):
+            sentence = f"The task needs the column {name}, which you withhold."
+            command = shlex.join(["chinwag", "data", "add", body.source, "--map", f"{name}="])
+            raise ControlError(sentence, command, Exit.REFUSED)
+        job = InspectTable(table, join.encode(), model, (*body.drop, *withheld), body.kinds)
         return (await self._daemon.read_file(job)).inspection
 
     async def _replace_source(

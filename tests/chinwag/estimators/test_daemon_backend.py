@@ -1,4 +1,4 @@
-"""Tests of estimators that train through real local daemons, and of their fallback when no daemon
+"""Tests of estimators that train through real local daemons, and of their errors when no daemon
 responds.
 """
 
@@ -19,10 +19,19 @@ from sklearn.datasets import load_iris
 from sklearn.linear_model import SGDClassifier
 from sklearn.model_selection import GridSearchCV
 
-from chinwag import GossipClassifier, GossipRegressor, GossipTransformer, Network, NetworkWarning
+from chinwag import (
+    GossipClassifier,
+    GossipRegressor,
+    GossipTransformer,
+    Network,
+    NetworkUnavailable,
+    NetworkWarning,
+    accept,
+)
 from peer.client import subprocesses
 from peer.local_api.api_client import Control
 from peer.tabular.profiling.column_types import make_date_columns, make_one_hot_columns
+from peer.text.errors import ControlError, Exit
 from protocol.cards.tasks import Column
 from scenarios.testbed.devices import WAIT_TIMEOUT_S, Device, provision_network, until
 
@@ -91,6 +100,7 @@ def devices(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Device, 
     task_id = control.post("/tasks", card)["id"]
     control.post(f"/tasks/{task_id}/accept", {"source": str(folder / "ada.csv"), "holdout": 0.0})
     until(lambda: Control.of(bob.home).get("/tasks")["tasks"], lambda: bob.read_log_tail())
+    accept("irises", X[:20], y[:20], home=bob.home)
     yield ada, bob
     for device in (ada, bob):
         device.stop()
@@ -112,8 +122,12 @@ def test_fit_submits_rows_and_returns_federated_model(devices: tuple[Device, Dev
     rows = next((bob.home / "rows").iterdir())
     assert rows.stat().st_mode & 0o777 == 0o600
     assert len(rows.read_text().splitlines()) == 76
-    # Bob holds out a fifth of his 75 rows. Ada contributes those of hers that are not virginica.
-    assert estimator.model_.about["rows"] == pytest.approx(60 + (y[75:] != "virginica").sum())
+    # Bob holds out about a fifth of his 75 rows. Ada contributes hers that are not virginica.
+    [status] = Control.of(bob.home).get("/status")["tasks"]
+    assert status["rows"] + status["test_rows"] == 75
+    assert 12 <= status["test_rows"] <= 18
+    n_rows = status["rows"] + (y[75:] != "virginica").sum()
+    assert estimator.model_.about["rows"] == pytest.approx(n_rows)
     assert estimator.score(X, y) > 0.9
 
     again = GossipClassifier(network=Network.task("irises", home=bob.home)).fit(
@@ -190,14 +204,26 @@ def test_unknown_task_is_rejected(devices: tuple[Device, Device]) -> None:
         GossipClassifier(network=Network.task("roses", home=devices[1].home)).fit(*iris())
 
 
-def test_missing_daemon_falls_back_to_local_fit_with_warning(tmp_path: Path) -> None:
-    X, y = iris()
+def test_missing_daemon_gives_no_local_model(tmp_path: Path) -> None:
     estimator = GossipClassifier(network=Network.task("irises", home=tmp_path))
-    with pytest.warns(NetworkWarning, match="fitted on local data only"):
-        estimator.fit(X, y)
-    assert np.allclose(estimator.predict_proba(X), GossipClassifier().fit(X, y).predict_proba(X))
-    with pytest.warns(NetworkWarning, match="model is unchanged"):
-        estimator.partial_fit(X, y)
+    with pytest.raises(NetworkUnavailable):
+        estimator.fit(*iris())
+    assert not hasattr(estimator, "model_")
+
+
+def test_rows_that_the_daemon_did_not_take_are_not_stored(devices, monkeypatch):
+    X, y = iris()
+    home = devices[1].home
+    estimator = GossipClassifier(network=Network.task("irises", home=home)).fit(X[:75], y[:75])
+    before = {path: path.read_bytes() for path in (home / "rows").iterdir()}
+
+    def fail(*arguments, **keywords):
+        raise ControlError("The daemon is not running.", None, Exit.NOT_RUNNING)
+
+    monkeypatch.setattr(Control, "post", fail)
+    with pytest.raises(NetworkUnavailable):
+        estimator.partial_fit(X[:30], y[:30])
+    assert {path: path.read_bytes() for path in (home / "rows").iterdir()} == before
 
 
 def test_task_name_resolves_in_default_home(
@@ -205,7 +231,7 @@ def test_task_name_resolves_in_default_home(
 ) -> None:
     monkeypatch.setenv("CHINWAG_HOME", str(devices[1].home))
     X, y = iris()
-    estimator = GossipClassifier(network="irises", exchanges=2, timeout_s=30).fit(X[:75], y[:75])
+    estimator = GossipClassifier(network="irises", exchanges=2, timeout_s=30).fit(X[:70], y[:70])
     assert estimator.n_exchanges_ >= 2
 
 
@@ -227,6 +253,7 @@ def test_transformer_uses_federated_statistics(
     X[75:].to_csv(tmp_path / "ada.csv", index=False)
     control.post(f"/tasks/{task_id}/accept", {"source": str(tmp_path / "ada.csv"), "holdout": 0.0})
     until(lambda: len(Control.of(bob.home).get("/tasks")["tasks"]) > 1, lambda: bob.read_log_tail())
+    accept("scales", X[:75], home=bob.home)
     estimator = (
         GossipTransformer(network=Network.task("scales", home=bob.home))
         .set_output(transform="pandas")
@@ -258,6 +285,7 @@ def test_gradient_model_waits_for_weight_exchanges(
         lambda: "trained" in {t["name"] for t in Control.of(bob.home).get("/tasks")["tasks"]},
         lambda: bob.read_log_tail(),
     )
+    accept("trained", X[:20], y[:20], home=bob.home)
     estimator = GossipClassifier(
         "logistic", exchanges=10, network=Network.task("trained", home=bob.home)
     ).fit(X[:75], y[:75])
@@ -301,6 +329,7 @@ def test_frame_with_categories_and_dates_joins_task(
         lambda: "visits" in {t["name"] for t in Control.of(bob.home).get("/tasks")["tasks"]},
         lambda: bob.read_log_tail(),
     )
+    accept("visits", X[["booked", "age", "ward"]][:100], y[:100], home=bob.home)
     estimator = GossipClassifier(network=Network.task("visits", home=bob.home)).fit(
         X[["booked", "age", "ward"]][:100], y[:100]
     )
@@ -328,29 +357,33 @@ def lonely(devices: tuple[Device, Device]) -> Any:
     return Network.task("alone", home=home)
 
 
-def test_timeout_warns_and_returns_model(lonely: Any) -> None:
+def test_task_without_a_joint_model_gives_no_local_one(lonely: Any) -> None:
     X, y = iris()
+    labels = np.where(y == "setosa", "a", "b")
+    accept("alone", X, labels, home=lonely.home)
     estimator = GossipClassifier(network=lonely, timeout_s=3.0)
-    with pytest.warns(NetworkWarning, match=r"After 3 s: no neighbour takes part yet\. The model"):
-        estimator.fit(X, np.where(y == "setosa", "a", "b"))
-    assert estimator.score(X, np.where(y == "setosa", "a", "b")) > 0.9
+    with pytest.raises(NetworkUnavailable, match="After 3 s: no neighbour takes part yet"):
+        estimator.fit(X, labels)
+    assert not hasattr(estimator, "model_")
 
 
 @pytest.mark.slow
 def test_interrupt_returns_current_daemon_model(
-    lonely: Any, monkeypatch: pytest.MonkeyPatch
+    devices: tuple[Device, Device], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     X, y = iris()
+    network = Network.task("irises", home=devices[1].home)
+    GossipClassifier(network=network).fit(X[:75], y[:75])
     messages: list[str] = []
 
     def interrupted(self: Any, sentence: str) -> None:
         messages.append(sentence)
-        if len(messages) == 12:
+        if len(messages) == 1:
             raise KeyboardInterrupt
 
     monkeypatch.setattr("chinwag.estimators.base.BaseGossipEstimator._report_progress", interrupted)
-    estimator = GossipClassifier(network=lonely)
+    estimator = GossipClassifier(network=network)
     with pytest.warns(NetworkWarning, match="Interrupted: using the daemon's current model"):
-        estimator.fit(X, np.where(y == "setosa", "a", "b"))
-    assert "alone: running" in messages[-2]
-    assert estimator.score(X, np.where(y == "setosa", "a", "b")) > 0.9
+        estimator.fit(X[:75], y[:75])
+    assert "irises: running" in messages[0]
+    assert estimator.score(X, y) > 0.9

@@ -596,16 +596,11 @@ def test_html_summary_of_unfitted_and_local_estimators(rows: Any) -> None:
     assert "<polyline" not in html
 
 
-def test_unavailable_network_falls_back_to_local_fit(rows: Any) -> None:
+def test_unavailable_network_gives_no_local_model(rows: Any) -> None:
     actual = GossipClassifier(network=SilentNetwork())
-    with pytest.warns(
-        NetworkWarning, match="Nobody is there. The model was fitted on local data only"
-    ) as said:
+    with pytest.raises(NetworkUnavailable, match="Nobody is there"):
         actual.fit(*rows)
-    assert said[0].filename == __file__, "the warning points at the caller"
-    assert np.array_equal(
-        actual.predict_proba(rows[0]), GossipClassifier().fit(*rows).predict_proba(rows[0])
-    )
+    assert not hasattr(actual, "model_")
 
 
 def test_custom_estimator_local_fit_matches_original(rows: Any) -> None:

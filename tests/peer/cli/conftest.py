@@ -17,6 +17,7 @@ import pytest
 
 from peer import __version__
 from peer.cli import main
+from peer.home.config import Home, load_config
 
 TOKEN = "a token"
 
@@ -33,6 +34,15 @@ class FakeDaemon:
 
     def respond(self, request: str, value: Any, status: int = 200) -> None:
         self.answers[request] = (status, value)
+
+    def plan_acceptance(self, body: Any) -> tuple[int, Any]:
+        """Answer a request for a task's mapping, as for a task without an earlier acceptance."""
+        source = body["source"] or self._find_default_source()
+        return 200, {"source": source, "map": body["map"], "notes": [], "former_dataset": None}
+
+    def _find_default_source(self) -> str | None:
+        home = Home(self.home)
+        return load_config(home).rows.source if home.config.exists() else None
 
     def body_of(self, request: str) -> Any:
         """Return the body of the most recent matching request."""
@@ -66,6 +76,8 @@ def daemon(home: Path) -> Iterator[FakeDaemon]:
             fake.asked.append((self.command, path, body))
             if self.headers["Authorization"] != f"Bearer {TOKEN}":
                 status, value = 401, {"error": "The token is wrong.", "next": None, "exit": 4}
+            elif path.endswith("/mapping") and f"POST {path}" not in fake.answers:
+                status, value = fake.plan_acceptance(body)
             else:
                 status, value = fake.answers.get(
                     f"{self.command} {path}",

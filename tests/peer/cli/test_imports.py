@@ -55,7 +55,7 @@ def list_imports(daemon, sample):
     ("words", "max_own_modules", "libraries"),
     [
         ("--help", 30, {"click"}),
-        ("status", 75, {"click"}),
+        ("status", 76, {"click"}),
         ("peers", 40, {"click", "msgspec"}),
         ("task list", 120, {"click", "msgpack"}),
         ("--version", 36, {"click", "cryptography", "msgpack"}),

@@ -166,11 +166,11 @@ def test_rare_labels_do_not_hold_back_a_frequent_class(save):
     task = draft(save(make_frame()))
     frame = make_frame(states=["normal", "leak"])
     frame.loc[:1, "state"] = ["normall", "struck"]
-    asked = find_proposal(task, save(frame), {})
-    assert (asked.classes, asked.rare) == (["leak", "struck"], ["struck"])
-    assert asked.doubtful == ["normall"]
-    unasked = find_proposal(task, save(frame), {}, with_rare=False)
-    assert (unasked.classes, unasked.doubtful) == (["leak"], [])
+    unasked = find_proposal(task, save(frame), {})
+    assert (unasked.classes, unasked.rare) == (["leak"], {"struck": 1})
+    assert unasked.doubtful == ["normall"]
+    for choice in ({"named": ["struck"]}, {"has_one_owner": True}):
+        assert find_proposal(task, save(frame), {}, **choice).classes == ["leak", "struck"]
 
 
 def test_only_rare_labels_are_skipped_on_joining(save):

@@ -13,13 +13,13 @@ from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from peer.consent.audit_log import AuditEntry
 from peer.consent.grants import Grant
 from peer.core.events import (
-    AcceptTask,
     AddTask,
     Event,
     LeaveTask,
@@ -28,16 +28,14 @@ from peer.core.events import (
     PauseSharing,
     ResumeSharing,
     RevokePeer,
-    RowsChanged,
     SetGrant,
     TaskId,
 )
-from peer.core.jobs import RowsOpened
 from peer.core.notifications import CommandRejected
 from peer.daemon.core_event_loop import MonotonicWallClock
 from peer.daemon.event_stream import EventRing
 from peer.home.audit_log import read_audit_log
-from peer.home.config import Home, TaskTable
+from peer.home.config import Home
 from peer.home.dismissed_doubts import DismissedDoubts
 from peer.home.store import Store
 from peer.local_api.api_client import Control
@@ -63,11 +61,6 @@ NOON = 1_790_000_000.0
 LAPTOP, NAS = "11" * 32, "22" * 32
 
 
-OPENED = RowsOpened(
-    rows=3, train_rows=2, test_rows=1, missing=0, origin="o", origin_label="all.csv", notes=[]
-)
-
-
 class Stub:
     """A stub of the daemon interface that the API uses."""
 
@@ -84,8 +77,7 @@ class Stub:
             {"id": "ab" * 32, "name": "digits", "decision": "offered"}
         ]
         self.reachable = ["192.168.1.20:8786"]
-        self.kept: list[TaskTable] = []
-        self.source: str | None = "all.csv"
+        self.history = mock.Mock()
         self.fault: ControlError | None = None
         self.is_stopped = False
         self.paused_since: float | None = None
@@ -142,31 +134,6 @@ class Stub:
                 {"id": card_id(event.card).hex(), "name": "pumps", "decision": "offered"}
             )
         return self.answer
-
-    @property
-    def tables(self):
-        return SimpleNamespace(resolve=self.table_for, save=self.keep_table)
-
-    def table_for(
-        self,
-        task: TaskId,
-        name: str,
-        source: str | None,
-        mapping: dict[str, str] | None,
-        *_: object,
-        may_end_holdout: bool = False,
-    ) -> TaskTable:
-        return TaskTable(source=source or self.source, map=mapping or {})
-
-    async def try_rows(self, task: TaskId, table: TaskTable) -> RowsOpened:
-        if table.source == "bad.csv":
-            raise ControlError(
-                "The file has no column 'temp'.", "chinwag data map digits temp=Temp_C", Exit.SCHEMA
-            )
-        return OPENED
-
-    def keep_table(self, task: TaskId, name: str, table: TaskTable) -> None:
-        self.kept.append(table)
 
     async def join(
         self, link: str, name: str | None, leave_network: bool, at: tuple[str, ...]
@@ -485,40 +452,7 @@ def test_task_from_newer_version_asks_for_update(tmp_path: Path) -> None:
             error.sentence
             == "The task 'leaves' was made with a newer Chinwag; update to take part."
         )
-        assert stub.asked == stub.kept == []
-
-    run_with_stub(tmp_path, act)
-
-
-def test_unfit_data_prevents_acceptance(tmp_path: Path) -> None:
-    def act(stub: Stub, control: Control) -> None:
-        error = expect_error(lambda: control.post("/tasks/digits/accept", {"source": "bad.csv"}))
-        assert (error.exit, error.next) == (Exit.SCHEMA, "chinwag data map digits temp=Temp_C")
-        stub.source = None
-        assert expect_error(lambda: control.post("/tasks/digits/accept")).exit == Exit.SCHEMA
-        assert (
-            expect_error(
-                lambda: control.post("/tasks/digits/accept", {"source": "a.csv", "holdout": 1.0})
-            ).exit
-            == Exit.USAGE
-        )
-        assert expect_error(lambda: control.post("/tasks/nothing/accept", {})).exit == Exit.USAGE
-        assert stub.asked == stub.kept == []
-
-    run_with_stub(tmp_path, act)
-
-
-def test_accept_saves_settings_and_notifies_core(tmp_path: Path) -> None:
-    def act(stub: Stub, control: Control) -> None:
-        task = "ab" * 32
-        assert control.post(
-            f"/tasks/{task}/accept", {"source": "good.csv", "map": {"temp": "T"}}
-        ) == {"id": task, "report": OPENED.to_json()}
-        assert stub.kept == [TaskTable(source="good.csv", map={"temp": "T"})]
-        assert stub.asked == [AcceptTask(TaskId(bytes.fromhex(task)))]
-        stub.known[0]["decision"] = "accepted"
-        control.post(f"/tasks/{task[:8]}/accept", {})
-        assert stub.asked[1:] == [RowsChanged(TaskId(bytes.fromhex(task)))]
+        assert stub.asked == []
 
     run_with_stub(tmp_path, act)
 
@@ -527,8 +461,8 @@ def test_ambiguous_task_name_requires_id(tmp_path: Path) -> None:
     def act(stub: Stub, control: Control) -> None:
         stub.known.append({"id": "cd" * 32, "name": "digits", "decision": "offered"})
         assert "2 tasks" in expect_error(lambda: control.post("/tasks/digits/leave")).sentence
-        assert control.post("/tasks/cdcdcdcd/leave", {"erase": True}) == {"id": "cd" * 32}
-        assert stub.asked == [LeaveTask(TaskId(b"\xcd" * 32), True)]
+        assert control.post("/tasks/cdcdcdcd/leave", {"at_once": True})["id"] == "cd" * 32
+        assert stub.asked == [LeaveTask(TaskId(b"\xcd" * 32), False, True)]
 
     run_with_stub(tmp_path, act)
 

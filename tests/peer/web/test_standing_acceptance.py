@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 from benchmarks.studies import start_sites
-from chinwag import GossipClassifier, Network, allow, main
+from chinwag import GossipClassifier, Network, accept, allow, main
 from peer.demo.analytics import _wait_until
 from peer.terminal.output import CommandOutput
 
@@ -298,7 +298,7 @@ def test_rare_label_waits_for_the_owner_and_a_frequent_one_does_not():
         _wait_until(lambda: owner.get("/tasks")["tasks"])
         assert not give_consent()["waiting"]
         _wait_until(lambda: "mumps" in json.dumps(author.get("/tasks")))
-        advice = "task accept dx --propose"
+        advice = "task accept dx --propose --class=measles"
         _wait_until(lambda: advice in json.dumps(owner.get("/status")))
         assert "measles" not in json.dumps([author.get("/tasks"), owner.get("/tasks")])
 
@@ -314,6 +314,7 @@ def test_estimator_adds_its_class_to_an_open_task_with_one_class():
         words = ["task", "new", "dx", "--data", str(sources[0]), "--target", "diagnosis", "--yes"]
         assert main(["--home", str(network.peers[0].home), *words]) == 0
         _wait_until(lambda: controls[1].get("/tasks")["tasks"])
+        accept("dx", X + 3, np.full(60, "flu"), home=network.peers[1].home)
         model = GossipClassifier(network=Network.task("dx", home=network.peers[1].home))
         model.fit(X + 3, np.full(60, "flu"))
         assert model.predict(pd.DataFrame({"temp": [37, 40]})).tolist() == ["cold", "flu"]

@@ -4,16 +4,29 @@ After each step, nothing has left that the model forbids, new rows leave whereve
 and `grants` and `status` say what it says.
 """
 
+import copy
 import math
+import warnings
+from contextlib import redirect_stderr, suppress
 from datetime import datetime, timedelta
+from io import StringIO
+from pathlib import Path
 from random import Random
+from unittest.mock import patch
+
+import pandas as pd
+import pytest
+
+import chinwag
+from chinwag.custom_models.task_lookup import Reporter, create_task
+from chinwag.estimators.backend_interface import NoJointModel
 
 from .daemons import simulate_daemons
 from .model import FIRST_FILE, Owner, Standing, Work
 
 NAMES = ("author", "owner", "third", "fourth")
 COLUMNS = ("age", "lab", "bmi", "death")
-N_STEPS = 24
+N_STEPS = 28
 
 SETTLE_S = 30
 """Seconds within which a command takes effect everywhere, and a secure sum finishes."""
@@ -21,8 +34,8 @@ SETTLE_S = 30
 SESSION_S = 3
 """Messages that are at most this many seconds apart belong to one session."""
 
-OWN_LAB = 1000
-"""The owner's value of `lab`. The others have values below 1, so that a mean shows the owner's."""
+OWN_LAB = -1000
+"""The owner's value of `lab`. No unit leads to it from the positive values of the others."""
 
 NOISE = "--epsilon 3 --class no,yes --range age=18:90 --range bmi=10:50"
 REQUESTS = {
@@ -79,17 +92,34 @@ class History:
         """Return the steps that are possible now. A step that is listed twice is more likely."""
         steps = [self._allow, self._allow, self._restart, self._wait, self._switch_off]
         steps += [self._pause] * (4 if self.model.is_paused else 1)
-        steps += [self._create] * 3 * (len(REQUESTS) - len(self.model.work))
+        steps += [self._create] * 3 * len(REQUESTS.keys() - self.model.work.keys())
+        steps += [self._recreate] * 4 * bool(self._list_renewable())
+        steps += [self._fit] * 3 * ("risk" in self.model.work)
+        steps += [self._restart_script] * 2 * (not self.model.is_paused)
         steps += [self._disallow] * self.model.may_disallow
-        steps += [self._accept] * 5 * bool(self.model.work)
+        steps += [self._accept] * 5 * bool(self.model.work.keys() & REQUESTS)
         steps += [self._grant] * 4 * bool(self._list_work("accepted", is_study=False))
-        steps += [self._leave] * bool(self._list_work("accepted"))
+        steps += [self._leave] * 2 * bool(self._list_work("accepted"))
+        steps += [self._restore] * (not self.model.is_paused and bool(self._list_restorable()))
         steps += [self._revise] * 2 * ("risk" in self.model.work)
         return steps
 
     def _list_work(self, state, *, is_study=None):
         matching = [work for work in self.model.work.values() if work.state == state]
         return [work for work in matching if is_study in (None, work.is_study)]
+
+    def _list_restorable(self):
+        """Return the tasks whose departure the others would see, and so return to the owner."""
+        running = [
+            work for work in self._list_work("accepted", is_study=False) if not work.is_custom
+        ]
+        return [work for work in running if self.model.must_share(work, self.network.now)]
+
+    def _list_renewable(self):
+        """Return the work that its author may close. A new task with noise would exceed the cap."""
+        return [
+            self.model.work[name] for name in ("risk", "slim", "cohort") if name in self.model.work
+        ]
 
     # Steps
 
@@ -98,15 +128,26 @@ class History:
         command, columns, needs = REQUESTS[name]
         work = Work(name, command.startswith("study"), frozenset(columns), frozenset(needs))
         self.model.work[name] = work
+        self._offer(work)
+
+    def _recreate(self):
+        closed = self.random.choice(self._list_renewable())
+        self._type(
+            self.author, "study" if closed.is_study else "task", "close", closed.name, "--yes"
+        )
+        self.network.run(SETTLE_S)
+        self._offer(self.model.recreate(closed))
+
+    def _offer(self, work):
         self.model.settle(self.network.now)
-        self._type(self.author, *command.split(), "--yes")
+        self._type(self.author, *REQUESTS[work.name][0].split(), "--yes")
         if work.is_study:
             # The first start is never held for review, so it must precede the owner's choice.
             self.network.run(SETTLE_S)
             self._ask_study("start", {"partial": True})
 
     def _accept(self):
-        work = self.random.choice(list(self.model.work.values()))
+        work = self.random.choice([each for each in self.model.work.values() if not each.is_custom])
         words = ["study" if work.is_study else "task", "accept", work.name, "--yes"]
         choices = {}
         if self.random.random() < 0.3:
@@ -128,10 +169,50 @@ class History:
             words.append("--no-propose")
             if self.random.random() < 0.4:
                 words += self._choose_terms(work)
-        kept = work.withheld.difference(choices.get("withhold", ()), choices.get("share", ()))
         self.model.accept(work, **choices)
+        kept = work.withheld.difference(choices.get("withhold", ()))
         output = self._type(self.owner, *words)
         assert ("Still withheld: lab" in output) == bool(kept), output
+
+    def _fit(self):
+        """Give the task the rows of a data frame, with `chinwag.accept` or with `fit`."""
+        work = self.model.work["risk"]
+        may_accept = self.random.random() < 0.5
+        self.log.append("chinwag.accept" if may_accept else "fit")
+        task = self._read_card(self.owner, "risk")
+        first_id = [task["id"], *task["former_ids"]][-1]
+        path = self.owner.home.path / "rows" / f"{first_id[:16]}.csv"
+        files = self._files[self.owner]
+        number = files.index(path) if path in files else len(files)
+        is_allowed = self.model.fit(work, number, may_accept=may_accept)
+        frame = pd.read_csv(self._create_file(self.owner, "frame"))
+        if not is_allowed:
+            with pytest.raises(ValueError, match="chinwag task accept risk"):
+                submit_frame(self.owner, frame, may_accept=may_accept)
+            assert path in files or not path.exists(), "refused rows were stored"
+            return
+        submit_frame(self.owner, frame, may_accept=may_accept)
+        if path not in files:
+            files.append(path)
+
+    def _restart_script(self):
+        """Start the owner's script with `restart=True`, after closing the task of its last run."""
+        earlier = self.model.work.get("own")
+        if earlier is None:
+            work = self.model.work["own"] = Work(
+                "own", False, frozenset(), frozenset(), is_custom=True
+            )
+        else:
+            self._type(self.owner, "task", "close", "own", "--yes")
+            self.network.run(SETTLE_S)
+            work = self.model.recreate(earlier)
+        self.log.append("the script creates its task")
+        self.model.accept(work)
+        tensors = [{"name": "w", "dtype": "F32", "shape": [4]}]
+        request = {"name": "own", "tensors": tensors, "initial": "00" * 32, "frozen": "00" * 32}
+        create_task(
+            self.owner.home.path, request | {"settings": {}}, None, Reporter("own", verbose=False)
+        )
 
     def _grant(self):
         work = self.random.choice(self._list_work("accepted", is_study=False))
@@ -199,6 +280,24 @@ class History:
         self.model.leave(work)
         self._type(self.owner, "leave", work.name, "--yes")
 
+    def _restore(self):
+        """Leave a task, and then restore a backup from just before that."""
+        work = self.random.choice(self._list_restorable())
+        disk = copy.deepcopy(self.owner.disk)
+        files = {path: path.read_bytes() for path in self.owner.home.path.glob("*.json")}
+        self.model.leave(work)
+        self._type(self.owner, "leave", work.name)
+        self.network.run(SETTLE_S)
+        self.log.append("the backup is restored")
+        self.owner.stop()
+        self.owner.disk = disk
+        for path, content in files.items():
+            path.write_bytes(content)
+        self.network.wake(self.owner)
+        self.model.started_at = self.network.now
+        for other in self.model.work.values():
+            other.counts_from = self.network.now
+
     def _revise(self):
         asks_again = self.random.random() < 0.5
         self.model.revise(self.model.work["risk"], asks_again=asks_again)
@@ -255,7 +354,8 @@ class History:
         for path in self._files[self.owner]:
             self.add_rows(self.owner, path, 10)
         for work in self._list_work("accepted", is_study=False):
-            self.owner.control.post(f"/tasks/{work.name}/read")
+            if not work.is_custom:
+                self.owner.control.post(f"/tasks/{work.name}/read")
         self.network.run(SETTLE_S)
         mean = self.ask_for_mean() if "cohort" in self.model.work else None
         for work in due:
@@ -268,7 +368,7 @@ class History:
                 assert work.sent_at >= began_at, f"the new rows of {work.name} did not leave"
             if work.is_study:
                 assert mean is not None, "the study has no answer"
-                assert (mean > 1) == (not work.withheld), f"the mean of lab is {mean}"
+                assert (mean < 0) == (not work.withheld), f"the mean of lab is {mean}"
         if "noisy" in self.model.work and self.model.work["noisy"].sent_at < 0:
             spent = [budget["spent"] for budget in self.owner.read("budget")["budgets"]]
             assert not any(spent), "the owner has paid for nothing"
@@ -297,20 +397,28 @@ class History:
         """Compare `grants` and `status` with the model."""
         now = self.network.now
         self.model.settle(now)
+        closed = {task["id"] for task in self.owner.daemon.tasks() if task["is_closed"]}
         listing = self.owner.read("grants")
-        grants = {grant["name"]: grant for grant in listing["grants"] + listing.get("studies", [])}
+        grants = _index_open(listing["grants"] + listing.get("studies", []), closed)
         assert set(grants) == {work.name for work in self._list_work("accepted")}, list(grants)
         datasets = self.owner.control.get("/datasets")["datasets"]
-        uses = {use["name"]: use for dataset in datasets for use in dataset["used_by"]}
-        files = {use["name"]: each["source"] for each in datasets for use in each["used_by"]}
-        statuses = {task["name"]: task for task in self.owner.read("status")["tasks"]}
+        readers = [use | {"source": each["source"]} for each in datasets for use in each["used_by"]]
+        uses = _index_open(readers, closed)
+        statuses = _index_open(self.owner.read("status")["tasks"], closed)
+        withheld = {each["source"]: set(each["withheld"]) for each in datasets}
+        for number, columns in self.model.withheld.items():
+            assert withheld[str(self._files[self.owner][number])] == columns, (withheld, number)
         for work in self.model.work.values():
             if work.state != "accepted":
                 assert work.is_study or statuses[work.name]["state"] == work.state
                 continue
             grant = grants[work.name]
             assert (grant["until"] or math.inf) == work.end, (grant["until"], work)
-            assert files[work.name] == str(self._files[self.owner][work.file]), (files, work)
+            if work.is_custom:
+                self._check_terms(work, grant)
+                continue
+            source = Path(uses[work.name]["source"])
+            assert source == self._files[self.owner][work.file], (source, work)
             mapping = uses[work.name].get("map") or {}
             assert {name for name in mapping if mapping[name] == "NA"} == work.withheld, work
             if work.is_study:
@@ -318,12 +426,15 @@ class History:
             else:
                 self._check_task(work, grant, statuses[work.name])
 
-    def _check_task(self, work, grant, status):
+    def _check_terms(self, work, grant):
         terms = work.terms
         hours = terms.hours and [f"{hour:02}:00" for hour in terms.hours]
         only = grant["only"] and {peer["name"] for peer in grant["only"]}
         assert (grant["hours"], grant["every_s"], only) == (hours, terms.every_s, terms.only), work
         assert bool(grant.get("standing")) == (work.standing is not None), work
+
+    def _check_task(self, work, grant, status):
+        self._check_terms(work, grant)
         assert (grant["shut"] is not None) == (status["state"] == "paused"), status
         # A device notices the time every few seconds, and stays for a moment after a session.
         moments = (self.network.now - 20, self.network.now)
@@ -353,9 +464,38 @@ class History:
     def _read_task(self, device, name):
         return next(task for task in device.control.get("/status")["tasks"] if task["name"] == name)
 
+    def _read_card(self, device, name):
+        cards = device.daemon.tasks()
+        return next(card for card in cards if card["name"] == name and not card["is_closed"])
+
     def _type(self, device, *words):
         self.log.append(" ".join(map(str, words)))
         return device.type(*words)
+
+
+def _index_open(entries, closed):
+    """Return the entries of a listing by name, without those whose id is among the `closed`."""
+    return {entry["name"]: entry for entry in entries if entry["id"] not in closed}
+
+
+def submit_frame(device, frame, *, may_accept):
+    """Pass a data frame to the Python API. It may get no joint model in its short wait."""
+    X, y = frame.drop(columns="death"), frame["death"]
+    home = device.home.path
+    network = chinwag.Network.task("risk", home=str(home))
+    accept = chinwag.accept  # Its modules must be imported before their store is replaced.
+    with (
+        patch("peer.home.store.read_saved", lambda home: device.disk.saved()),
+        patch("chinwag.estimators.daemon_backend.read_saved", lambda home: device.disk.saved()),
+        redirect_stderr(StringIO()),
+        warnings.catch_warnings(),
+        suppress(NoJointModel),
+    ):
+        warnings.simplefilter("ignore", chinwag.NetworkWarning)
+        if may_accept:
+            accept("risk", X, y, home=home)
+        else:
+            chinwag.GossipClassifier(network=network, timeout_s=1, verbose=False).fit(X, y)
 
 
 def play_history(folder, seed):

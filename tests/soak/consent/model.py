@@ -6,7 +6,7 @@ concerns the owner's first file.
 
 import math
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 FIRST_FILE = 0
 
@@ -21,8 +21,8 @@ class Standing:
     is_revoked: bool = False
     replaces: "Standing | None" = None
 
-    def covers(self, work):
-        return work.columns - work.withheld <= self.columns and work.needs <= self.extras
+    def covers(self, work, withheld):
+        return work.columns - withheld <= self.columns and work.needs <= self.extras
 
     def has_replaced(self, other):
         earlier = self.replaces
@@ -41,7 +41,11 @@ class Terms:
 
 @dataclass(eq=False)
 class Work:
-    """A task or study. `state` is "offered", "accepted" or "left"."""
+    """A task or study. `state` is "offered", "accepted" or "left".
+
+    `shared` holds the dataset's withheld columns that the owner has shared with this work only.
+    `is_refused` and `former_end` describe the last decision under its name.
+    """
 
     name: str
     is_study: bool
@@ -50,12 +54,15 @@ class Work:
     state: str = "offered"
     file: int = FIRST_FILE
     withheld: frozenset = frozenset()
+    shared: frozenset = frozenset()
     is_reviewed: bool = False
     terms: Terms = field(default_factory=Terms)
     standing: Standing | None = None
     standing_end: float = math.inf
     accepted_by: list = field(default_factory=list)
     is_refused: bool = False
+    former_end: float = math.inf
+    is_custom: bool = False
     sent_at: float = -math.inf
     counts_from: float = -math.inf
     """The start of the daemon from which an interval may count, if nothing was sent since."""
@@ -71,6 +78,10 @@ class Owner:
     def __init__(self, others, now):
         self.others = frozenset(others)
         self.work = {}
+        self.withheld = {}
+        """The withheld columns of each file."""
+        self.parents = {}
+        """For each file that `fit` has stored, the file that it counts as."""
         self.consents = []
         self.is_paused = False
         self.started_at = now
@@ -78,12 +89,34 @@ class Owner:
     # The owner's commands
 
     def accept(self, work, *, file=None, withhold=(), share=(), review=None):
-        work.state = "accepted"
+        file = work.file if file is None else file
+        dataset = self.parents.get(file, file)
+        if file != work.file and file not in self.parents:
+            work.shared = frozenset()
+        work.shared |= self.withheld.get(dataset, frozenset()).intersection(share)
+        if work.state != "accepted" or file != work.file:
+            work.withheld = self.list_withheld(work, dataset)
         work.withheld = work.withheld.union(withhold).difference(share)
-        if file is not None:
-            work.file = file
+        self.withheld[dataset] = self.withheld.get(dataset, frozenset()) | work.withheld
+        work.state = "accepted"
+        work.file = file
+        work.is_refused = False
+        work.former_end = math.inf
         if review is not None:
             work.is_reviewed = review
+
+    def list_withheld(self, work, file):
+        """Return the columns that work would not read if the owner joined it with a file."""
+        from_dataset = self.withheld.get(file, frozenset()) & work.columns
+        return work.withheld | (from_dataset - work.shared)
+
+    def fit(self, work, frame, *, may_accept):
+        """Give a task the rows of a data frame, and return False if that must be refused."""
+        if work.state != "accepted" and (work.is_refused or not may_accept):
+            return False
+        self.parents[frame] = self.parents.get(work.file, work.file)
+        self.accept(work, file=frame)
+        return True
 
     def set_terms(self, work, now, *, is_reset=False, end=None, **terms):
         own_end = work.terms.end
@@ -102,8 +135,8 @@ class Owner:
 
     def leave(self, work):
         work.state = "left"
+        work.is_refused = True
         if work.is_study:
-            work.file = FIRST_FILE
             work.standing = None
             work.standing_end = math.inf
 
@@ -117,7 +150,7 @@ class Owner:
         for work in self._list_standing_work():
             if work.end <= now:
                 continue
-            if work.file != FIRST_FILE or not consent.covers(work):
+            if work.file != FIRST_FILE or not consent.covers(work, work.withheld):
                 beyond.add(work.name)
             elif consent.has_replaced(work.standing):
                 work.standing = consent
@@ -147,13 +180,29 @@ class Owner:
         if asks_again or work.state == "left":
             work.state = "offered"
 
+    def recreate(self, work):
+        """Replace closed work by a namesake, which inherits the restrictions and nothing else."""
+        self.work[work.name] = Work(
+            work.name,
+            work.is_study,
+            work.columns,
+            work.needs,
+            file=work.file,
+            withheld=work.withheld,
+            is_reviewed=work.is_reviewed,
+            terms=replace(work.terms),
+            is_refused=work.is_refused,
+            former_end=min(work.end, work.former_end),
+            is_custom=work.is_custom,
+            counts_from=self.started_at if work.terms.every_s else -math.inf,
+        )
+        return self.work[work.name]
+
     def settle(self, now):
         """End the studies that have expired, and let standing consent accept what it covers."""
         for work in self.work.values():
             if work.is_study and work.state == "accepted" and work.end <= now:
                 self.leave(work)
-            if work.state == "left" and self.consents:
-                work.is_refused = True
             if self._is_accepted_automatically(work, now):
                 self.accept(work)
                 work.standing = self.consents[-1]
@@ -163,10 +212,12 @@ class Owner:
     def _is_accepted_automatically(self, work, now):
         if not self.consents or self.is_paused or work.state != "offered" or work.is_refused:
             return False
-        if work.file != FIRST_FILE:
+        if work.file != FIRST_FILE or work.is_custom:
             return False
         consent = self.consents[-1]
-        return not consent.is_revoked and now < min(consent.end, work.end) and consent.covers(work)
+        if consent.is_revoked or now >= min(consent.end, work.end, work.former_end):
+            return False
+        return consent.covers(work, self.list_withheld(work, FIRST_FILE))
 
     # What may leave
 
@@ -196,6 +247,8 @@ class Owner:
 
     def must_share(self, work, now):
         """Return True if new rows must reach the others."""
+        if work.is_custom:
+            return False  # No script trains.
         if "noise" in work.needs and self._ends_soon(work, now):
             return False
         is_due = now >= work.counts_from + work.terms.every_s

@@ -21,29 +21,12 @@ from peer.terminal.output import CommandOutput
 from peer.text.errors import Exit
 from protocol.exchange import Subject
 
-from .daemons import simulate_daemons
-from .histories import NAMES, REQUESTS, SETTLE_S, History
+from .histories import REQUESTS, SETTLE_S
+from .requests import allow, create
 
 pytestmark = pytest.mark.slow
 
 DAY_S = 86_400
-
-
-@pytest.fixture
-def sites(tmp_path):
-    with simulate_daemons(tmp_path, NAMES) as network:
-        yield History(network, 0)
-
-
-def create(sites, name):
-    sites.author.type(*REQUESTS[name][0].split(), "--yes")
-    sites.network.run(SETTLE_S)
-
-
-def allow(sites, *options):
-    output = sites.owner.type("allow", "author", "--updates=immediate", *options, "--yes")
-    sites.network.run(SETTLE_S)
-    return output
 
 
 def get_grant(sites):
@@ -195,18 +178,18 @@ def test_custom_model_is_accepted_on_terms(sites):
     assert get_grant(sites)["every_s"] == 60
 
 
-@pytest.mark.parametrize(("settings", "every_s"), [({"earlier_rounds": 3}, 60), ({}, 0)])
+@pytest.mark.parametrize("settings", [{"earlier_rounds": 3}, {}])
 @pytest.mark.parametrize("options", [[], ["--not-metered"]])
-def test_only_a_continuation_inherits_the_terms(sites, settings, every_s, options):
+def test_continuation_and_new_run_inherit_the_terms(sites, settings, options):
     create_custom_task(sites)
     sites.owner.type("task", "accept", "own", "--every=60s", "--yes")
     finished = get_grant(sites)["id"]
     sites.author.type("task", "close", "own", "--yes")
     create_custom_task(sites, **settings)
     output = sites.owner.type("task", "accept", "own", *options, "--yes")
-    assert ("every 1 min" in output) == bool(every_s)
+    assert "an interval of 1 min" in output
     [grant] = [each for each in sites.owner.read("grants")["grants"] if each["id"] != finished]
-    assert (grant["every_s"], grant["not_metered"]) == (every_s, bool(options))
+    assert (grant["every_s"], grant["not_metered"]) == (60, bool(options))
 
 
 def test_continuation_inherits_the_time_of_the_last_round(sites):
@@ -435,7 +418,7 @@ def test_copies_stay_until_the_last_task_or_study_is_left(sites):
     allow(sites, "--exact-answers")
     create(sites, "risk")
     create(sites, "cohort")
-    assert sites.ask_for_mean() > 1
+    assert sites.ask_for_mean() < 0
     sites.owner.type("leave", "risk", "--yes")
     sites.network.restart([sites.owner])
     sites.owner.type("leave", "risk", "--yes")
@@ -447,13 +430,13 @@ def test_copies_stay_until_the_last_task_or_study_is_left(sites):
 
     sites.owner.type("study", "accept", "cohort", "--yes")
     sites.network.run(SETTLE_S)
-    assert sites.ask_for_mean() > 1
+    assert sites.ask_for_mean() < 0
 
 
 def test_data_remove_deletes_the_copies_that_an_earlier_release_left(sites, monkeypatch):
     allow(sites, "--exact-answers")
     create(sites, "cohort")
-    assert sites.ask_for_mean() > 1
+    assert sites.ask_for_mean() < 0
     with monkeypatch.context() as context:
         context.setattr(sites.owner.node.ledger, "delete_unused_copies", lambda scope: [])
         sites.owner.type("leave", "cohort", "--yes")
@@ -505,29 +488,25 @@ def list_decisions(device):
     return sorted(task["decision"] for task in device.daemon.tasks())
 
 
-@pytest.mark.parametrize(
-    ("term", "decision"), [("--no-terms", "accepted"), ("--every=1h", "offered")]
-)
-def test_namesake_asks_only_if_it_could_escape_the_owners_terms(sites, term, decision):
+@pytest.mark.parametrize(("term", "every_s"), [("--no-terms", 0), ("--every=1h", 3600)])
+def test_second_task_of_a_name_cannot_escape_the_owners_terms(sites, term, every_s):
     allow(sites)
     create(sites, "risk")
     sites.owner.type("grant", "risk", term)
     sites.author.type(*REQUESTS["risk"][0].split(), "--drop=lab", "--yes")
     sites.network.run(SETTLE_S)
-    assert list_decisions(sites.owner) == ["accepted", decision]
+    assert [task["grant"]["every_s"] for task in sites.owner.daemon.tasks()] == [every_s] * 2
 
 
 @pytest.mark.parametrize(
-    ("withdrawal", "change", "decision"),
+    ("withdrawal", "change"),
     [
-        ("disallow author --leave", "close", "accepted"),
-        ("disallow author --leave", "revise", "offered"),
-        ("leave risk --yes", "close", "offered"),
+        ("disallow author --leave", "close"),
+        ("disallow author --leave", "revise"),
+        ("leave risk --yes", "close"),
     ],
 )
-def test_consent_after_a_revocation_covers_a_new_task_of_an_old_name(
-    sites, withdrawal, change, decision
-):
+def test_new_standing_consent_does_not_rejoin_a_name_that_was_left(sites, withdrawal, change):
     allow(sites)
     create(sites, "risk")
     sites.owner.type(*withdrawal.split())
@@ -541,7 +520,7 @@ def test_consent_after_a_revocation_covers_a_new_task_of_an_old_name(
     if change == "close":
         create(sites, "risk")
     [task] = [task for task in sites.owner.daemon.tasks() if not task["is_closed"]]
-    assert task["decision"] == decision
+    assert task["decision"] == "offered"
 
 
 @pytest.mark.parametrize(("kind", "name"), [("task", "risk"), ("study", "cohort")])
@@ -549,7 +528,8 @@ def test_consent_after_a_revocation_covers_a_new_task_of_an_old_name(
 def test_column_with_a_number_for_its_name_is_not_withheld(sites, kind, name, value, is_kept):
     first = sites.network.folder / "owner-0.csv"
     yearly = sites.network.folder / "yearly.csv"
-    yearly.write_text(first.read_text().replace("lab", "2024"))
+    rows = first.read_text()
+    yearly.write_text(rows.replace("lab", "2024") if value == "2024" else rows)
     create(sites, name)
     accept = [kind, "accept", name, "--yes"]
     sites.owner.type(*accept, "--data", yearly, "--map", f"lab={value}")

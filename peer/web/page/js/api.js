@@ -80,7 +80,6 @@ const loadMain = async () => {
 
 export const preview = (id, params) => (params ? post : get)(`/tasks/${id}/preview`, params);
 /** Return all entries of a task's mapping. Accepting with a mapping replaces them, so a repair must send them again. */
-export const loadMapping = async (id) => (await post(`/tasks/${id}/mapping`, {})).map;
 export const uploadFile = (file, layout) => post(`/data?${new URLSearchParams({ name: file.name, ...layout })}`, file);
 export const setLayout = (layout) => post("/data/layout", layout);
 export const setTarget = (target, payload) => post("/data/target", { target, ...payload });

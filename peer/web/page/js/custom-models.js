@@ -1,7 +1,7 @@
 // Tasks whose model a user script trains: the consent request, the progress and the metric curves.
 
 import { actionButton } from "./action-button.js";
-import { accept, decline } from "./api.js";
+import { accept, decline, post } from "./api.js";
 import { renderPlot, renderTable, withTableToggle } from "./charts.js";
 import { renderFold } from "./controls.js";
 import { h } from "./dom.js";
@@ -40,11 +40,15 @@ function renderDevices(devices) {
 
 export function renderCustomOffer(card) {
 	const cluster = h("input", { type: "text", maxlength: 32, value: clusters.get(card.id), oninput: () => clusters.set(card.id, cluster.value) });
+	const carried = h("div");
+	const showCarried = ({ notes }) => carried.replaceChildren(...notes.map((note) => h("p", {}, note)));
+	post(`/tasks/${card.id}/mapping`, {}).then(showCarried, () => {}); // Accepting reports a failure.
 	const author = card.author_name;
 	const block = actionButton(`Never from ${author}`, `${author} will not ask again.`, () => decline(card.id, true), { class: "quiet" });
 	return renderRequestCard(
 		renderTaskTitle(card),
 		renderShortForm(card.form, null, renderTerms(card)),
+		carried,
 		renderFold("More options", h("label", { class: "matched" }, "Cluster (optional)", cluster), h("p", { class: "soft" }, CLUSTER_ADVICE)),
 		h("p", { class: "soft" }, "After accepting, start your training script."),
 		renderAnswerButtons(() => accept(card.id, { cluster: cluster.value.trim() }), () => decline(card.id, false), block),

@@ -1,6 +1,6 @@
 // The controls that list this device's datasets and choose one for a request.
 
-import { actionButton } from "./action-button.js";
+import { actionButton, confirmedButton } from "./action-button.js";
 import { post } from "./api.js";
 import { createSelect, renderField, renderSection } from "./controls.js";
 import { h } from "./dom.js";
@@ -83,12 +83,15 @@ function renderFeed(dataset) {
 function renderDataset(dataset) {
 	const uses = dataset.used_by.map((use) => use.name);
 	const description = [`${dataset.label}.`, dataset.is_default && "Shown above.", uses.length > 0 && `Used by ${formatList(uses)}.`];
-	const button = (label, verb) => actionButton([label, h("span", { class: "hidden" }, ` ${dataset.name}`)], "Done.", () => post(`/datasets/${dataset.id}/${verb}`), PLAIN);
+	const name = (label) => [label, h("span", { class: "hidden" }, ` ${dataset.name}`)];
+	const button = (label, verb) => actionButton(name(label), "Done.", () => post(`/datasets/${dataset.id}/${verb}`), PLAIN);
+	const question = `This deletes the rows of ${dataset.name} that Chinwag has stored. They may exist nowhere else.`;
+	const remove = dataset.is_copy || dataset.is_fed || dataset.is_frame ? confirmedButton(name("Remove"), question, "Done.", () => post(`/datasets/${dataset.id}/remove`), PLAIN) : button("Remove", "remove");
 	return h(
 		"li",
 		{},
 		h("div", {}, h("h3", {}, dataset.name), h("p", { class: "soft" }, description.filter(Boolean).join(" ")), renderFeed(dataset)),
-		h("div", { class: "acts" }, !dataset.is_default && canBeShown(dataset) && button("Show", "select"), !uses.length && button("Remove", "remove")),
+		h("div", { class: "acts" }, !dataset.is_default && canBeShown(dataset) && button("Show", "select"), !uses.length && remove),
 	);
 }
 

@@ -26,7 +26,8 @@ export function renderAcceptanceNotes(study) {
 /** Return the dataset that a study reads, or would read if the owner accepted it now. */
 export function getStudyDataset(study) {
 	const chosen = state.datasets.find(({ id }) => id === chosenDatasets.get(study.id));
-	return chosen ?? findDatasetOf(study.id) ?? findBestDataset(study.form.columns);
+	const former = state.datasets.find(({ source }) => source === study.former_source);
+	return chosen ?? findDatasetOf(study.id) ?? former ?? findBestDataset(study.form.columns);
 }
 
 /** Return the mapping entries of the drop-down lists that have a value. `selects` maps each entry's key to its list. */

@@ -27,17 +27,17 @@ const exampleChoices = new Map(); // The forms for pictures, sounds and text by 
 const getDataset = (card) =>
 	state.datasets.find(({ id }) => id === chosenDatasets.get(card.original_id)) ?? findBestDataset([...card.form.targets, ...card.form.columns]);
 
-/** Preselect the dataset that the earlier revisions of a task read. Another one may fit as well, but would disclose other rows. */
+/** Preselect the dataset that the last task of this name read. Another one may fit as well, but would disclose other rows. */
 async function selectFormerDataset(card) {
 	const found = await post(`/tasks/${card.id}/mapping`, {}).catch(() => null);
-	chosenDatasets.set(card.original_id, found?.former_dataset);
+	if (!chosenDatasets.has(card.original_id)) chosenDatasets.set(card.original_id, found?.former_dataset);
 	await refresh();
 }
 
 export function renderOffer(card) {
 	if (card.custom) return renderCustomOffer(card);
 	if (getMedium(card.columns) && !getDataset(card)?.columns.includes(card.columns[0].name)) return renderMediaOffer(card);
-	if (card.former_ids.length && !chosenDatasets.has(card.original_id)) {
+	if (!chosenDatasets.has(card.original_id)) {
 		if (!pendingLookups.has(card.original_id)) selectFormerDataset(card);
 		pendingLookups.add(card.original_id);
 		return h("p", { role: "status" }, "Looking at your rows …");
@@ -101,18 +101,25 @@ async function loadPreview(card, choices) {
 		isClear = !cautious?.doubtful.length || Boolean(cautious.preview), // A few misspelled labels do not hold back the other values.
 		found = isClear ? cautious : await compare(true),
 		isWanted = isClear || Boolean(getMedium(card.columns)); // Devices join such a task for each other's classes.
-	if (!found?.preview) return current;
-	const { classes, categories, rare } = found;
+	const rare = found?.rare ?? {};
+	if (!found?.preview && !Object.keys(rare).length) return current;
+	const { classes, categories } = found;
 	const { unmatched, refusal } = current; // The owner may map these values instead of adding them.
-	return { ...found.preview, unmatched, refusal, proposal: { classes, categories, rare, target: card.target, isWanted } };
+	// A file that fits only with its rare labels is shown as it would be read with them.
+	const named = current.error && !found.preview && (await post(`/tasks/${card.id}/compare`, { ...params, classes: Object.keys(rare), with_preview: true }).catch(() => null));
+	const shown = found.preview ?? named?.preview ?? current;
+	return { ...shown, carried: current.carried, unmatched, refusal, proposal: { classes, categories, rare, named: new Set(), target: card.target, isWanted } };
 }
 
-/** Send the proposal if the owner left it ticked, and accept the task. */
+/** Accept the task with the values that the owner has ticked. */
 async function allow(card, { proposal, useBest = true }, map) {
-	const fields = acceptanceFields.get(card.original_id);
+	const fields = { ...acceptanceFields.get(card.original_id), source: getDataset(card).source, map };
 	checkCluster(card.cluster_names, fields);
-	if (proposal?.isWanted) await post(`/tasks/${card.id}/propose`, { classes: proposal.classes, categories: proposal.categories });
-	const { id } = await accept(card.id, { ...fields, source: getDataset(card).source, ...(Object.keys(map).length && { map }), ...(card.target && useBest && { use: "auto" }) });
+	if (proposal) {
+		const { classes, categories } = proposal.isWanted ? proposal : { classes: [], categories: {} };
+		fields.proposal = { classes: [...classes, ...proposal.named], categories };
+	}
+	const { id } = await accept(card.id, { ...fields, ...(card.target && useBest && { use: "auto" }) });
 	await offerStandingConsent(id, card.author_name);
 }
 
@@ -122,9 +129,13 @@ const renderCheckbox = (label, checked, set) =>
 function renderProposal(proposal) {
 	const added = Object.entries({ [proposal.target]: proposal.classes, ...proposal.categories }).filter(([, texts]) => texts.length);
 	const values = added.map(([column, texts]) => `${formatList(texts.map((text) => text || "“missing”"))} (${column})`).join("; ");
-	const risk = proposal.rare?.length ? ` So few of your rows have ${formatList(proposal.rare)} that the label could identify a person.` : "";
-	const label = `Add your values that the task lacks: ${values}. Every member will see them.${risk}`;
-	return renderCheckbox(label, proposal.isWanted, (isWanted) => (proposal.isWanted = isWanted));
+	const label = `Add your values that the task lacks: ${values}. Every member will see them.`;
+	const renderRare = ([text, count]) =>
+		renderCheckbox(`Add the class ${text}. It has only ${pluralize(count, "row")}, so its name could identify a person. Every member will see it.`, proposal.named.has(text), (isNamed) =>
+			isNamed ? proposal.named.add(text) : proposal.named.delete(text),
+		);
+	const frequent = added.length > 0 && renderCheckbox(label, proposal.isWanted, (isWanted) => (proposal.isWanted = isWanted));
+	return h("div", {}, frequent, Object.entries(proposal.rare).map(renderRare));
 }
 
 /** Render the owner's further choices: the cluster, sample weights and rare columns. */
@@ -168,7 +179,7 @@ function renderOfferBody(card, result) {
 		result.forecast && renderForecast(result.forecast),
 	);
 	const form = nameOwnColumns(card.form, result.map);
-	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderStandingExcess(card.id));
+	const terms = h("div", {}, renderShortForm(form, label, renderParagraphs(facts.filter(Boolean))), renderParagraphs(result.carried ?? []), renderStandingExcess(card.id));
 	return [
 		renderTaskTitle(card),
 		h("div", { class: "halves-wide" }, terms, rows),

@@ -1,7 +1,7 @@
 // The controls with which an owner takes a wait's action in place. The daemon chooses the action.
 
 import { actionButton } from "./action-button.js";
-import { accept, loadMapping, post } from "./api.js";
+import { accept, post } from "./api.js";
 import { renderPathForm } from "./followed-file.js";
 import { h } from "./dom.js";
 import { findDatasetOf, getCard } from "./state.js";
@@ -11,8 +11,10 @@ const renderButton = (label, done, act) => h("div", { class: "acts" }, actionBut
 
 const renderLink = (label, href) => h("p", {}, h("a", { href }, label));
 
-async function proposeClasses(task) {
-	const { classes, categories } = await post(`/tasks/${task.id}/compare`, { is_forced: true });
+/** Add the classes that the task's message has named to the owner. The action's `operands` name the rare ones. */
+async function proposeClasses(task, operands) {
+	const named = operands.filter((option) => option.startsWith("--class=")).map((option) => option.slice("--class=".length));
+	const { classes, categories } = await post(`/tasks/${task.id}/compare`, { is_forced: true, classes: named });
 	// The categories of inputs were not shown to the owner, so only those of further targets are sent.
 	const targets = Object.entries(categories).filter(([name]) => getCard(task).extra_targets?.includes(name));
 	await post(`/tasks/${task.id}/propose`, { classes, categories: Object.fromEntries(targets) });
@@ -20,14 +22,14 @@ async function proposeClasses(task) {
 
 async function addMapping(task, operands) {
 	const entries = operands.map((text) => [text.slice(0, text.lastIndexOf("=")), text.slice(text.lastIndexOf("=") + 1)]);
-	return accept(task.id, { map: { ...(await loadMapping(task.id)), ...Object.fromEntries(entries) } });
+	return accept(task.id, { map: Object.fromEntries(entries) });
 }
 
 const CONTROLS = {
 	"start-without": (task) => renderButton("Start without them", "The task no longer waits.", () => post(`/tasks/${task.id}/start`)),
 	"train-afresh": (task) => renderButton("Train afresh", "Training begins again.", () => post(`/tasks/${task.id}/start`)),
 	"take-over": (task) => renderButton("Take over", "This device has taken over the task.", () => post(`/tasks/${task.id}/take-over`)),
-	"propose-classes": (task) => [h("p", {}, "Every member sees the names of added classes."), renderButton("Add the classes", "The classes were added.", () => proposeClasses(task))],
+	"propose-classes": (task, { operands }) => [h("p", {}, "Every member sees the names of added classes."), renderButton("Add the classes", "The classes were added.", () => proposeClasses(task, operands))],
 	"map-labels": (task, { operands }) => renderButton("Correct the spelling", "The rows are used now.", () => addMapping(task, operands)),
 	"revise-to-open": (task) => renderLink("Go on by gossip", `#/sharing/gossip/${task.id}`),
 	"revise-to-secure": (task) => renderLink("Return to secure aggregation", `#/sharing/secure/${task.id}`),

@@ -1,7 +1,5 @@
 """Tests of the text that `chinwag task accept` shows before it asks for consent."""
 
-import pytest
-
 from peer.cli.tasks.accept import format_proposal
 from peer.client.responses import view_response
 from peer.schemas.responses.tasks import ProposedValues
@@ -16,20 +14,19 @@ def test_missing_values_are_not_listed_as_new_categories():
     assert missing.startswith("This device has missing values in sex, ward.")
 
 
-@pytest.mark.parametrize("key", ["pump-faults", "12" * 8])
 def test_preview_shows_the_file_of_the_task_instead_of_the_default_one(
-    chinwag, home, request, sample, tmp_path, key
+    chinwag, request, sample, tmp_path
 ):
     default_file = tmp_path / "meter.csv"
     default_file.write_text("volts,kwh\n" + "230,0.5\n" * 30)
     own_file = tmp_path / "pumps.csv"
     own_file.write_text("temp,rpm,fault\n" + "21,1437,yes\n" * 30)
     assert chinwag("init", "--data", str(default_file)).code == 0
-    with (home / "config.toml").open("a") as config:
-        config.write(f"\n[task.{key}]\nsource = '{own_file}'\n")
     daemon = request.getfixturevalue("daemon")  # It must not run during `init`.
     daemon.respond("GET /tasks", {"tasks": [sample.card(decision="accepted")]})
     daemon.respond("GET /status", sample.status(tasks=[sample.task()]))
+    plan = {"source": str(own_file), "map": {}, "notes": []}
+    daemon.respond(f"POST /tasks/{'12' * 32}/mapping", plan)
 
     result = chinwag("task", "accept", "pump-faults")
 

@@ -428,16 +428,6 @@ def test_list_marks_tasks_awaiting_approval(chinwag: Run, ready: Any) -> None:
     assert "next: chinwag task accept pump-faults" in ran.out
 
 
-def test_mapping_is_merged_with_saved_mapping(chinwag: Run, ready: Any, made: Path) -> None:
-    with (made / "config.toml").open("a") as config:
-        config.write('\n[task."pump-faults"]\nmap = { rpm = "speed", temp = "old" }\n')
-    ran = chinwag("data", "map", "pump-faults", "temp=Temp_C", "--yes")
-    assert ran.code == 0, ran.err
-    assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {
-        "map": {"rpm": "speed", "temp": "Temp_C"}
-    }
-
-
 def test_mapping_of_unknown_column_is_rejected(chinwag: Run, ready: Any) -> None:
     ran = chinwag("data", "map", "pump-faults", "tmp=Temp_C", "--yes")
     assert ran.code == 6

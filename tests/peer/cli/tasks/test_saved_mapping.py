@@ -55,11 +55,11 @@ def test_new_task_uses_the_saved_mapping_unless_an_option_overrides_it(
 
 
 @pytest.mark.parametrize(
-    ("entry", "is_warned"),
+    ("entry", "is_withheld"),
     [("temp=NA", True), ("lactate=NA", False), ("temp:99=NA", False)],
 )
-def test_saved_entry_that_cannot_withhold_a_column_draws_a_warning(chinwag, file, entry, is_warned):
+def test_saved_entry_withholds_only_a_column_that_the_file_has(chinwag, file, entry, is_withheld):
     assert chinwag("init", "--data", file).code == 0
     ran = chinwag("data", "add", file, "--map", entry)
     assert ran.code == 0
-    assert ("does not withhold" in ran.err) == is_warned
+    assert ("withheld  temp" in ran.out) == is_withheld

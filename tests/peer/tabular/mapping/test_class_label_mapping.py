@@ -76,7 +76,7 @@ def test_possible_new_class_is_not_guessed(make_task, make_file, content):
     task = make_task(classes=("sound", "1"))
     error = expect_error(task, make_file(f"temp,rpm,fault\n1,2,sound\n1,2,1\n1,2,{content}\n"))
     assert error.next.startswith(f"chinwag data map pumps fault:{content}=CLASS ")
-    assert error.next.endswith("chinwag task accept pumps --propose")
+    assert error.next.endswith(f"chinwag task accept pumps --propose --class={content}")
 
 
 def test_new_class_of_vectors_is_reported_with_the_command_that_adds_it(make_task, make_file):

@@ -333,7 +333,7 @@ def test_preview_reports_missing_data_file(tmp_path: Path) -> None:
         }
         seen = control.get(f"/tasks/{control.post('/tasks', card)['id']}/preview")
         assert (seen["source"], seen["three"]) == (None, [])
-        assert seen["error"] == "This device has no rows yet that the task could learn from."
+        assert seen["error"] == "This device has no rows for the task 'pumps' yet."
         assert (
             expect_error(lambda: control.get("/tasks/nothing/preview")).sentence
             == "There is no task 'nothing'."

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from peer.home.store import read_saved
+from peer.operations.commands import resolve_peer
 from peer.text.errors import ControlError
-from peer.web.routes.devices import resolve_peer
 from protocol.membership.identity import PeerId
 from tests.peer.daemon.local_daemons import (
     ONE,

@@ -53,7 +53,7 @@ class TrainedStub(Stub):
         }
         self.known = [
             {"name": "digits", "decision": "accepted", **about},
-            {"id": UNLEARNED, "name": "frost"},
+            {"id": UNLEARNED, "name": "frost", "decision": "offered"},
         ]
 
     def _opened(self, name: str) -> Mapping[str, Any]:

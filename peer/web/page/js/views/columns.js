@@ -1,7 +1,7 @@
 // The view in which an owner maps the columns of a running task again, after the file has changed.
 
 import { actionButton } from "../action-button.js";
-import { accept, loadMapping, preview } from "../api.js";
+import { accept, preview } from "../api.js";
 import { needsMapping, renderMapping } from "../column-mapping.js";
 import { h } from "../dom.js";
 import { state } from "../state.js";
@@ -10,7 +10,7 @@ import { renderAction } from "../waits.js";
 
 /** Render the controls, or the task's advice if none of them can repair the file. */
 async function renderForm(card) {
-	const [result, stored] = await Promise.all([preview(card.id), loadMapping(card.id)]);
+	const result = await preview(card.id);
 	if (!needsMapping(result)) {
 		if (!result.error) return h("p", {}, "The columns of the file match the task.");
 		return [h("p", {}, result.error), result.next && renderAction({ command: result.next })];
@@ -19,10 +19,10 @@ async function renderForm(card) {
 	const save = async () => {
 		const unanswered = result.missing.find((name) => !map[name]);
 		if (unanswered) throw new Error(`Choose the column that holds ${unanswered}.`);
-		await accept(card.id, { map: { ...stored, ...map } });
+		await accept(card.id, { map });
 		location.hash = "#/";
 	};
-	const loadPreview = () => preview(card.id, { map: { ...stored, ...map } });
+	const loadPreview = () => preview(card.id, { map });
 	return [renderMapping(result, map, loadPreview, renderPreview, card.target), actionButton("Use these columns", "The file is read again.", save)];
 }
 

@@ -1,0 +1,99 @@
+"""`chinwag.accept`, which joins a task with the rows of a data frame or an array."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, ClassVar, NoReturn
+
+from peer.core.events import TaskId
+from peer.local_api.api_client import Control
+from peer.text.errors import ControlError
+from protocol.cards.tasks import Task
+
+from .estimators.backend_interface import ProgressCallback, StoppingCriteria
+from .estimators.category_proposals import propose_frame_values
+from .estimators.daemon_backend import TaskNetwork, translate_error
+from .forecaster import GossipForecaster
+from .networks import GossipClassifier, GossipClusterer, GossipRegressor, GossipTransformer
+
+__all__ = ["accept"]
+
+_ESTIMATORS = {
+    "classifies": GossipClassifier,
+    "estimates": GossipRegressor,
+    "transforms": GossipTransformer,
+    "clusters": GossipClusterer,
+}
+
+
+class _Joined(Exception):
+    """Ends a fit as soon as the daemon has the rows."""
+
+
+class _JoiningNetwork(TaskNetwork):
+    """A backend that accepts the task with the rows of a fit, instead of waiting for a model.
+
+    The rows are thus stored exactly as a later `fit` stores them. Any difference would count as an
+    edit under the release rule.
+    """
+
+    caller: ClassVar[str] = "accept"
+
+    def propose_values(self, X: Any, y: Any) -> Task:
+        """Add the frequent labels and categories to the task's card, and return the card."""
+        try:
+            propose_frame_values(self._home.path, self.name, X, y)
+        except ControlError as error:
+            raise translate_error(error) from None
+        return self.card()
+
+    def _submit_and_wait(
+        self,
+        task: Task,
+        submit: Callable[[Control, TaskId, Path], bool],
+        criteria: StoppingCriteria,
+        on_progress: ProgressCallback,
+    ) -> NoReturn:
+        self._submit(submit)
+        raise _Joined
+
+
+def accept(
+    task: str, X: Any, y: Any = None, *, sample_weight: Any = None, home: str | Path | None = None
+) -> None:
+    """Take part in a task with these rows, like `chinwag task accept` with a file.
+
+    The call gives the owner's consent to the present revision, and prints its form to standard
+    error. It adds the labels and categories that at least five rows have to the task's card. The
+    rows obey the withheld columns, and spend the privacy budget, of the dataset with which the task
+    was last accepted, or else of the default one.
+
+    Parameters
+    ----------
+    task : str
+        The name or id of the task.
+    X, y, sample_weight
+        The rows, as an estimator's `fit` takes them.
+    home : path, optional
+        The home folder of the daemon.
+
+    Raises
+    ------
+    ValueError
+        If the rows do not fit, if you have declined or left the last task of this name, or if that
+        task disclosed less. Only `chinwag task accept` or the page can then accept.
+    NetworkUnavailable
+        If the daemon is not running.
+    """
+    network = _JoiningNetwork(task, None if home is None else str(home))
+    card = network.card()
+    print(network.describe_request(), file=sys.stderr)
+    weights = {} if sample_weight is None else {"sample_weight": sample_weight}
+    with suppress(_Joined):
+        if card.forecast is not None:
+            GossipForecaster(network=network).fit(X, y)
+        else:
+            _ESTIMATORS[card.does](network=network, verbose=False).fit(X, y, **weights)

@@ -1,0 +1,193 @@
+"""The choice of the file and the column mapping for an acceptance.
+
+It starts from the record of the work's name, adds what the request names, and completes that with
+the dataset's saved mapping. The dataset's withheld columns are applied last, so that no inherited
+or saved entry can read one.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from protocol.light_dataclasses import dataclass
+
+from ...daemon.work_history import Work
+from ...home.dataset_mappings import complete_mapping
+from ...home.datasets import Dataset, is_frame
+from ...home.withheld_columns import drop_columns, find_withheld, list_local_names, list_unread
+from ...home.work_records import WorkRecord
+from ...tabular.mapping.column_names import ABSENT, KIND_KEY_SUFFIX, split_key
+from ...text.errors import ControlError, Exit
+
+if TYPE_CHECKING:
+    from ...daemon.process_lifecycle import Daemon
+
+
+@dataclass(frozen=True, slots=True)
+class DataChoice:
+    """The rows with which this device would take part in some work.
+
+    Attributes
+    ----------
+    source
+        The file, or None if the owner must name one.
+    dataset
+        The dataset whose withheld columns and budget apply. For a data frame, it is not the one
+        that `source` belongs to.
+    is_moved
+        True if the name was last accepted with another dataset.
+    withheld
+        The card's columns that earlier decisions keep from the work.
+    shared
+        The dataset's withheld columns that the owner has shared with this work.
+    """
+
+    source: str | None
+    dataset: Dataset | None
+    is_moved: bool
+    mapping: dict[str, str]
+    withheld: list[str]
+    shared: list[str]
+
+
+async def choose_data(
+    daemon: Daemon,
+    work: Work,
+    earlier: WorkRecord,
+    source: str | None,
+    given: Mapping[str, str],
+    *,
+    has_frame: bool,
+) -> DataChoice:
+    """Choose the rows for an acceptance that names `source` and the entries `given`.
+
+    An entry with an empty value removes an earlier one. With `has_frame`, `source` holds a data
+    frame from the Python API. Raises ControlError if the work cannot do without a withheld column.
+    """
+    registry = daemon.datasets.registry
+    default = daemon.sources.load_defaults().source
+    former = registry.find(earlier.source) if earlier.source else None
+    if source is not None:
+        source = registry.resolve(source)
+    elif earlier.source is None:
+        source = default
+    elif former is not None or not registry.is_removed(earlier.source):
+        source = earlier.source
+    if source is None:
+        return DataChoice(None, None, False, dict(given), [], [])
+
+    has_frame = has_frame or is_frame(daemon.home.path, source)
+    dataset = registry.find(source) if has_frame else await daemon.datasets.inspect(source)
+    is_same_dataset = dataset is not None and former is not None and dataset.id == former.id
+    is_moved = earlier.source not in (None, source) and not is_same_dataset
+    inherited = _inherit_mapping(work, earlier, former, dataset, is_moved, keeps_reading=not given)
+    carried = set(list_unread(inherited, work.column_names, former)) - set(earlier.absent)
+    if not earlier.id:
+        # Only config.toml holds these entries, and it does not tell which columns were absent.
+        carried = {name for name in carried if list_local_names(dataset, name)}
+    if has_frame:
+        # A frame has the card's names and values, so only the withheld columns concern it.
+        dataset = _find_parent(daemon, former, default)
+        inherited = dict.fromkeys(carried, ABSENT)
+    mapping = {**inherited, **given}
+    is_continued = earlier.id in work.ids and not is_moved
+    is_settled = work.study is None and is_continued and work.decision != "offered"
+    if dataset is not None and not has_frame and not is_settled:
+        mapping = complete_mapping(dataset.mapping, dataset.columns, work.columns, mapping)
+    mapping = {key: value for key, value in mapping.items() if value}
+
+    reads = _find_withheld_reads(work, mapping, dataset, has_frame=has_frame)
+    shared = {local for name, local in reads.items() if name in given}
+    if earlier.id in work.ids and (has_frame or not is_moved):
+        shared.update(earlier.shared)
+    # Running work goes on with the columns that it reads, because a change would be an edit.
+    is_running = work.is_accepted and is_continued
+    kept = [name for name, local in reads.items() if local not in shared and not is_running]
+    mapping = drop_columns(mapping, kept) | dict.fromkeys(kept, ABSENT)
+    if not is_running:
+        _require_readable(work, dataset, kept, shared)
+    unread = list_unread(mapping, work.column_names, dataset)
+    withheld = [name for name in unread if name in {*carried, *kept}]
+    return DataChoice(source, dataset, is_moved, mapping, withheld, sorted(shared))
+
+
+def _inherit_mapping(
+    work: Work,
+    earlier: WorkRecord,
+    former: Dataset | None,
+    dataset: Dataset | None,
+    is_moved: bool,
+    *,
+    keeps_reading: bool,
+) -> dict[str, str]:
+    """Return the entries of the name's last mapping with which an acceptance starts.
+
+    Aliases, recodes and units describe one file. They follow to another one only if the owner
+    changes nothing but the file of the same task (`keeps_reading`).
+    """
+    is_same_work = not earlier.id or earlier.id in work.ids
+    if is_same_work and not is_moved:
+        return dict(earlier.mapping)
+    names = work.column_names
+    supplied = [name for name in earlier.absent if list_local_names(dataset, name)]
+    mapping = drop_columns(earlier.mapping, supplied)
+    if is_moved and not (is_same_work and keeps_reading and work.study is None):
+        withheld = set(list_unread(mapping, names, former)) - set(earlier.absent)
+        # An entry that reads another column in place of one that the file has is a restriction too.
+        replaced = set(() if former is None else former.columns)
+        return {name: mapping[name] for name in names & mapping.keys() & (withheld | replaced)}
+    keys = [key for key in mapping if split_key(key, names)[0] or key.endswith(KIND_KEY_SUFFIX)]
+    return {key: mapping[key] for key in keys}
+
+
+def _find_parent(daemon: Daemon, former: Dataset | None, default: str | None) -> Dataset | None:
+    """Return the dataset that a data frame counts as: the one with which the task was accepted, or
+    else the default one.
+    """
+    registry = daemon.datasets.registry
+    if former is not None and former.parent:
+        return next(dataset for dataset in registry.load() if dataset.id == former.parent)
+    if former is not None and not is_frame(daemon.home.path, former.source):
+        return former
+    return registry.find(default) if default else None
+
+
+def _find_withheld_reads(
+    work: Work, mapping: Mapping[str, str], dataset: Dataset | None, *, has_frame: bool
+) -> dict[str, str]:
+    """Return {card's column: local column} for each withheld column that a mapping would read."""
+    reads = {}
+    unread = list_unread(mapping, work.column_names, dataset)
+    for name in work.column_names:
+        local_names = [mapping.get(name, name)]
+        if has_frame:
+            local_names += list_local_names(dataset, name)
+        found = [find_withheld(dataset, local) for local in local_names]
+        if name not in unread and any(found):
+            reads[name] = next(local for local in found if local)
+    return reads
+
+
+def _require_readable(
+    work: Work, dataset: Dataset | None, kept: Sequence[str], shared: Collection[str]
+) -> None:
+    """Raise ControlError if a task cannot be joined without one of the withheld columns."""
+    task = work.task
+    if task is None or dataset is None:
+        return
+    needed = [name for name in kept if name == task.target.name and not task.extra_targets]
+    if task.forecast is not None:
+        from ...tabular.series.series_selection import find_selection
+
+        selection = find_selection(task, dataset.columns, {})
+        series = set(() if selection is None else selection.columns) - set(shared)
+        needed = [*kept, *(local for local in dataset.withheld if local in series)]
+    if needed:
+        local = (list_local_names(dataset, needed[0]) or needed)[0]
+        command = ["chinwag", "task", "accept", work.name, "--map", f"{needed[0]}={local}"]
+        if needed[0] not in work.column_names:
+            command = ["chinwag", "data", "add", dataset.name, "--map", f"{local}="]
+        sentence = f"{work.name} needs the column {local}, which you withhold from {dataset.name}."
+        raise ControlError(sentence, shlex.join(command), Exit.REFUSED)

@@ -1,0 +1,207 @@
+"""The application of a planned acceptance, and the steps that only tasks need."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from protocol.custom_models.messages import CLUSTER_NAME, CUSTOM
+from protocol.wire import WireError
+
+from ...core.events import AcceptTask, ExtensionCommand, RowsChanged, SetGrant
+from ...core.jobs import RowsOpened
+from ...daemon.data_sources import has_chosen_split
+from ...daemon.work_history import Work
+from ...home.config import TaskTable
+from ...home.datasets import is_frame
+from ...schemas.grant_schemas import AcceptanceOnTerms
+from ...text.errors import ControlError, Exit
+from ...text.user_messages import join_messages
+from ...worker.requests import CategoriesProposed, ProposeCategories
+from ..commands import find_summary, send_notice, submit_command
+from .planning import AcceptancePlan, plan_consent, refuse
+
+if TYPE_CHECKING:
+    from ...daemon.process_lifecycle import Daemon
+    from .study_joining import StudyJoined
+
+
+async def apply_acceptance(
+    daemon: Daemon, plan: AcceptancePlan, confirm: Callable[[], None] = lambda: None
+) -> RowsOpened | StudyJoined | None:
+    """Read the rows, give the consent, and record it under the name of the work.
+
+    Reading takes time, in which the owner or the author may act. `confirm` is therefore called just
+    before anything is shared, and raises ControlError if the consent may no longer be given.
+
+    Returns
+    -------
+    RowsOpened, StudyJoined or None
+        The report on the rows. A custom model reads none.
+
+    Raises
+    ------
+    ControlError
+        If the rows do not fit the work.
+    """
+    report: RowsOpened | StudyJoined | None = None
+    if not isinstance(plan.request, AcceptanceOnTerms):
+        from .study_joining import join_study
+
+        report = await join_study(daemon, plan, plan.request, confirm)
+    elif plan.work.is_custom:
+        await _join_custom_task(daemon, plan, plan.request)
+    else:
+        report = await _join_built_in_task(daemon, plan, plan.request, confirm)
+    daemon.history.note_acceptance(plan.work.id, plan.data.withheld, plan.data.shared)
+    return report
+
+
+async def find_proposal(
+    daemon: Daemon,
+    plan: AcceptancePlan,
+    *,
+    is_forced: bool = False,
+    with_preview: bool = False,
+    named: tuple[str, ...] = (),
+) -> CategoriesProposed:
+    """Return the classes and categories that a planned acceptance could add to the task's card.
+
+    With `is_forced`, they include labels that look like other names for its classes. A rare label
+    is included only if it is `named`.
+    """
+    card = daemon.node.card(plan.work.id)
+    source = plan.require_source()
+    job = ProposeCategories(card, source, plan.data.mapping, is_forced, with_preview, named)
+    return await daemon.read_file(job)
+
+
+def plan_table(daemon: Daemon, plan: AcceptancePlan, request: AcceptanceOnTerms) -> TaskTable:
+    """Return the data settings with which a task would run. Raises ControlError."""
+    work = plan.work
+    if work.task is None:
+        raise ControlError(f"{work.name} reads no table.", None, Exit.USAGE)
+    test = request.test and daemon.datasets.registry.resolve(request.test)
+    table = daemon.sources.table(work.id, work.name)
+    source = plan.require_source()
+    table = daemon.sources.apply_overrides(table, source, plan.data.mapping, test, request.holdout)
+    # Validation can score only the rows that a site contributes, because the release rule covers no
+    # others. Release 0.4.0 held rows out, and only the owner, who reads the form, ends that.
+    may_end_holdout = not (request.split_by or request.split_time or has_chosen_split(table))
+    if plan.standing is not None and daemon.tables.has_joined_validation(work.id, work.name):
+        may_end_holdout = False
+    if work.task.is_validated and may_end_holdout and not work.is_accepted:
+        table = msgspec.structs.replace(table, holdout=0.0)
+    if work.decision == "offered":
+        table = daemon.sources.adopt_dataset_split(daemon.datasets.complete_split(table))
+    return table
+
+
+async def _join_custom_task(
+    daemon: Daemon, plan: AcceptancePlan, request: AcceptanceOnTerms
+) -> None:
+    try:
+        CLUSTER_NAME.check(request.cluster or "", "cluster")
+    except WireError as error:
+        raise ControlError(f"Invalid {error}.", None, Exit.USAGE) from None
+    task = plan.work.id
+    if request.terms is not None or plan.consent.grant != daemon.node.get_terms(task):
+        await submit_command(daemon, SetGrant(task, plan.consent.grant, True))
+    arguments = {"task": task, "value": request.cluster}
+    await submit_command(daemon, ExtensionCommand(CUSTOM, "accept", arguments))
+
+
+async def _join_built_in_task(
+    daemon: Daemon, plan: AcceptancePlan, request: AcceptanceOnTerms, confirm: Callable[[], None]
+) -> RowsOpened:
+    work = plan.work
+    _check_split(plan, request)
+    planned = plan_table(daemon, plan, request)
+    table = request.apply(planned, find_summary(daemon, work.id))
+    if plan.standing is not None and (table.test or table.sample_weight):
+        raise refuse("this device has a test file or row weights for a task of this name")
+    source = plan.require_source()
+    parent = plan.data.dataset if is_frame(daemon.home.path, source) else None
+    if parent is not None:
+        await daemon.datasets.adopt_frame(source, parent)
+    proposal = request.proposal
+    if proposal is not None and (proposal.classes or proposal.categories):
+        confirm()
+        arguments = {"classes": proposal.classes, "categories": proposal.categories}
+        await send_notice(daemon, "propose", work.id, **arguments)
+        work = _find_extension(daemon, plan)
+
+    report = await _read_rows(daemon, plan, work, table)
+    if plan.standing is not None and report.is_partly_labelled:
+        raise refuse(
+            "it has several targets and your rows are only partly labelled, so it can reveal single rows"
+        )
+    summary = find_summary(daemon, work.id)
+    ignored = report.ignored_columns
+    is_author = summary["author"] == daemon.identity.peer.hex()
+    if ignored and not is_author and not daemon.sources.has_table(work.id, work.name):
+        report = msgspec.structs.replace(report, notes=[*report.notes, ignored])
+    if request.cluster not in (None, summary.get("cluster", "")):
+        await send_notice(daemon, "declare", work.id, cluster=request.cluster or None)
+
+    # Nothing is awaited from here until the consent is given, so that it fits the present state.
+    work = _find_extension(daemon, plan)
+    if request.caller == "fit" and not work.is_accepted:
+        raise refuse(f"you have left {work.name} meanwhile")
+    confirm()
+    grant = plan_consent(daemon, work, request, plan.standing).grant
+    daemon.datasets.withhold(source, plan.list_withheld())
+    if parent is not None:
+        daemon.datasets.withhold(parent.source, plan.list_withheld())
+    daemon.tables.save(work.id, work.name, request.apply(planned, find_summary(daemon, work.id)))
+    if not work.is_accepted or request.at_once:
+        await submit_command(daemon, AcceptTask(work.id, request.at_once, grant))
+        return report
+    if request.terms is not None:
+        await submit_command(daemon, SetGrant(work.id, grant))
+    await submit_command(daemon, RowsChanged(work.id))
+    return report
+
+
+def _find_extension(daemon: Daemon, plan: AcceptancePlan) -> Work:
+    """Return the planned task with the classes and categories that members have added meanwhile.
+
+    Raises ControlError if its author has revised it instead.
+    """
+    work = daemon.history.find_work(plan.work.id)
+    is_linked_later = set(work.ids) - {work.id.hex()} - set(plan.work.ids)
+    if work.is_accepted or (work.original_id == plan.work.original_id and not is_linked_later):
+        return work
+    command = f"chinwag task accept {work.id.hex()[:8]}"
+    raise ControlError(f"Its author has revised {work.name}.", command, Exit.REFUSED)
+
+
+async def _read_rows(
+    daemon: Daemon, plan: AcceptancePlan, work: Work, table: TaskTable
+) -> RowsOpened:
+    """Read the rows for a trial. An error also names the columns that are withheld."""
+    try:
+        return await daemon.try_rows(work.id, table)
+    except ControlError as error:
+        if not plan.data.withheld or error.exit != Exit.SCHEMA:
+            raise
+        statement = f"You withhold {', '.join(plan.data.withheld)}."
+        raise ControlError(
+            join_messages(error.sentence, statement), error.next, error.exit
+        ) from None
+
+
+def _check_split(plan: AcceptancePlan, request: AcceptanceOnTerms) -> None:
+    """Raise ControlError if the options on test rows and weights do not suit a task."""
+    if request.holdout is not None and not 0 <= request.holdout < 1:
+        sentence = "holdout must be a fraction of the rows: at least 0 and less than 1."
+        raise ControlError(sentence, None, Exit.USAGE)
+    if plan.work.task is None or plan.work.task.forecast is None:
+        return
+    if request.test or request.holdout is not None or request.split_by or request.split_time:
+        sentence = "A forecast always holds out the latest readings."
+        raise ControlError(sentence, "leave out the options on test rows", Exit.USAGE)
+    if request.sample_weight:
+        raise ControlError("A forecast does not support sample weights.", None, Exit.USAGE)
