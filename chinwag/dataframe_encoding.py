@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
@@ -19,6 +19,7 @@ from peer.learning.encoded_dataset import InputConventions
 from peer.learning.fitted_models import Model
 from peer.learning.stats.sufficient_statistics import Floats
 from peer.tabular.dates.date_coverage import explain_uncovered_cycles
+from peer.tabular.dates.date_doubts import describe_day_order
 from peer.tabular.dates.date_formats import DateFormat, DateFormatDetector
 from peer.tabular.dates.new_dates import NewDateDetector
 from peer.tabular.dates.time_zones import add_time_zones
@@ -39,6 +40,7 @@ from peer.tabular.profiling.column_types import (
 )
 from peer.tabular.profiling.number_format_inference import infer_column_formats
 from peer.text.cell_text import remove_controls
+from peer.text.reading_doubt import list_doubts
 from peer.text.user_messages import UserMessage
 from protocol.cards.tasks import MAX_TEXTS as MAX_LISTED
 from protocol.cards.tasks import Column
@@ -153,6 +155,15 @@ def build_memory_source(X: Any, names: Collection[str], label: str) -> MemorySou
     )
 
 
+def require_clear_text(notes: Iterable[str]) -> None:
+    """Raise ValueError if the notes on the text of a training frame carry a doubt."""
+    for doubt in list_doubts(notes):
+        raise ValueError(
+            f"{doubt.statement} {doubt.question} To say what is meant, convert the column with "
+            "pandas.to_datetime or pandas.to_numeric, with NaN for missing values."
+        )
+
+
 def _infer_text_formats(X: Any, names: Collection[str]) -> tuple[Table, dict[str, ColumnFormat]]:
     """Infer the number formats of text columns as for a file. Return the table, with its notes, and
     the format of each column.
@@ -234,7 +245,9 @@ class FrameReader:
             if is_new:
                 detector = NewDateDetector(source, mapping, allow_unix=False)
             detector.add(cells[source])
-            forms[source] = self._choose_date_format(source, detector.form)
+            form = forms[source] = self._choose_date_format(source, detector.form)
+            if self.conventions is None and not is_new and form is not None and form.is_unclear:
+                require_clear_text(describe_day_order(source, detector.ambiguous_cell, form, ""))
         encoders = build_encoders(
             self.columns, mapping, [forms.get(c.origin) for c in self.columns]
         )
@@ -342,12 +355,12 @@ def _find_formatted_numbers(X: Any) -> tuple[dict[str, ColumnFormat], list[str]]
         for name, form in forms.items()
         if form.is_number and not form.is_code and has_values[name]
     }
-    # The commands that the notes suggest apply only to files.
-    notes = [
-        note.plain.removesuffix(".")
-        for note in table.notes
-        if isinstance(note, UserMessage) and note.column in numeric
+    used = [
+        note for note in table.notes if isinstance(note, UserMessage) and note.column in numeric
     ]
+    require_clear_text(used)
+    # The commands that the notes suggest apply only to files.
+    notes = [note.plain.removesuffix(".") for note in used]
     return numeric, notes
 
 

@@ -155,7 +155,7 @@ class GossipForecaster(BaseEstimator):
             )
         self._check_series_names(logs)
         self.task_ = card or self._draft_task(logs)
-        self._readings = self._resample(logs)
+        self._readings = self._resample(logs, is_fit=True)
         model = self._learn(network if card or isinstance(network, SiteNetwork) else None, logs)
         self._set_model(model)
         return self
@@ -399,7 +399,9 @@ class GossipForecaster(BaseEstimator):
 
     # Forecasting
 
-    def _resample(self, logs: dict[Any, TimedValues]) -> dict[Any, Readings]:
+    def _resample(
+        self, logs: dict[Any, TimedValues], *, is_fit: bool = False
+    ) -> dict[Any, Readings]:
         mapping = {f"{key}{KIND_KEY_SUFFIX}": kind for key, kind in self._list_own_kinds().items()}
         resampled = {}
         for name, log in logs.items():
@@ -410,6 +412,8 @@ class GossipForecaster(BaseEstimator):
                 series = str(name)
             stated_kind = find_stated_kind(mapping, *self._list_names(name))
             resampled[name] = resample(replace(log, stated_kind=stated_kind), settings, series)
+            if is_fit:
+                _require_kind(resampled[name], series if name is None else str(name))
             for note in _list_notes(resampled[name], series):
                 warn_caller(note if name is None else f"{name}: {note}", UserWarning)
         return resampled
@@ -439,6 +443,16 @@ class GossipForecaster(BaseEstimator):
         if name is not None:
             frame.insert(0, "series" if self._has_several_series else self._layout.device, name)
         return frame
+
+
+def _require_kind(readings: Readings, series: str) -> None:
+    """Raise ValueError if the numbers of a series contradict the guess of its kind."""
+
+    def format_answer(entries: Mapping[str, str]) -> str:
+        return f"readings={dict.fromkeys([series], *entries.values())}"
+
+    for doubt in readings.list_doubts(series, None):
+        raise ValueError(doubt.describe(format_answer))
 
 
 def _list_notes(readings: Readings, series: str) -> list[str]:

@@ -11,7 +11,7 @@ Importing this module registers the resolver for task names with the estimators.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from statistics import fmean
@@ -58,7 +58,7 @@ from scenarios.sim.simulator import Simulation, make_member_identity
 
 from .caller_warnings import warn_caller
 from .estimators.backend_interface import HistoryPoint
-from .estimators.daemon_backend import DEFAULT_WEIGHT_EXCHANGES, TaskNetwork
+from .estimators.daemon_backend import DEFAULT_WEIGHT_EXCHANGES, MappedTaskNetwork, TaskNetwork
 from .estimators.site_simulation import SiteSplits
 
 __all__ = [
@@ -131,13 +131,18 @@ class Network:
         return LocalNetwork(peers, partition, alpha, seed, updates=updates)
 
     @staticmethod
-    def task(name: str, home: str | Path | None = None) -> TaskNetwork:
+    def task(
+        name: str, home: str | Path | None = None, *, mapping: Mapping[str, str] | None = None
+    ) -> TaskNetwork:
         """Return a backend that trains with real devices in the task with this name or id prefix.
 
         It connects to the Chinwag daemon whose state is in the folder `home`, or to the default
-        one.
+        one. `mapping` answers doubts about the rows, as `{"chol:0": "NA"}` does for a code.
         """
-        return TaskNetwork(name, None if home is None else str(home))
+        folder = None if home is None else str(home)
+        if mapping:
+            return MappedTaskNetwork(name, folder, tuple(mapping.items()))
+        return TaskNetwork(name, folder)
 
 
 base.networks_by_name = Network.task

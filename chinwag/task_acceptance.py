@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, ClassVar, NoReturn
@@ -15,7 +15,7 @@ from protocol.cards.tasks import Task
 
 from .estimators.backend_interface import ProgressCallback, StoppingCriteria
 from .estimators.category_proposals import propose_frame_values
-from .estimators.daemon_backend import TaskNetwork, translate_error
+from .estimators.daemon_backend import MappedTaskNetwork, translate_error
 from .forecaster import GossipForecaster
 from .networks import GossipClassifier, GossipClusterer, GossipRegressor, GossipTransformer
 
@@ -33,7 +33,7 @@ class _Joined(Exception):
     """Ends a fit as soon as the daemon has the rows."""
 
 
-class _JoiningNetwork(TaskNetwork):
+class _JoiningNetwork(MappedTaskNetwork):
     """A backend that accepts the task with the rows of a fit, instead of waiting for a model.
 
     The rows are thus stored exactly as a later `fit` stores them. Any difference would count as an
@@ -62,7 +62,13 @@ class _JoiningNetwork(TaskNetwork):
 
 
 def accept(
-    task: str, X: Any, y: Any = None, *, sample_weight: Any = None, home: str | Path | None = None
+    task: str,
+    X: Any,
+    y: Any = None,
+    *,
+    sample_weight: Any = None,
+    home: str | Path | None = None,
+    mapping: Mapping[str, str] | None = None,
 ) -> None:
     """Take part in a task with these rows, like `chinwag task accept` with a file.
 
@@ -79,6 +85,8 @@ def accept(
         The rows, as an estimator's `fit` takes them.
     home : path, optional
         The home folder of the daemon.
+    mapping : mapping of str to str, optional
+        The answers to doubts about the rows, such as `{"chol:0": "NA"}`. Later fits keep them.
 
     Raises
     ------
@@ -88,7 +96,9 @@ def accept(
     NetworkUnavailable
         If the daemon is not running.
     """
-    network = _JoiningNetwork(task, None if home is None else str(home))
+    network = _JoiningNetwork(
+        task, None if home is None else str(home), tuple((mapping or {}).items())
+    )
     card = network.card()
     print(network.describe_request(), file=sys.stderr)
     weights = {} if sample_weight is None else {"sample_weight": sample_weight}

@@ -56,6 +56,7 @@ from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.terminal.short_form import format_request
 from peer.text.errors import ControlError, Exit
 from peer.text.formatting import escape_unprintable
+from peer.text.reading_doubt import list_doubts
 from peer.text.shell_quoting import append_next_step
 from protocol.cards.task_revisions import list_categories
 from protocol.cards.tasks import Column, Task
@@ -200,6 +201,9 @@ class TaskNetwork:
             make_private_folder(path.parent)
             return submit(Control.of(self._home.path), self._task()[0], path)
 
+    def _get_mapping(self) -> dict[str, str]:
+        return {}
+
     def _locate_rows(self) -> Path:
         """Return the file for the task's rows, which all its revisions share."""
         task_id, _, saved = self._task()
@@ -216,6 +220,7 @@ class TaskNetwork:
         if content != before:
             write_atomic(path, content)
         request = {"source": str(path), "caller": self.caller, **fields}
+        request["map"] = fields.get("map", {}) | self._get_mapping()
         try:
             control.post(f"/tasks/{task_id.hex()}/accept", request, timeout_s=READ_TIMEOUT_S)
         except ControlError:
@@ -296,6 +301,18 @@ class TaskNetwork:
             weighting = {}
         self._hand_over(control, task_id, path, content, weighting)
         return not is_known
+
+
+@dataclass(frozen=True, slots=True)
+class MappedTaskNetwork(TaskNetwork):
+    """A backend with the owner's answers to the doubts about the rows. It is a class of its own,
+    because a stored `TaskNetwork` has no such field.
+    """
+
+    entries: tuple[tuple[str, str], ...] = ()
+
+    def _get_mapping(self) -> dict[str, str]:
+        return dict(self.entries)
 
 
 def _has_same_rows(table: TaskTable, task: Task, content: bytes) -> bool:
@@ -595,5 +612,9 @@ def _translate_errors() -> Iterator[None]:
 
 def translate_error(error: ControlError) -> Exception:
     """Return the exception by which the Python API reports a failed request."""
+    doubts = list_doubts([error.sentence])
+    if doubts:
+        notes = [doubt.describe(lambda entries: f"mapping={entries}") for doubt in doubts]
+        return ValueError("\n".join([*notes, "Pass the answer to chinwag.accept or Network.task."]))
     sentence = append_next_step(error.sentence, error.next)
     return NetworkUnavailable(sentence) if error.exit in UNAVAILABLE_EXITS else ValueError(sentence)

@@ -23,7 +23,7 @@ from protocol.cards.task_drafts import NO_TARGET, draft_task
 from protocol.cards.tasks import Task
 
 from ..caller_warnings import warn_caller
-from ..dataframe_encoding import build_memory_source, find_time_zone
+from ..dataframe_encoding import build_memory_source, find_time_zone, require_clear_text
 
 SAMPLE_CELLS = 200
 """Number of cells from which a text column is recognized as times."""
@@ -202,6 +202,7 @@ def _read_log(frame: Any, layout: FrameLayout, label: str) -> TimedValues:
         ) from None
     except DataError as error:
         raise ValueError(error.sentence) from None
+    require_clear_text(note for note in timed.notes if getattr(note, "column", None) == "time")
     for note in timed.notes:
         # The commands that the notes suggest apply only to files.
         warn_caller(get_plain_text(note), UserWarning)

@@ -16,13 +16,14 @@ import msgspec
 import numpy as np
 
 from peer.analytics.dataset_snapshots import clean_label
-from peer.analytics.local_simulation import LocalStudy, order_mappings
+from peer.analytics.local_simulation import LocalStudy
 from peer.analytics.plans.plan_file import read_plan
 from peer.analytics.plans.plan_run import RunningStudy, run_plan
 from peer.analytics.plans.rehearsal import Rehearsal
 from peer.analytics.queries.query_builder import build_card, convert_wire_errors, predict_error
 from peer.analytics.queries.query_results import Answer
 from peer.analytics.queries.request_schemas import QuestionRequest, StudyOptions
+from peer.analytics.site_mappings import order_mappings
 from peer.analytics.study_api_client import StudyClient
 from peer.analytics.titles import format_title
 from peer.client.output_files import OutputWriter

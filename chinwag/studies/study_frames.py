@@ -11,12 +11,14 @@ from typing import Any
 import numpy as np
 
 from peer.analytics.dataset_snapshots import infer_columns, read_frame
+from peer.analytics.site_mappings import require_site_answers
 from peer.expressions.errors import StudyError
 from peer.expressions.local_table import Frame
 from peer.expressions.query_parser import describe_unknown_column
 from peer.learning.errors import DataError
 from peer.tabular.io.fast_numbers import NumberCells
 from peer.tabular.io.memory_source import MemorySource
+from peer.text.reading_doubt import list_doubts
 from peer.text.user_messages import get_plain_text
 from protocol.studies.queries import NUMBER, StudyColumn
 from protocol.studies.study_definition import StudyCard
@@ -81,6 +83,7 @@ def read_site(card: StudyCard, site: Any, number: int, mapping: Mapping[str, str
             frame, notes = read_frame(card, source, mapping)
         except DataError as error:
             raise StudyError(error.sentence) from None
+    require_site_answers(number, list_doubts(notes))
     for note in notes:
         # The commands that the notes suggest apply only to real devices.
         assumption = get_plain_text(note)

@@ -42,7 +42,7 @@ from ..tabular.private_reading import check_private_source
 from ..tabular.profiling.column_inference import describe_columns, holds_dates
 from ..tabular.profiling.column_types import CATEGORICAL_TYPES, DATE, NUMERIC_TYPES
 from ..tabular.profiling.dataset_profile import profile_source
-from ..text.reading_doubt import ReadingDoubt
+from ..text.reading_doubt import ReadingDoubt, collect_proofs, format_map_options, list_doubts
 
 PERSON: Final = ""
 """The key of the privacy unit's identifiers in a frame. It is not a valid column name, so no query
@@ -104,12 +104,13 @@ def infer_columns(
 def read_frame(
     card: StudyCard, source: SourceLike, mapping: Mapping[str, str]
 ) -> tuple[Frame, list[str]]:
-    """Load the columns of a rehearsed study, and return them with all that a script would be told.
-    Raises DataError.
+    """Load the columns of a rehearsed study, and return them with the notes on its reading, which
+    carry the open doubts. Raises DataError.
     """
     rows = read_study_rows(card, source, mapping, settles=True)
     units = [unit.describe("study") for unit in rows.unconfirmed_units]
-    return rows.frame, [*rows.notes, *units, *(doubt.statement for doubt in rows.doubts)]
+    doubts = [doubt.describe(format_map_options) for doubt in rows.doubts]
+    return rows.frame, [*rows.notes, *units, *doubts]
 
 
 def read_study_rows(
@@ -125,12 +126,12 @@ def read_study_rows(
     if card.epsilon is not None:
         check_private_source(source)
     rows = process_table(source, lambda table: _read_columns(card, table, mapping))
-    proven = [doubt for doubt in rows.doubts if doubt.proof]
-    if settles and proven:
-        settled = {key: value for doubt in proven for key, value in doubt.if_yes.items()}
-        rows = read_study_rows(card, source, {**mapping, **settled})
-        notes = [*rows.notes, *(doubt.proof for doubt in proven)]
-        return rows._replace(notes=notes, settled=settled)
+    settled = collect_proofs(rows.doubts)
+    if settles and not settled.items() <= mapping.items():
+        proofs = [doubt.proof for doubt in rows.doubts if doubt.proof]
+        # The order of day and month can decide whether a century is in doubt.
+        rows = read_study_rows(card, source, {**mapping, **settled}, settles=True)
+        return rows._replace(notes=[*rows.notes, *proofs], settled=settled | rows.settled)
     for column in card.columns:
         if card.epsilon is not None and column.is_numeric and not column.is_date:
             values = rows.frame.values[column.name]
@@ -153,7 +154,10 @@ def _read_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> 
     units = {name + UNIT_KEY_SUFFIX: given.name for name, (given, _) in mapped.conversions.items()}
     undeclared = {key: unit for key, unit in units.items() if key not in mapped.mapping}
     unconfirmed = list_unconfirmed_units(request, mapped.table, mapped.mapping, mapped.locations)
-    return StudyRows(frame, mapped.describe() + notes, undeclared, unconfirmed, doubts, {})
+    notes = mapped.describe() + notes
+    doubts = [*list_doubts(notes), *doubts]
+    notes = [note for note in notes if not list_doubts([note])]
+    return StudyRows(frame, notes, undeclared, unconfirmed, doubts, {})
 
 
 def _request_columns(card: StudyCard, table: Table, mapping: Mapping[str, str]) -> ColumnRequest:

@@ -6,7 +6,6 @@ It suppresses small counts and adds noise, but sums in the clear.
 from __future__ import annotations
 
 import os
-import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -22,7 +21,6 @@ from ..expressions.local_table import OTHER, Frame
 from ..expressions.query_text import format_query
 from ..learning.secagg.multi_step_algorithm import Algorithm, run_locally
 from ..privacy.mechanism import GaussianMechanism
-from ..text.reading_doubt import ReadingDoubt
 from .disclosure.local_suppression import create_suppressor, explain_local_rule
 from .display import format_display
 from .queries.category_discovery import read_schema
@@ -31,37 +29,9 @@ from .queries.query_execution import answer_question
 from .queries.query_results import Answer
 from .queries.request_schemas import QuestionRequest
 from .queries.unit_check import UnitReview
+from .site_mappings import require_site_answers
 from .spellings import list_binary_columns
 from .titles import format_title
-
-
-def order_mappings(
-    mappings: Mapping[int | str, Mapping[str, str]], n_sites: int, names: Sequence[str]
-) -> list[dict[str, str]]:
-    """Return each site's mapping, given some by the site's name or its number from 1."""
-    numbers: dict[int | str, int] = {number: number for number in range(1, n_sites + 1)}
-    if len(names) == n_sites:
-        numbers |= {name: number for number, name in enumerate(names, 1)}
-    ordered: list[dict[str, str]] = [{} for _ in range(n_sites)]
-    for site, entries in mappings.items():
-        if site not in numbers:
-            raise StudyError(f"There is no site {site!r}. Give a number from 1 to {n_sites}.")
-        ordered[numbers[site] - 1] |= {str(key): str(value) for key, value in entries.items()}
-    return ordered
-
-
-def require_site_answers(number: int, doubts: Sequence[ReadingDoubt]) -> None:
-    """Raise StudyError if the site with this number in a rehearsal has an open doubt."""
-
-    def format_answer(entries: Mapping[str, str]) -> str:
-        words = [
-            f"--map {number} {shlex.quote(f'{key}={value}')}" for key, value in entries.items()
-        ]
-        return f"mappings={ {number: dict(entries)} } (or {' '.join(words)})"
-
-    if doubts:
-        notes = [f"Site {number}: {doubt.describe(format_answer)}" for doubt in doubts]
-        raise StudyError("\n".join(notes))
 
 
 class LocalStudy:

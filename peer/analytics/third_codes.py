@@ -19,12 +19,21 @@ MAX_CODES: Final = 6
 """The levels of three notations. A column with more is a count, or really differs by site."""
 
 
-def find_third_codes(columns: Iterable[StudyColumn], binary: Collection[str]) -> list[StudyColumn]:
-    """Return those of the analyst's `binary` columns that have a few more levels in the study."""
+def find_third_codes(
+    columns: Iterable[StudyColumn], binary: Collection[str], defined: Iterable[StudyColumn] = ()
+) -> list[StudyColumn]:
+    """Return those of the analyst's `binary` columns that have a few more levels in the study.
+
+    Values that are too rare to be listed occur in many sound tables. They count only where the
+    study has `defined` the column with its levels, so that no other level can be discovered.
+    """
+    declared = {column.name for column in defined if column.levels}
     return [
         column
         for column in columns
-        if column.name in binary and 2 < len(_list_codes(column)) <= MAX_CODES
+        if column.name in binary
+        and 2 < len(_list_codes(column)) <= MAX_CODES
+        and (column.name in declared or len(column.levels or ()) > 2)
     ]
 
 

@@ -25,6 +25,8 @@ class NewStudy(RequestModel, frozen=True):
     """A request to create a federated analytics study, or only to preview it if `dry_run` is true.
 
     Column types are inferred from the file `source`, which defaults to the device's data file.
+    If this device will contribute that file, `map` holds its mapping entries, and the request is
+    refused while they leave a doubt open.
     """
 
     terms: StudyOptions
@@ -32,6 +34,7 @@ class NewStudy(RequestModel, frozen=True):
     dry_run: bool = False
     default_updates: Literal["batched", "per-site", "immediate"] | None = None
     """The caller's default policy, which replaces the daemon's if `terms` names none."""
+    map: dict[str, str] | None = None
 
 
 class StudyAcceptance(RequestModel, frozen=True):

@@ -1,16 +1,27 @@
-"""A question to an owner about the reading of a column, with the mapping for either answer."""
+"""A question to an owner about the reading of a column, with the mapping for either answer.
+
+The reader reports a doubt as a note that carries this record. Running work only shows the note.
+Work that is about to share rows calls `require_answers`, whose error carries the records too, so
+that a prompt or the page can ask.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import shlex
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
+import msgspec
 from msgspec import Struct
 
+from .errors import ControlError, Exit
 from .user_messages import UserMessage, add_hint
 
 DOUBTFUL_READING: Final = "doubtful-reading"
 """The cause of the note on a doubt, by which a task's status selects it."""
+
+CommandFormatter = Callable[[Mapping[str, str]], str]
+"""A function that returns the command or the argument with which mapping entries are given."""
 
 
 class YearQuestion(Struct, frozen=True):
@@ -37,10 +48,45 @@ class ReadingDoubt(Struct, frozen=True):
     proof: str = ""
     year: YearQuestion | None = None
 
-    def describe(self, format_command: Callable[[Mapping[str, str]], str]) -> UserMessage:
+    def describe(self, format_command: CommandFormatter) -> UserMessage:
         """Return a note with the command for either answer."""
         commands = f"If so: {format_command(self.if_yes)}   If not: {format_command(self.if_no)}"
         question = self.question
         if self.year is not None:
             question += " An earlier latest year moves more of them."
-        return add_hint(self.statement, f"{question} {commands}", cause=DOUBTFUL_READING)
+        note = add_hint(self.statement, f"{question} {commands}", cause=DOUBTFUL_READING)
+        return attach_doubts(note, [self])
+
+
+def attach_doubts(message: UserMessage, doubts: Sequence[ReadingDoubt]) -> UserMessage:
+    message.doubts = msgspec.to_builtins(list(doubts))
+    return message
+
+
+def list_doubts(messages: Iterable[str]) -> list[ReadingDoubt]:
+    """Return the distinct doubts that notes or errors carry."""
+    records = [each for text in messages if isinstance(text, UserMessage) for each in text.doubts]
+    doubts = msgspec.convert(records, list[ReadingDoubt])
+    return list({doubt.statement: doubt for doubt in doubts}.values())
+
+
+def collect_proofs(doubts: Iterable[ReadingDoubt]) -> dict[str, str]:
+    """Return the mapping entries for the doubts that the file itself answers."""
+    return {key: value for doubt in doubts if doubt.proof for key, value in doubt.if_yes.items()}
+
+
+def format_map_options(entries: Mapping[str, str]) -> str:
+    return " ".join(f"--map {shlex.quote(f'{key}={value}')}" for key, value in entries.items())
+
+
+def require_answers(doubts: Sequence[ReadingDoubt], command: str) -> None:
+    """Raise ControlError if there is an open doubt. `command` takes the answers as `--map`."""
+    if not doubts:
+        return
+    first, *others = doubts
+    statements = [f"{first.statement} {first.question}"]
+    statements += [f"Also, {doubt.describe(format_map_options)}" for doubt in others]
+    plain = "The file can be read in more than one way. Answer the questions, and try again."
+    sentence = attach_doubts(UserMessage("\n".join(statements), plain), doubts)
+    steps = [f"{command} {format_map_options(entries)}" for entries in (first.if_yes, first.if_no)]
+    raise ControlError(sentence, f"{steps[0]}   if so; if not: {steps[1]}", Exit.SCHEMA)

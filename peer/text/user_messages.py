@@ -16,7 +16,7 @@ before it is stored or sent to a peer.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 NO_PEER: Final = (
@@ -41,6 +41,8 @@ class UserMessage(str):
         The column that the message concerns.
     row : int
         The position of the first row that the message concerns, if some code acts on it.
+    doubts : sequence of dict
+        The questions that the message raises, as the JSON values of `reading_doubt.py`.
     """
 
     plain: str
@@ -49,6 +51,7 @@ class UserMessage(str):
     cause: str | None
     column: str | None
     row: int = 0
+    doubts: Sequence[dict[str, Any]] = ()
 
     def __new__(
         cls,
@@ -60,6 +63,7 @@ class UserMessage(str):
         cause: str | None = None,
         column: str | None = None,
         row: int = 0,
+        doubts: Sequence[dict[str, Any]] = (),
     ) -> UserMessage:
         message = super().__new__(cls, text)
         message.plain = str(text if plain is None else plain)
@@ -69,6 +73,8 @@ class UserMessage(str):
         message.column = column
         if row:
             message.row = row
+        if doubts:
+            message.doubts = doubts
         return message
 
 
@@ -126,4 +132,5 @@ def restore_message(text: str, fields: Mapping[str, Any] | None) -> str:
         cause=fields["cause"],
         column=fields["column"],
         row=fields.get("row", 0),
+        doubts=fields.get("doubts", ()),
     )

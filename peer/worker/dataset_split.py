@@ -34,6 +34,7 @@ from ..tabular.io.source_spec import SourceLike
 from ..tabular.io.table import Table, read_table
 from ..tabular.io.tokenizer import Block
 from ..tabular.loader import TableObserver, read_rows, read_rows_and_table
+from ..tabular.mapping.column_request import MapCommand
 from ..tabular.profiling.ignored_columns import describe_ignored_columns
 from ..tabular.profiling.rare_categories import describe_rare_categories
 from ..tabular.series.readings import Readings, read_readings
@@ -48,6 +49,7 @@ from ..tabular.train_test_split_keys import (
     read_groups,
     read_split_columns,
 )
+from ..text.reading_doubt import list_doubts
 from .free_memory import release_free_memory
 from .live_logs import limit_to_newest_part
 from .media_split import TAUGHT_COLUMN, Labels, Mask, find_burst_column, mark_taught, select_bursts
@@ -294,8 +296,25 @@ def _split_readings(
     rows = to_rows(readings.series)
     count = count_training_periods(readings.series)
     return DatasetSplit(
-        rows, rows.take(np.arange(count)), rows.take(np.arange(count, len(rows))), readings.notes
+        rows,
+        rows.take(np.arange(count)),
+        rows.take(np.arange(count, len(rows))),
+        (*readings.notes, *_describe_kind_doubts(task, readings)),
     )
+
+
+def _describe_kind_doubts(task: Task, readings: Readings) -> list[str]:
+    """Return the note on a series whose numbers contradict its kind. A forecast's report has its
+    own warning, so the status does not select this one.
+    """
+    column = task.columns[1]
+    command = MapCommand.for_task(task.name)
+    notes = [
+        doubt.describe(command.format) for doubt in readings.list_doubts(column.name, column.unit)
+    ]
+    for note in notes:
+        note.cause = None
+    return list(notes)
 
 
 def _split_series(all_series: Iterable[tuple[Task, Readings]]) -> DatasetSplit:
@@ -308,7 +327,7 @@ def _split_series(all_series: Iterable[tuple[Task, Readings]]) -> DatasetSplit:
         count = count_training_periods(readings.series)
         training.append(X[:count])
         held_out.append(X[count:])
-        notes |= dict.fromkeys(readings.notes)
+        notes |= dict.fromkeys([*readings.notes, *_describe_kind_doubts(task, readings)])
     # In the order of time, new periods come last, as they do for one series.
     X = np.concatenate(training)
     n_train = len(X)
@@ -318,7 +337,7 @@ def _split_series(all_series: Iterable[tuple[Task, Readings]]) -> DatasetSplit:
         rows,
         rows.take(slice(n_train)),
         rows.take(slice(n_train, None)),
-        tuple(notes)[:MAX_SERIES_NOTES],
+        tuple(note for k, note in enumerate(notes) if k < MAX_SERIES_NOTES or list_doubts([note])),
     )
 
 

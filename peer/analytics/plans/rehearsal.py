@@ -11,11 +11,13 @@ import msgspec
 import numpy as np
 
 from ...expressions.errors import StudyError
+from ...text.reading_doubt import list_doubts
 from ...text.user_messages import get_plain_text
 from ..dataset_snapshots import clean_label, infer_columns, read_frame
-from ..local_simulation import LocalStudy, order_mappings
+from ..local_simulation import LocalStudy
 from ..queries.query_builder import build_card
 from ..queries.request_schemas import QuestionRequest, StudyOptions
+from ..site_mappings import order_mappings, require_site_answers
 from .plan_check import Allowance, check_requests
 from .plan_file import Plan
 from .plan_run import Entry
@@ -79,8 +81,9 @@ def start_rehearsal(
     )
     site_mappings = order_mappings(mappings or {}, len(sources), ())
     frames = []
-    for source, mapping in zip(sources, site_mappings, strict=True):
-        frame, notes = read_frame(card, source, mapping)
+    for number, source in enumerate(sources, 1):
+        frame, notes = read_frame(card, source, site_mappings[number - 1])
+        require_site_answers(number, list_doubts(notes))
         frames.append(frame)
         for note in notes:
             # The commands that the notes suggest apply only to real devices.

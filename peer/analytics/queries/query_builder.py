@@ -241,7 +241,7 @@ def build_question(
             has_exact_times=card.has_exact_times,
             revision=revision,
         )
-        for column in find_third_codes(schema, binary):
+        for column in find_third_codes(schema, binary, card.columns):
             query = resolve_third_code(query, column)
         needed = _find_needed_revision(query, has_site)
         if needed > revision:

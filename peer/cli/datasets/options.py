@@ -219,22 +219,26 @@ def accept_task(
     ControlError, with a suggested fix, if the data is incompatible with the task.
     """
     from ...home.dataset_mappings import describe_saved_mapping
+    from .doubts import send_with_answers
 
     source = fields.get("source") or out.load_config().rows.source
     before = load_mapping(out.home, task_id, name)
     body = dict(fields)
-    if entries:
-        body["map"] = entries
     if proposed is not None:
         body["proposal"] = proposed
     if terms is not None and terms.to_body():
         body["terms"] = terms.to_body()
-    try:
+
+    def send(mapping: dict[str, str]) -> Accepted:
         progress: AbstractContextManager[object] = nullcontext()
         if source and is_large(source):
             progress = _show_read_progress(out, control, source)
+        request = body | {"map": mapping} if mapping else body
         with progress:
-            answer = routes.ACCEPT_TASK.call(control, task_id, body=body, timeout_s=READ_TIMEOUT_S)
+            return routes.ACCEPT_TASK.call(control, task_id, body=request, timeout_s=READ_TIMEOUT_S)
+
+    try:
+        answer = send_with_answers(out, send, entries, is_repeatable=False)
     except ControlError as error:
         error.next = extend_map_suggestion(error.next, name, fields, entries)
         raise

@@ -22,6 +22,7 @@ from ...text.unmatched_labels import format_unmatched
 from ..consent.own_columns import name_own_columns
 from ..consent.repeated_options import repeat_typed_options
 from ..consent.standing_consent import offer_standing_consent, offer_to_end_standing_consent
+from ..datasets.doubts import ask_about_doubts, send_with_answers
 from ..datasets.options import (
     ColumnValueParam,
     data_option,
@@ -42,7 +43,6 @@ from .display import (
     timeout_option,
     wait_for_answer,
 )
-from .doubts import ask_about_doubts
 from .plans import PLAN_COMMANDS, PLAN_FILE, apply_plan_terms
 from .spellings import advise_recoding, ask_for_meanings, suggest_mapping
 
@@ -158,6 +158,13 @@ def study() -> None:
 )
 @click.option("--unit", hidden=True)
 @click.option(
+    "--map",
+    "meanings",
+    type=ColumnValueParam("COLUMN:CELL=VALUE"),
+    multiple=True,
+    help="Say what a value of this device's file means. NA means a missing value.",
+)
+@click.option(
     "--no-contribute",
     is_flag=True,
     help="Use the file only for the column types, and contribute no rows.",
@@ -169,6 +176,7 @@ def new(
     columns: tuple[str, ...],
     categories: Pairs,
     ranges: Pairs,
+    meanings: Pairs,
     no_contribute: bool,
     is_sure: bool,
     updates: str | None,
@@ -204,7 +212,13 @@ def new(
     if "updates" not in terms and os.environ.get(ENVIRONMENT_VARIABLE):
         # The daemon applies its own default, but it does not see this command's environment.
         body["default_updates"] = load_default_updates(Home(out.home))
-    proposal = routes.NEW_STUDY.call(control, body=body | {"dry_run": True})
+    mapping = dict(meanings)
+
+    def propose(entries: dict[str, str]) -> StudyProposal:
+        trial = {"dry_run": True, "map": None if no_contribute else entries}
+        return routes.NEW_STUDY.call(control, body=body | trial)
+
+    proposal = send_with_answers(out, propose, mapping, is_repeatable=True)
     out.print_info(*format_columns(proposal))
     for note in proposal.notes or ():
         out.note(note)
@@ -220,10 +234,7 @@ def new(
         if no_contribute:
             result = routes.STUDY.call(control, study_id)
         else:
-            file = {"source": body["source"]}
-            if out.is_terminal and not is_sure:
-                check = routes.CHECK_STUDY.call(control, study_id, body=file)
-                file["map"] = ask_about_doubts(out, check.doubts or ())
+            file = {"source": body["source"], "map": mapping}
             result = routes.ACCEPT_STUDY.call(control, study_id, body=file)
             n_rows = result.rows
     except ControlError as error:
@@ -281,7 +292,7 @@ def accept(
     The review and the withheld columns then stay until you change them, and so does an end date.
     The dataset keeps the mapping and the units, and later tasks and studies start from them.
     """
-    from ...tabular.mapping.column_names import UNIT_KEY_SUFFIX
+    from ...tabular.mapping.column_names import SCALE_KEY_SUFFIX, UNIT_KEY_SUFFIX
     from .units import ask_for_units
 
     out = get_output()
@@ -315,7 +326,8 @@ def accept(
         and offer.updates == "batched"
         and not offer.epsilon
     )
-    if is_frozen and (unmatched or any(":" in text for text in mapping)):
+    has_recodes = any(":" in text and SCALE_KEY_SUFFIX not in text for text in mapping)
+    if is_frozen and (unmatched or has_recodes):
         out.note(advise_recoding(offer.name))
     elif unmatched and out.is_terminal and not is_sure:
         entries |= ask_for_meanings(out, unmatched)

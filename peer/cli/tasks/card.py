@@ -41,6 +41,7 @@ from ...text.formatting import join_names
 from ..models.forecast_answer import format_kind_advice
 from ..root_command import is_given
 from .column_question import ask_for_columns
+from .draft_doubts import settle_draft
 from .evaluation_options import get_evaluation_fields
 from .forecast_options import check_forecast_options, infer_forecast_schema
 from .model_question import ask_for_network
@@ -149,6 +150,13 @@ def draft_card(
             )
             raise ControlError(sentence, remedy, Exit.SCHEMA) from None
         raise
+    answers = {}
+    if not chosen.is_dry_run:
+        answers = settle_draft(out, draft.task, table, has_questions=bool(forecast and questions))
+    if answers:
+        # The answers can change the columns, their ranges and the step of a forecast.
+        meanings = tuple((table.mapping | answers).items())
+        return draft_card(out, control, name, source, replace(chosen, meanings=meanings))
     if options.is_interactive and options.model is None:
         neural = draft_network(draft.task, proposed, options, network, build)
         if neural is not None and ask_for_network(

@@ -90,7 +90,10 @@ async def choose_data(
     if has_frame:
         # A frame has the card's names and values, so only the withheld columns concern it.
         dataset = _find_parent(daemon, former, default)
-        inherited = dict.fromkeys(carried, ABSENT)
+        cells = {key: split_key(key, work.column_names)[1] for key in inherited}
+        # Answers to doubts about an earlier frame stay. A setting's cell begins with a space.
+        answered = [key for key, cell in cells.items() if cell and cell[0] != " " and not is_moved]
+        inherited = {key: inherited[key] for key in answered} | dict.fromkeys(carried, ABSENT)
     mapping = {**inherited, **given}
     is_continued = earlier.id in work.ids and not is_moved
     is_settled = work.study is None and is_continued and work.decision != "offered"

@@ -18,9 +18,11 @@ from ...home.config import TaskTable
 from ...home.datasets import is_frame
 from ...schemas.grant_schemas import AcceptanceOnTerms
 from ...text.errors import ControlError, Exit
+from ...text.reading_doubt import collect_proofs, list_doubts
 from ...text.user_messages import join_messages
 from ...worker.requests import CategoriesProposed, ProposeCategories
 from ..commands import find_summary, send_notice, submit_command
+from .doubts import require_settled, select_open_doubts
 from .planning import AcceptancePlan, plan_consent, refuse
 
 if TYPE_CHECKING:
@@ -134,6 +136,15 @@ async def _join_built_in_task(
         work = _find_extension(daemon, plan)
 
     report = await _read_rows(daemon, plan, work, table)
+    while True:
+        proofs = collect_proofs(select_open_doubts(plan, list_doubts(report.notes)))
+        if proofs.items() <= planned.map.items():
+            break
+        planned = msgspec.structs.replace(planned, map=planned.map | proofs)
+        report = await _read_rows(
+            daemon, plan, work, msgspec.structs.replace(table, map=planned.map)
+        )
+    require_settled(plan, list_doubts(report.notes))
     if plan.standing is not None and report.is_partly_labelled:
         raise refuse(
             "it has several targets and your rows are only partly labelled, so it can reveal single rows"

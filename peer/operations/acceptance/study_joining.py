@@ -12,11 +12,18 @@ from protocol.studies.study_definition import StudyCard
 from ...consent.study_disclosures import OPTIONAL_WARNING
 from ...core.events import ExtensionCommand, Seconds
 from ...core.studies.coordinator import Studies
-from ...core.studies.jobs import RegisterStudyFile, StudyFile, StudyFileRegistered
+from ...core.studies.jobs import (
+    PreviewStudy,
+    RegisterStudyFile,
+    StudyFile,
+    StudyFileRegistered,
+    StudyPreviewed,
+)
 from ...core.studies.stored_state import Enrolment
 from ...schemas.study_schemas import StudyAcceptance
 from ..commands import submit_command
 from ..descriptions.study_reports import StudyReporter
+from .doubts import require_settled
 from .planning import AcceptancePlan, plan_consent
 
 if TYPE_CHECKING:
@@ -50,7 +57,12 @@ async def join_study(
     study = StudyReporter(studies, plan.work.id, Seconds(daemon.clock.now()))
     card = study.log.card
     file = plan_study_file(daemon, plan)
+    if card.epsilon:
+        # Registering would replace the frozen rows of a private study.
+        preview = await daemon.read_file(PreviewStudy(card.encode(), file, {}))
+        require_settled(plan, preview.doubts if isinstance(preview, StudyPreviewed) else ())
     report = await daemon.read_file(RegisterStudyFile(card.encode(), plan.work.id, file))
+    require_settled(plan, report.doubts)
     confirm()
     # Only the owner can approve the release of very few rows.
     warnings = warn_of_few_rows(card, report.rows) if plan.standing is None else []

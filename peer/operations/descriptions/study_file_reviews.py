@@ -9,7 +9,6 @@ cause.
 from __future__ import annotations
 
 import asyncio
-import shlex
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -29,7 +28,7 @@ from ...tabular.dates.date_formats import LATEST_YEAR_KEY_SUFFIX
 from ...tabular.io.source_spec import stat_source
 from ...text.errors import ControlError
 from ...text.formatting import plural
-from ...text.reading_doubt import ReadingDoubt
+from ...text.reading_doubt import ReadingDoubt, format_map_options
 from ...text.user_messages import add_hint
 from ..commands import submit_command
 from .study_reports import StudyReporter
@@ -49,8 +48,7 @@ def describe_doubts(study: StudyReporter, doubts: Sequence[ReadingDoubt]) -> lis
 def _format_command(study: StudyReporter, entries: Mapping[str, str]) -> str:
     """Return the command that adds entries to the mapping of a study's file."""
     command = f"chinwag study accept {study.reference}" + " --review" * study.describe().is_reviewed
-    options = [f"--map {shlex.quote(f'{key}={value}')}" for key, value in entries.items()]
-    return " ".join([command, *options])
+    return f"{command} {format_map_options(entries)}"
 
 
 def _describe_negative_age(study: StudyReporter, age: NegativeAge) -> str:

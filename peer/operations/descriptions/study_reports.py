@@ -248,7 +248,10 @@ class StudyReporter:
             updates=msgspec.convert(card.update_policy, UpdatePolicy),
             notes=[],
             warnings=list(
-                map(describe_third_code, find_third_codes(columns, record.binary_columns))
+                map(
+                    describe_third_code,
+                    find_third_codes(columns, record.binary_columns, card.columns),
+                )
             ),
             optional_warning=OPTIONAL_WARNING if may_waive else None,
             devices=self._list_devices(),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 
 from ...local_api.response_model import ResponseModel
@@ -10,7 +12,8 @@ from ...status.status_fields import WaitAction
 
 class MessageDetails(ResponseModel, frozen=True):
     """The values behind an error message: its wording without commands, the options that it
-    suggests, its cause and its column.
+    suggests, its cause and its column. Each of the `doubts` is a question about the file, with the
+    mapping entries for either answer.
     """
 
     plain: str
@@ -18,6 +21,7 @@ class MessageDetails(ResponseModel, frozen=True):
     label: str | None
     cause: str | None
     column: str | None
+    doubts: list[dict[str, Any]] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Fault(ResponseModel, frozen=True):

@@ -12,7 +12,7 @@ from ...expressions.local_table import Floats
 from ...learning.errors import DataError
 from ..encoding.encoders import resolve_day_order, select_overrides
 from ..io.number_formats import NUMERIC_MISSING
-from ..io.table import quote_cell
+from ..io.table import Table, quote_cell
 from ..private_reading import create_date_detector
 from ..profiling.column_format_detector import CellExamples
 from ..profiling.override_notes import offer_value
@@ -27,6 +27,7 @@ from .date_coverage import (
     list_confirmed_days,
     list_missing_days,
 )
+from .date_doubts import describe_day_order
 from .date_formats import LAST_SHORT_YEAR, find_stated_order
 from .new_dates import NewDateDetector
 
@@ -40,12 +41,13 @@ def parse_dates(
     infers_order: bool = True,
     counts: Ints | None = None,
     is_new: bool = False,
+    table: Table | None = None,
 ) -> tuple[Floats, list[str]]:
     """Parse a column of date strings into days since 1970, and return them with warnings about
     ambiguous cells.
 
     Placeholders such as 2999-12-31 are missing. `counts` gives the number of rows that each cell
-    stands for, by default one.
+    stands for, by default one. The other dates of the `table` can prove the order of day and month.
 
     `mapping` holds the user's corrections as {"column:cell": date}, and `command` is the CLI
     command suggested for adding one. Raises DataError for an invalid date. Differential privacy
@@ -89,10 +91,7 @@ def parse_dates(
         )
     if form.is_unclear or form.decisive_cell:
         for k in np.flatnonzero(differs & ~np.isnat(swapped))[:1].tolist():
-            statement = f"{name}: {cells[k]} was read as {dates[k]}{form.reason}."
-            notes.append(
-                offer_value(statement, f"is {swapped[k]}", command, name, cells[k], str(swapped[k]))
-            )
+            notes += describe_day_order(name, cells[k], form, command, table)
     days = dates.astype(np.int64)
     is_missing |= np.isin(days, list_missing_days(overrides))
     day_counts = DayCounts()
@@ -125,4 +124,4 @@ def _select_placeholders(
         notes.append(
             f"{name}: further placeholder dates count as missing ({format_rows(counts.count(missing[MAX_LISTED_DAYS:]))})."
         )
-    return missing, notes + describe_placeholders(name, counts, kept, command)
+    return missing, notes + describe_placeholders(name, counts, kept, command, is_doubt=True)

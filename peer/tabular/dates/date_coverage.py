@@ -354,18 +354,21 @@ def _find_iso_day(text: str) -> int | None:
 
 
 def describe_placeholders(
-    name: str, counts: DayCounts, days: Sequence[int], command: str
+    name: str, counts: DayCounts, days: Sequence[int], command: str, *, is_doubt: bool = False
 ) -> list[str]:
     """Return a warning for each suspected placeholder that was read as a date.
 
-    `command` takes a mapping as its next argument, and is empty if the user cannot give one.
+    `command` takes a mapping as its next argument, and is empty if the user cannot give one. The
+    warnings carry doubts if `is_doubt`, as for dates from which ages are computed.
     """
     notes = []
     for day in days[:MAX_LISTED_DAYS]:
         text = format_day(day)
         note = f"{name}: {text} lies far from all other dates but was read as a date ({format_rows(counts.count([day]))})."
         if command:
-            note = offer_value(note, "means missing", command, name, text, "NA")
+            note = offer_value(
+                note, "means missing", command, name, text, "NA", text if is_doubt else None
+            )
         notes.append(note)
     return notes
 

@@ -1,80 +1,124 @@
-"""Doubts about the century of two-digit years, and about an order of day and month that another
-column contradicts.
-"""
+"""Doubts about the century of two-digit years, and about the order of day and month."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from datetime import date
 from typing import Final
 
+import msgspec
 import numpy as np
+from numpy.typing import NDArray
 
-from ...text.reading_doubt import ReadingDoubt, YearQuestion
-from ..encoding.encoders import resolve_day_order
+from ...text.reading_doubt import ReadingDoubt, YearQuestion, attach_doubts, list_doubts
 from ..io.table import Table
+from ..profiling.override_notes import offer_value
 from .date_formats import (
     LAST_SHORT_YEAR,
     LATEST_YEAR_KEY_SUFFIX,
     MIN_LATEST_YEAR,
+    DateFormat,
     DateFormatDetector,
-    detect_date_format,
     find_short_years,
 )
 
 MAX_YEARS_AHEAD: Final = 10
 """Appointments and dates of expiry lie in the future too, but seldom further than this."""
 
+BIRTH_NAME: Final = re.compile(
+    r"birth|(?<![a-z])(born|d\.?o\.?b|geb(?![a-z])|ddn)|brthd|gebur|geboor|geboren|naiss|nacim|nasc",
+    re.IGNORECASE,
+)
+
+MAX_AGE: Final = 110
+"""Age in years above which a century counts as impossible."""
+
+Dates = NDArray[np.datetime64]
+
 
 def find_century_doubts(
-    name: str, cells: Sequence[str], overrides: Mapping[str, str], this_year: int
+    name: str, cells: Sequence[str], dates: Dates, today: date, other_dates: Dates | None = None
 ) -> list[ReadingDoubt]:
-    """Return a doubt if a two-digit year is read as a year far in the future."""
-    cells = [cell for cell in cells if cell not in overrides]
-    form = detect_date_format(cells)
-    if form is None or LATEST_YEAR_KEY_SUFFIX.removeprefix(":") in overrides:
+    """Return a doubt if a two-digit year is read as one far in the future, or as a birth that
+    follows today or the earliest of the row's `other_dates`. All arguments have one item per row.
+    """
+    if BIRTH_NAME.search(name):
+        return _find_birth_doubts(name, cells, dates, today, other_dates)
+    late = find_short_years(cells, dates, after=today.year + MAX_YEARS_AHEAD)
+    return [_build_century_doubt(name, cells[late[0]], dates[late[0]], today.year)] if late else []
+
+
+def _find_birth_doubts(
+    name: str, cells: Sequence[str], dates: Dates, today: date, other_dates: Dates | None
+) -> list[ReadingDoubt]:
+    short = np.array(find_short_years(cells, dates, after=MIN_LATEST_YEAR), np.intp)
+    limits = np.full(len(dates), np.datetime64(today))
+    if other_dates is not None:
+        limits = np.fmin(limits, other_dates)
+    years, limit_years = (_to_years(each[short]) for each in (dates, limits))
+    late = short[years > limit_years]
+    if not late.size:
         return []
-    dates = resolve_day_order(form, overrides).parse(cells)
-    late = find_short_years(cells, dates, after=this_year + MAX_YEARS_AHEAD)
-    if not late:
-        return []
-    statement = f"{name}: {cells[late[0]]} was read as {str(dates[late[0]])[:10]}."
-    question = f"Are the dates after {this_year} a century earlier?"
+    # Two-digit years repeat, so the search needs only the distinct pairs.
+    years, limit_years = np.unique([years, limit_years], axis=1)
+    candidates = np.arange(today.year, MIN_LATEST_YEAR - 1, -1)
+    readings = candidates[:, None] - (candidates[:, None] - years) % 100
+    ages = limit_years - readings
+    n_unborn = (ages < 0).sum(axis=1)
+    n_too_old = (ages > MAX_AGE).sum(axis=1)
+    best = np.lexsort((np.ptp(readings, axis=1), n_too_old, n_unborn))[0]
+    is_best = (readings == readings[best]).all(axis=1)
+    # Appended rows may be older or younger, so the limit should lie far from both ends.
+    latest_year = today.year if is_best[0] else int(np.median(candidates[is_best]))
+    doubt = _build_century_doubt(name, cells[late[0]], dates[late[0]], latest_year)
+    is_possible = (n_unborn == 0) & (n_too_old == 0)
+    # A delivery is a birth too and may follow an admission, but no birth lies in the future.
+    if years.max() > today.year and (is_possible == is_best).all():
+        proof = f"{name}: two-digit years are read as {latest_year} at the latest, since a birth precedes the other dates."
+        doubt = msgspec.structs.replace(doubt, proof=proof)
+    return [doubt]
+
+
+def _to_years(dates: Dates) -> NDArray[np.int64]:
+    return dates.astype("datetime64[Y]").astype(np.int64) + 1970
+
+
+def _build_century_doubt(name: str, cell: str, read: np.datetime64, latest: int) -> ReadingDoubt:
+    statement = f"{name}: {cell} was read as {str(read)[:10]}."
+    question = f"Are the dates after {latest} a century earlier?"
     key = name + LATEST_YEAR_KEY_SUFFIX
     prompt = f"Latest year that {name} can hold, from {MIN_LATEST_YEAR} to {LAST_SHORT_YEAR}"
     year = YearQuestion(prompt, key, MIN_LATEST_YEAR, LAST_SHORT_YEAR)
-    if_yes = {key: str(this_year)}
-    if_no = {key: str(LAST_SHORT_YEAR)}
-    return [ReadingDoubt(statement, question, if_yes, if_no, year=year)]
+    return ReadingDoubt(
+        statement, question, {key: str(latest)}, {key: str(LAST_SHORT_YEAR)}, year=year
+    )
 
 
-def find_order_doubts(
-    name: str, cells: Sequence[str], overrides: Mapping[str, str], table: Table
-) -> list[ReadingDoubt]:
-    """Return a doubt if a column leaves its order open, and the table's other dates in the same
-    notation prove another order than the one in which it is read.
+def describe_day_order(
+    name: str, cell: str, form: DateFormat, command: str, table: Table | None = None
+) -> list[str]:
+    """Return the note on how a cell that fits two orders of day and month was read.
+
+    It carries a doubt if the column leaves the order open. The other dates of the `table` can
+    prove an order, if they have the same notation.
     """
-    detector = DateFormatDetector()
-    detector.add(cells)
-    form = resolve_day_order(detector.date_form, overrides)
-    if not form.is_unclear:
-        return []
-    proofs = _list_proven_orders(table, _find_separator(detector.ambiguous_cell))
-    if len(proofs) != 1:
-        return []
-    [(order, witness)] = proofs.items()
-    taken = form.parse(cells)
-    proven = form.with_order(order).parse(cells)
-    differing = np.flatnonzero((taken != proven) & ~np.isnat(taken))
-    if not differing.size or np.isnat(proven[differing]).any():
-        return []
-    cell = cells[differing[0]]
     read = form.format_day(cell)
-    meant = form.with_order(order).format_day(cell)
-    key = f"{name}:{cell}"
-    statement = f"{name}: {cell} was read as {read}, although {witness} has another order."
-    proof = f"{name}: {cell} is read as {meant}, in the order of {witness}."
-    return [ReadingDoubt(statement, f"Is it {meant}?", {key: meant}, {key: read}, proof)]
+    other = form.alternative.format_day(cell)
+    statement = f"{name}: {cell} was read as {read}{form.reason}."
+    reading = read if form.is_unclear else None
+    note = offer_value(statement, f"is {other}", command, name, cell, other, reading)
+    if table is None or not form.is_unclear:
+        return [note]
+    proofs = _list_proven_orders(table, _find_separator(cell))
+    if proofs.keys() == {form.order}:
+        return []
+    if proofs.keys() == {form.alternative.order}:
+        proof = (
+            f"{name}: {cell} is read as {other}, in the order of {proofs[form.alternative.order]}."
+        )
+        attach_doubts(note, [msgspec.structs.replace(list_doubts([note])[0], proof=proof)])
+    return [note]
 
 
 def _list_proven_orders(table: Table, separator: str) -> dict[int, str]:

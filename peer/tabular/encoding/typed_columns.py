@@ -11,6 +11,7 @@ from itertools import compress
 from typing import NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from protocol.studies.queries import MAX_LABEL_CHARS, NUMBER, StudyColumn
 
@@ -18,7 +19,8 @@ from ...expressions.local_table import OTHER, Floats, Frame
 from ...text.cell_text import MISSING, canonicalize_label, category_key
 from ...text.reading_doubt import ReadingDoubt
 from ..dates.date_columns import parse_dates
-from ..dates.date_doubts import find_century_doubts, find_order_doubts
+from ..dates.date_doubts import BIRTH_NAME, find_century_doubts
+from ..dates.date_formats import LATEST_YEAR_KEY_SUFFIX
 from ..io.label_text import compute_digest_suffix
 from ..io.table import quote_cell
 from ..mapping.column_request import request_study_column
@@ -43,6 +45,7 @@ def read_typed_columns(mapped: MappedTable, columns: Sequence[StudyColumn]) -> T
     labels = {}
     notes = []
     doubts = []
+    date_cells: dict[str, list[str]] = {}
     for column in columns:
         name = column.name
         if name not in distinct:
@@ -61,10 +64,11 @@ def read_typed_columns(mapped: MappedTable, columns: Sequence[StudyColumn]) -> T
                 infers_order=not mapped.is_noisy,
                 counts=counts,
                 is_new=mapped.is_new,
+                table=None if mapped.is_noisy or mapped.is_new else mapped.table,
             )
-            doubts += find_century_doubts(name, distinct[name], overrides, date.today().year)
-            if not (mapped.is_noisy or mapped.is_new):
-                doubts += find_order_doubts(name, distinct[name], overrides, mapped.table)
+            if name + LATEST_YEAR_KEY_SUFFIX not in mapped.mapping:
+                stated = [overrides.get(cell, cell) for cell in distinct[name]]
+                date_cells[name] = np.array(stated, object)[indices].tolist()
         else:
             has_decimal_comma = mapped.table.has_decimal_comma
             recoder = Recoder(mapped.list_meanings(request_study_column(column)), has_decimal_comma)
@@ -82,7 +86,26 @@ def read_typed_columns(mapped: MappedTable, columns: Sequence[StudyColumn]) -> T
         values[name] = codes[indices]
         notes += remarks
     frame = Frame({column.name: column for column in columns}, values, labels)
+    for name, cells in date_cells.items():
+        doubts += _find_century_doubts(frame, name, cells, is_noisy=mapped.is_noisy)
     return TypedColumns(frame, notes, doubts)
+
+
+def _find_century_doubts(
+    frame: Frame, name: str, cells: Sequence[str], *, is_noisy: bool
+) -> list[ReadingDoubt]:
+    """Return a doubt about a date column's two-digit years. In a noisy table it has no proof,
+    because no row may change how another is read.
+    """
+    others = [
+        frame.values[column.name]
+        for column in frame.schema.values()
+        if column.is_date and not BIRTH_NAME.search(column.name)
+    ]
+    earliest = np.fmin.reduce(others).astype("datetime64[D]") if others else None
+    dates = frame.values[name].astype("datetime64[D]")
+    doubts = find_century_doubts(name, cells, dates, date.today(), earliest)
+    return [replace(doubt, proof="") if is_noisy else doubt for doubt in doubts]
 
 
 def _scan_table(

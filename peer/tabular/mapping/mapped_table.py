@@ -11,7 +11,7 @@ in a file, and give its owner the same messages and remedies.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import numpy as np
@@ -21,9 +21,10 @@ from ...learning.errors import DataError
 from ...learning.measurement_units import convert_values
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.cell_text import MISSING
+from ..dates.date_doubts import describe_day_order
 from ..dates.date_formats import DateFormat, DateFormatDetector
 from ..dates.new_dates import NewDateDetector
-from ..encoding.encoders import select_overrides
+from ..encoding.encoders import resolve_day_order, select_overrides
 from ..io.growing_file_reader import ProgressCallback
 from ..io.table import Table, capitalize_first, quote_cell
 from ..io.tokenizer import Block
@@ -284,7 +285,20 @@ def _infer_formats(
         for block in inferred.blocks():
             for name, detector in detectors.items():
                 detector.add(block.columns[places[name]])
-    return inferred, {name: detector.form for name, detector in detectors.items()}
+    notes = list(inferred.notes)
+    for column in request.select("timestamp"):
+        if column.name not in detectors or is_new:
+            continue
+        detector = detectors[column.name]
+        if detector.form is None:
+            continue
+        form = resolve_day_order(detector.form, select_overrides(mapping, column.name))
+        if form.is_unclear:
+            witness = None if is_noisy else inferred
+            cell = detector.ambiguous_cell
+            notes += describe_day_order(column.name, cell, form, request.command.prefix, witness)
+    forms = {name: detector.form for name, detector in detectors.items()}
+    return replace(inferred, notes=tuple(notes)), forms
 
 
 class Recoder:

@@ -79,6 +79,9 @@ MIN_EVIDENCE_SHARE: Final = 0.1
 others. Fewer may be errors, such as one code that a logger repeats.
 """
 
+USUAL_COUNT: Final = 8.0
+"""A suspected code that is nearly always a count, so it gets a note but raises no doubt."""
+
 OTHER_MARK: Final = {".": ",", ",": "."}
 
 
@@ -542,7 +545,10 @@ class FormatDetector:
             taken, other = (as_integer, as_decimal) if is_thousands else (as_decimal, as_integer)
             if not is_certain:
                 statement = f"{self.name}: {digits} was read as {taken}{reason}."
-                notes.append(self._offer(statement, f"is {other}", digits, other))
+                # The decimal mark that goes with the file's delimiter needs no confirmation.
+                is_usual = not is_thousands and mark == ("," if self.has_semicolons else ".")
+                reading = None if is_usual else taken
+                notes.append(self._offer(statement, f"is {other}", digits, other, reading))
             if (
                 is_thousands != (mark == "," and not self.has_semicolons)
                 and mark not in self.stated_marks
@@ -639,7 +645,10 @@ class FormatDetector:
                 statement = f"{start} but was read as a number ({cells})."
                 if self.is_new:  # The user of a model file may have no task to map.
                     statement += " An empty cell would count as missing."
-                yield self._offer(statement, "means missing", text, "NA")
+                # On a scale of a few values, such as doses or visits, 0 is one more level.
+                is_level = code == 0.0 and len(self.distinct_numbers) < MIN_MEASUREMENTS
+                reading = None if is_level or code == USUAL_COUNT else text
+                yield self._offer(statement, "means missing", text, "NA", reading)
 
     def _describe_words(self) -> Iterator[str]:
         """Yield notes on the cells of a numeric column that are not plain numbers."""
@@ -669,7 +678,7 @@ class FormatDetector:
             short = f"{parse_duration(cell, has_hours=False):.0f}"
             long = f"{parse_duration(cell, has_hours=True):.0f}"
             yield self._offer(
-                f"{self.name}: {cell} was read as {short} seconds.", f"is {long}", cell, long
+                f"{self.name}: {cell} was read as {short} seconds.", f"is {long}", cell, long, short
             )
         if self.missing.count:
             yield f"{self.name}: {_format_examples(self.missing.texts)} counts as missing ({plural(self.missing.count, 'cell')})."
@@ -755,12 +764,20 @@ class FormatDetector:
             return SeparatorReading(False, is_thousands, f" because of {evidence}")
         return SeparatorReading(True, is_thousands)
 
-    def _offer(self, statement: str, alternative: str, cell: str, meaning: str) -> str:
+    def _offer(
+        self, statement: str, alternative: str, cell: str, meaning: str, reading: str | None = None
+    ) -> str:
         """Return a note with which the user can specify how a value in this column is
-        interpreted.
+        interpreted. `offer_value` explains the arguments.
         """
         return offer_value(
-            statement, alternative, self.command, self.card_name or self.name, cell, meaning
+            statement,
+            alternative,
+            self.command,
+            self.card_name or self.name,
+            cell,
+            meaning,
+            reading,
         )
 
 

@@ -11,6 +11,7 @@ from typing import Final
 from ...learning.encoded_dataset import MAX_VALUE
 from ...text.cell_text import parse_float
 from ..dates.date_coverage import describe_placeholders
+from ..dates.date_doubts import describe_day_order
 from ..dates.date_formats import DateFormat
 from ..io.date_parsing import DAY_S, SERIALS, UNIX_TIME, parse_date_cells
 from .column_profile import MAP_COMMAND, MAX_LISTED, ColumnProfiler
@@ -177,7 +178,7 @@ def _describe_interpretation(column: ColumnProfiler) -> list[str]:
     """
     if column.column_type == DATE and (form := column.date_form) is not None:
         if form.is_unclear:
-            return [_describe_date_ambiguity(column, form)]
+            return describe_day_order(column.name, column.dates.ambiguous_cell, form, MAP_COMMAND)
         if (
             form.has_date
             or column.declared_type
@@ -241,21 +242,4 @@ def _may_be_dates(column: ColumnProfiler) -> bool:
         is_near
         and all(cell.isdecimal() for cell in column.distinct)
         and bool(column.low % 10 or column.high % 10)
-    )
-
-
-def _describe_date_ambiguity(column: ColumnProfiler, form: DateFormat) -> str:
-    """Describe how an ambiguous order of day, month and year was resolved and how to override
-    it.
-    """
-    cell = column.dates.ambiguous_cell
-    taken = form.format_day(cell)
-    other = form.alternative.format_day(cell)
-    return offer_value(
-        f"{column.name}: {cell} was read as {taken}.",
-        f"is {other}",
-        MAP_COMMAND,
-        column.name,
-        cell,
-        other,
     )

@@ -31,6 +31,17 @@ DOUBTS: Final[dict[Doubt, str]] = {
     "range": "its name suggests a direction, but its numbers are not degrees from 0 to 360",
 }
 
+RIVAL_KINDS: Final[dict[tuple[SeriesKind, Doubt | None], SeriesKind]] = {
+    ("amount", "window"): "level",
+    ("total", "window"): "level",
+    ("amount", "accumulates"): "total",
+    ("total", "accumulates"): "level",
+    ("amount", "falls"): "total",
+    ("level", "wraps"): "angle",
+    ("level", "range"): "angle",
+}
+"""The other reading for each guess that the numbers contradict. The owner must choose one."""
+
 EVENTS: Final[dict[Event, str]] = {
     "contradicted": "readings that their neighbours contradict were set aside",
     "repeated": "different amounts with the same time were averaged",

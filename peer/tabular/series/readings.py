@@ -30,6 +30,7 @@ from ...learning.forecasting.totals import detect_counter
 from ...learning.models.forecast import get_settings
 from ...learning.stats.sufficient_statistics import Floats
 from ...text.formatting import format_quantity
+from ...text.reading_doubt import ReadingDoubt
 from ...text.user_messages import add_hint
 from ..dates.split_timestamps import (
     find_clock_column,
@@ -45,11 +46,12 @@ from ..io.growing_file_reader import ProgressCallback
 from ..io.source_spec import SourceLike
 from ..io.table import Table
 from ..loader import read_rows_and_table
+from ..mapping.column_names import KIND_KEY_SUFFIX
 from .clock_changes import count_clock_changes
 from .kind_inference import Doubt, KindDecision, infer_kind
 from .mixed_series import SeriesChecker
 from .reading_kinds import find_stated_kind, find_unit_in_name, interpret_name, names_an_amount
-from .reading_notes import DOUBTS, KINDS, describe_events, describe_wrong_times
+from .reading_notes import DOUBTS, KINDS, RIVAL_KINDS, describe_events, describe_wrong_times
 from .wrong_clocks import find_wrong_times
 
 EPOCH: Final = datetime(1970, 1, 1)
@@ -200,6 +202,16 @@ class Readings:
             return None
         consequence = self.describe_consequence(name, unit)
         return f"{name} may be misread, because {DOUBTS[self.doubt]}. For now, it {consequence}."
+
+    def list_doubts(self, name: str, unit: str | None) -> list[ReadingDoubt]:
+        """Return the question that the owner must answer if the numbers contradict the kind."""
+        rival = RIVAL_KINDS.get((self.kind, self.doubt))
+        statement = self.describe_doubt(name, unit)
+        if rival is None or statement is None:
+            return []
+        key = name + KIND_KEY_SUFFIX
+        question = f"Is it right instead that it {KINDS[rival]}?"
+        return [ReadingDoubt(statement, question, {key: rival}, {key: self.kind})]
 
     def to_datetime(self, time_s: int) -> datetime:
         """Convert a wall-clock time to a datetime, which is naive if the log states no time

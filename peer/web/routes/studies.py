@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -39,8 +40,10 @@ from ...core.studies.jobs import (
     StudyFile,
     UnitsUnknown,
 )
+from ...daemon.dataset_catalog import list_study_columns
 from ...expressions.errors import StudyError, require_per_site
 from ...home.config import UpdatePolicy, load_config
+from ...home.dataset_mappings import complete_mapping
 from ...local_api.api_client import match_tasks
 from ...operations.acceptance.joining import apply_acceptance
 from ...operations.acceptance.notes import describe_carried_choices
@@ -65,8 +68,9 @@ from ...schemas import study_schemas as schemas
 from ...schemas.requests import RequestModel
 from ...schemas.responses import ResponseModel
 from ...schemas.responses.base import MessageDetails
+from ...tabular.mapping.column_names import ABSENT
 from ...text.errors import ControlError, Exit, NotFound
-from ...text.reading_doubt import ReadingDoubt
+from ...text.reading_doubt import ReadingDoubt, require_answers
 from ...text.user_messages import UserMessage, add_hint, describe_message, get_error_message
 from ..routing import ApiRoute, json_route, parse_query
 from ..static import HEADERS
@@ -258,6 +262,8 @@ class StudyApi:
         with _convert_study_errors(), convert_wire_errors("study"):
             card = build_card(terms, columns, identity.network, identity.peer, os.urandom(16))
             signed = sign_card(STUDY, card.encode(), identity.key)
+        if params.map is not None:
+            await self._check_own_file(card, job.source, params.map)
         if not params.dry_run:
             await submit_command(
                 self._daemon, ExtensionCommand(Studies.name, "create", {"card": signed})
@@ -288,6 +294,20 @@ class StudyApi:
             disclosure=record.list_details(),
             form=form,
         )
+
+    async def _check_own_file(self, card: StudyCard, source: str, given: dict[str, str]) -> None:
+        """Raise ControlError if the file that the analyst will contribute leaves a doubt open."""
+        mapping = given
+        dataset = self._daemon.datasets.registry.find(source)
+        if dataset is not None:
+            entries = dict.fromkeys(set(dataset.withheld) & {c.name for c in card.columns}, ABSENT)
+            wanted = list_study_columns(card)
+            mapping = complete_mapping(dataset.mapping, dataset.columns, wanted, entries | given)
+        file = StudyFile(source, mapping, settles=True)
+        preview = await self._daemon.read_file(PreviewStudy(card.encode(), file, {}))
+        if not isinstance(preview, UnitsUnknown):
+            words = ["chinwag", "study", "new", card.name, "--data", source]
+            require_answers(preview.doubts, shlex.join(words))
 
     async def check(self, request: Request, params: StudyCheckRequest) -> Mapping[str, Any]:
         """Read a dataset as a study would, and list the values that the analyst spells differently.

@@ -13,13 +13,15 @@ from peer.analytics.queries.query_builder import build_card
 from peer.analytics.queries.request_schemas import StudyOptions
 from peer.analytics.spellings import count_labels, list_binary_columns
 from peer.analytics.third_codes import find_third_codes
-from peer.cli.studies.doubts import ask_about_doubts
+from peer.cli.datasets.doubts import ask_about_doubts
 from peer.core.studies.jobs import NegativeAge
 from peer.learning.errors import DataError
 from peer.tabular.dates.date_doubts import find_century_doubts
+from peer.tabular.dates.date_formats import DateFormat
 from protocol.studies.queries import DATE_UNIT, StudyColumn
 
 LABEL = [StudyColumn("x", False)]
+NUMBER = [StudyColumn("x", True)]
 DATES = [StudyColumn(name, True, unit=DATE_UNIT) for name in ("x", "y")]
 
 
@@ -47,7 +49,72 @@ def list_days(rows, name, count):
     [("14/03/38", True), ("14/03/37", False), ("14/03/2052", False), ("14/03/69", False)],
 )
 def test_two_digit_year_is_doubted_only_over_ten_years_ahead(cell, is_doubted):
-    assert bool(find_century_doubts("x", [cell], {}, this_year=2027)) == is_doubted
+    dates = DateFormat(has_date=True, has_time=False).parse([cell])
+    assert bool(find_century_doubts("x", [cell], dates, date(2027, 1, 1))) == is_doubted
+
+
+def find_birth_doubts(births, admissions):
+    cells = [f"14/03/{year % 100:02}" for year in births]
+    dates = DateFormat(has_date=True, has_time=False).parse(cells)
+    others = admissions and np.array(list(map(str, admissions)), "datetime64[D]")
+    return find_century_doubts("date_of_birth", cells, dates, date(2027, 1, 1), others)
+
+
+@pytest.mark.parametrize(
+    ("births", "admissions", "is_proven"),
+    [
+        ([1914, 1925, 1954], [2012, 2015, 2019], True),
+        ([1930, 1935], [2020, 2020], True),
+        ([1934, 1978, 2009], [2022, 2022, 2022], True),
+        ([1920, 1925, 1930, 1954], None, False),
+        ([1916, 1925], [2012, 2015], False),
+    ],
+)
+def test_advised_century_leaves_no_birth_after_the_other_dates(births, admissions, is_proven):
+    [doubt] = find_birth_doubts(births, admissions)
+    [latest] = map(int, doubt.if_yes.values())
+    assert [latest - (latest - year) % 100 for year in births] == births
+    assert bool(doubt.proof) == is_proven
+
+
+def test_births_before_the_other_dates_raise_no_doubt():
+    assert not find_birth_doubts([1975, 2005, 2021], [2021, 2021, 2021])
+
+
+@pytest.mark.parametrize(
+    ("columns", "cells", "expected"),
+    [
+        (NUMBER, ["0", *map(str, range(180, 189))], [np.nan, 0]),
+        (NUMBER, ['"1,476"', '"2,031"', '"3,500"'], [1.476, 1476]),
+        (NUMBER, ["7:45", "12:30"], [27_900, 465]),
+        (DATES[:1], ["02/01/1970", "05/01/1970", "03/01/1970"], [31, 1]),
+    ],
+    ids=["code", "thousands", "duration", "order"],
+)
+@pytest.mark.parametrize("is_private", [False, True])
+def test_either_answer_settles_a_doubt(read, columns, cells, expected, is_private):
+    terms = {"epsilon": 1.0, "ranges": {"x": (1900.0, 2000.0)}} if is_private else {}
+    if is_private and columns != NUMBER:
+        with pytest.raises(DataError, match="order of day and month"):
+            read(columns, cells, **terms)
+        return
+    [doubt] = read(columns, cells, **terms).doubts
+    answered = [read(columns, cells, mapping=each, **terms) for each in (doubt.if_yes, doubt.if_no)]
+    np.testing.assert_equal([rows.frame.values["x"][0] for rows in answered], expected)
+    assert not any(rows.doubts for rows in answered)
+
+
+@pytest.mark.parametrize(
+    "cells",
+    [["1.476", "2.031", "3.500"], ["0", "1", "2", "3"], ["8", *"1234" * 3], ["-999", "61", "75"]],
+)
+def test_ordinary_numbers_and_certain_codes_raise_no_doubt(read, cells):
+    assert not read(NUMBER, cells).doubts
+
+
+def test_order_that_another_column_confirms_raises_no_doubt(read):
+    rows = read(DATES, ["20/01/2021", "25/03/2021"], ["02/01/2021", "05/01/2021"], settles=False)
+    assert (rows.doubts, rows.notes) == ([], [])
 
 
 def test_either_answer_settles_the_century(read):
@@ -249,3 +316,9 @@ def test_third_code_is_a_few_more_levels_of_a_binary_column(n_levels, n_warnings
     levels = tuple(map(str, range(n_levels)))
     columns = [StudyColumn(name, True, levels=levels) for name in ("x", "y")]
     assert len(find_third_codes(columns, ["x"])) == n_warnings
+
+
+def test_rare_value_is_a_third_code_only_beside_declared_levels():
+    columns = [StudyColumn("x", True, levels=("0", "1"), has_other=True)]
+    assert find_third_codes(columns, ["x"], NUMBER) == []
+    assert find_third_codes(columns, ["x"], columns) == columns

@@ -1,12 +1,17 @@
 // A button that runs an asynchronous action and shows any error next to itself.
 
+import { runWithAnswers } from "./api.js";
 import { h, announce } from "./dom.js";
+import { createDoubtQuestions } from "./reading-doubts.js";
 import { refresh } from "./state.js";
 import { renderAction } from "./waits.js";
+
+let buttonCount = 0;
 
 /** Create the button and its error box. `renderFix` may return an element to show instead of the daemon's suggested command. */
 export function actionButton(text, successMessage, action, props = {}, renderFix = () => null) {
 	const errorBox = h("div", { class: "fault", role: "alert" });
+	const doubts = createDoubtQuestions(`action-${++buttonCount}`);
 	const button = h(
 		"button",
 		{
@@ -17,12 +22,13 @@ export function actionButton(text, successMessage, action, props = {}, renderFix
 				button.disabled = true;
 				errorBox.replaceChildren();
 				try {
-					await action();
+					await runWithAnswers(doubts.read(), action);
 					await refresh();
 					announce(successMessage);
 				} catch (error) {
-					const fix = renderFix(error) ?? (error.action ? renderAction(error.action) : "");
-					errorBox.replaceChildren(h("p", {}, error.message), fix);
+					doubts.show(error.details?.doubts);
+					if (error.details?.doubts) errorBox.replaceChildren(h("p", {}, error.details.plain), doubts.element);
+					else errorBox.replaceChildren(h("p", {}, error.message), renderFix(error) ?? (error.action ? renderAction(error.action) : ""));
 				}
 				button.disabled = false;
 			},

@@ -15,7 +15,20 @@ export const fetchRoute = (path, { headers, ...options }) => fetch(ROOT + path, 
 /** Return the URL of a route for an image, link or event stream, none of which can send a header. */
 export const buildUrl = (path) => `${ROOT}${path}?page_key=${getKey()}`;
 
+let currentAnswers = {};
+
+/** Run an action so that each acceptance in it includes the mapping entries that answer the doubts of its last attempt. */
+export async function runWithAnswers(answers, action) {
+	currentAnswers = answers;
+	try {
+		await action();
+	} finally {
+		currentAnswers = {};
+	}
+}
+
 async function call(method, path, body) {
+	if (path.endsWith("/accept") && Object.keys(currentAnswers).length > 0) body = { ...body, map: { ...body.map, ...currentAnswers } };
 	const isFile = body instanceof Blob;
 	const response = await fetchRoute(path, {
 		method,

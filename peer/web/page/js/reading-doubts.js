@@ -1,4 +1,4 @@
-// Questions about how a study reads the owner's file, such as the century of a two-digit year.
+// Questions about how a task or study reads the owner's file, such as the century of a two-digit year.
 
 import { createInput, createSelect, renderField } from "./controls.js";
 import { h } from "./dom.js";

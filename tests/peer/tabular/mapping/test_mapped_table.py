@@ -3,7 +3,6 @@ advice.
 """
 
 import csv
-import re
 import shlex
 from itertools import pairwise
 
@@ -20,6 +19,7 @@ from peer.tabular.mapping.column_mapping import ColumnMismatch
 from peer.tabular.mapping.unit_conversion import UnitMismatch
 from peer.tabular.profiling.column_types import make_one_hot_columns
 from peer.text.cell_text import category_key
+from peer.text.reading_doubt import list_doubts
 from protocol.cards.task_drafts import NO_TARGET, draft_task
 from protocol.cards.tasks import Column
 from protocol.studies.queries import StudyColumn
@@ -170,8 +170,9 @@ def test_advice_never_declares_an_unmatched_column_missing(tmp_path, read):
 def test_advice_for_a_code_in_a_renamed_column_uses_the_name_on_the_card(tmp_path, read):
     source = write_clinic(tmp_path, ["creatinine", "size", "Grading", "sex"])
     (note,) = [note for note in read(source, {"grade": "Grading"})[2] if "stands apart" in note]
-    advice = paste(re.search(r"chinwag .*", note)[0])
-    assert advice["grade:9"] == "NA"
+    advice = list_doubts([note])[0].if_yes
+    assert advice == {"grade:9": "NA"}
+    assert "grade:9=NA" in note
     assert np.isnan(read(source, {"grade": "Grading"} | advice)[0][:, 2]).sum() == 5
 
 

@@ -1,0 +1,168 @@
+"""No interface shares rows while the reading of a column is in doubt, on real daemons."""
+
+import json
+import shlex
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import chinwag
+from benchmarks.studies import start_sites
+from peer.demo.analytics import _wait_until
+from tests.peer.web.doubtful_rows import make_rows
+
+pytestmark = pytest.mark.slow
+
+
+class Sites:
+    def __init__(self, network, controls, folder, capsys):
+        self.homes = [str(peer.home) for peer in network.peers]
+        self.controls = controls
+        self._folder = folder
+        self._capsys = capsys
+
+    def save(self, name, rows):
+        rows.to_csv(self._folder / f"{name}.csv", index=False)
+        return str(self._folder / f"{name}.csv")
+
+    def run(self, index, *words, code=0):
+        assert chinwag.main(["--home", self.homes[index], "--json", *words]) == code, (
+            self._capsys.readouterr()
+        )
+        return json.loads(self._capsys.readouterr().out.splitlines()[-1])
+
+    def refuse(self, index, *words):
+        """Run a command that must exit, and return the words of the commands for both answers."""
+        steps = self.run(index, *words, code=6)["next"].split("   if so; if not: ")
+        commands = [shlex.split(step) for step in steps]
+        return [
+            words[words.index("--json") + 1 :] if "--json" in words else words[3:]
+            for words in commands
+        ]
+
+    def find(self, index, kind, name):
+        _wait_until(lambda: name in [each["name"] for each in self._list(index, kind)])
+        return next(each for each in self._list(index, kind) if each["name"] == name)
+
+    def _list(self, index, kind):
+        return self.controls[index].get(f"/{kind}")[kind]
+
+
+@pytest.fixture(scope="module")
+def daemons():
+    with start_sites(3, 200) as started:
+        yield started
+
+
+@pytest.fixture
+def sites(daemons, tmp_path, capsys):
+    return Sites(*daemons[:2], tmp_path, capsys)
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "options"),
+    [
+        ("task", "plain", ["--target", "died"]),
+        ("study", "cohort", ["--columns", "age,chol"]),
+        ("study", "noisy", ["--columns", "age,chol", "--epsilon", "3"]),
+    ],
+)
+def test_creating_and_accepting_exit_with_commands_that_work(sites, kind, name, options):
+    collection = "tasks" if kind == "task" else "studies"
+    own = sites.save("own", make_rows(len(name) + len(options), has_zeros=True))
+    if_so, _ = sites.refuse(0, kind, "new", name, "--data", own, *options, "--yes")
+    listed = sites.controls[0].get(f"/{collection}")[collection]
+    assert name not in [work["name"] for work in listed]
+    sites.run(0, *if_so)
+
+    sites.find(1, collection, name)
+    other = sites.save("other", make_rows(100 + len(options) + len(kind), has_zeros=True))
+    _, if_not = sites.refuse(1, kind, "accept", name, "--data", other, "--yes")
+    assert sites.find(1, collection, name)["decision"] == "offered"
+    sites.run(1, *if_not, "--yes")
+    assert sites.find(1, collection, name)["decision"] == "accepted"
+    # The dataset remembers the answer for work of either kind.
+    sites.run(1, "study", "new", f"{name}-2", "--data", other, "--columns", "chol", "--yes")
+    sites.run(1, "task", "new", f"{name}-3", "--data", other, "--target", "died", "--yes")
+
+
+def test_unused_column_and_appended_rows_need_no_answer(sites):
+    doubtful = sites.save("doubtful", make_rows(20, has_zeros=True))
+    sites.run(
+        0, "task", "new", "ages", "--data", doubtful, "--target", "died", "--drop", "chol", "--yes"
+    )
+    growing = sites.save("growing", make_rows(21))
+    sites.run(0, "task", "new", "growing", "--data", growing, "--target", "died", "--yes")
+    sites.save("growing", pd.concat([make_rows(21), make_rows(22, has_zeros=True)]))
+    report = sites.run(0, "task", "accept", "growing", "--yes")["report"]
+    assert report["rows"] == 400
+    assert any("chol: 0 stands apart" in note for note in report["notes"])
+
+
+def test_order_of_dates_is_proven_by_another_column_or_asked_for(sites):
+    sites.run(
+        0,
+        "task",
+        "new",
+        "dated",
+        "--data",
+        sites.save("iso", make_rows(30)),
+        "--target",
+        "died",
+        "--yes",
+    )
+    sites.find(1, "tasks", "dated")
+    rows = make_rows(31)
+    days = pd.to_datetime(rows.seen)
+    rows["seen"] = days.dt.strftime("%m/01/%Y")
+    if_so, _ = sites.refuse(
+        1, "task", "accept", "dated", "--data", sites.save("open", rows), "--yes"
+    )
+    assert if_so[-1].endswith("-01")
+    proven = sites.save("proven", rows.assign(billed=days.dt.strftime("%m/%d/%Y")))
+    sites.run(1, "task", "accept", "dated", "--data", proven, "--yes")
+    mapping = sites.controls[1].post(f"/tasks/{sites.find(1, 'tasks', 'dated')['id']}/mapping", {})[
+        "map"
+    ]
+    assert [f"{key}={value}" for key, value in mapping.items()] == if_so[-1:]
+
+
+def test_forecast_of_overlapping_readings_needs_their_kind(sites):
+    random = np.random.default_rng(1)
+    rain = (
+        pd.Series(random.integers(1, 4, 6000) * (random.random(6000) < 0.05)).rolling(12, 1).sum()
+    )
+    times = pd.date_range("2026-02-01", periods=6000, freq="5min")
+    log = sites.save("rain", pd.DataFrame({"time": times, "rain_mm": rain}))
+    if_so, _ = sites.refuse(
+        0, "task", "new", "rain", "--data", log, "--forecast", "rain_mm", "--yes"
+    )
+    assert if_so[-1] == "rain_mm: readings=level"
+    sites.run(0, *if_so)
+
+
+def test_python_raises_and_takes_the_answer(sites):
+    own = sites.save("own", make_rows(40).drop(columns="seen"))
+    sites.run(0, "task", "new", "frames", "--data", own, "--target", "died", "--yes")
+    task = sites.find(1, "tasks", "frames")
+    rows = make_rows(41, has_zeros=True)
+    arguments = "frames", rows[["age", "chol"]], rows.died
+    with pytest.raises(ValueError, match=r"mapping=\{'chol:0': 'NA'\}"):
+        chinwag.accept(*arguments, home=sites.homes[1])
+    chinwag.accept(*arguments, home=sites.homes[1], mapping={"chol:0": "NA"})
+    chinwag.accept(*arguments, home=sites.homes[1])
+    assert sites.controls[1].post(f"/tasks/{task['id']}/mapping", {})["map"] == {"chol:0": "NA"}
+
+
+def test_standing_consent_leaves_the_request_to_the_owner(sites):
+    author = sites.controls[0].get("/status")["name"]
+    own = sites.save("own", make_rows(50, has_zeros=True))
+    sites.run(2, "allow", author, "--data", own, "--exact-answers", "--yes")
+    clear = sites.save("clear", make_rows(51))
+    for column in ("chol", "age"):
+        sites.run(0, "study", "new", column, "--data", clear, "--columns", column, "--yes")
+    _wait_until(lambda: sites.find(2, "studies", "age")["decision"] == "accepted")
+    waiting = sites.find(2, "studies", "chol")
+    assert waiting["decision"] == "offered"
+    assert "chol: 0 stands apart" in waiting["why"]
