@@ -190,7 +190,7 @@ INVALID_CONFIGS = {
     ),
     "bare word": (
         PI + 'interfaces = "eth0"',
-        "line 3: [peer] interfaces: 'eth0' is not known; 'auto' is (\"auto\", or a list of network interfaces).",
+        "line 3: [peer] interfaces: 'eth0' is not known; 'auto' is (\"auto\", or a list of network interfaces; the port then answers only there and on loopback).",
     ),
     "number for either": (
         PI + "interfaces = 1",
