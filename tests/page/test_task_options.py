@@ -356,3 +356,19 @@ def test_page_asks_for_a_missing_header_and_applies_the_proposed_pivot(clinics):
     page.get_by_role("heading", name="30 rows").wait_for()
     page.locator("li", has_text="Pivoted by").get_by_role("button", name="Undo").click()
     page.get_by_role("heading", name="60 rows").wait_for()
+
+
+@pytest.mark.parametrize("is_ticked", [False, True])
+def test_rare_class_is_listed_only_if_it_is_ticked(clinics, monkeypatch, is_ticked):
+    write = clinics.write
+
+    def write_with_rare_label(device, without=None):
+        path = write(device, without)
+        path.write_text(path.read_text().replace(",well\n", ",missing person\n", 2))
+        return path
+
+    monkeypatch.setattr(clinics, "write", write_with_rare_label)
+    page = clinics.draft("found" if is_ticked else "sought")
+    page.get_by_label("missing person (2 rows)").set_checked(is_ticked)
+    expected = ["ill", "missing person", "well"] if is_ticked else ["ill", "well"]
+    assert clinics.send()["classes"] == expected

@@ -51,5 +51,7 @@ def settle_rare_classes(
         problem = f"{description} Without them, too little remains to learn from, so name them."
         raise ControlError(problem, out.settings.extend_command(*options), Exit.USAGE)
     command = shlex.join(["chinwag", "task", "revise", task, *options])
+    if any("," in label for label in rare):  # A revision would split such a label.
+        command = shlex.join(["chinwag", "task", "accept", task, "--propose"])
     warning = f"{description} The task leaves their rows out. To learn them, run: {command}"
     return omit_classes(fields, rare), [warning]

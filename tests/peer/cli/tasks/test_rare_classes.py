@@ -51,6 +51,11 @@ def test_rare_class_is_left_out_with_its_count_and_the_command(create, daemon):
     assert warning.endswith("chinwag task revise pumps --class=leak")
 
 
+def test_label_with_a_comma_is_not_added_by_a_command_that_would_split_it(create):
+    ran = create({"ok": 40, "worn": 5, "leak, minor": 4}, "--yes", "--json")
+    assert ran.json["warnings"][0].endswith("chinwag task accept pumps --propose")
+
+
 @pytest.mark.parametrize("label", ["leak", "leak, minor"])
 def test_named_rare_class_is_listed_and_the_others_are_not(create, daemon, label):
     create({"ok": 40, "worn": 5, label: 4, "fire": 1}, "--yes", f"--class={label}")
