@@ -10,7 +10,7 @@ import msgspec
 from protocol.cards.task_record import PER_SITE
 from protocol.membership.identity import Identity
 from protocol.secagg.fixed_cohort_sessions import STEPS, SumKey
-from protocol.signed_envelopes import card_id, sign_card
+from protocol.signed_envelopes import card_id, open_card, sign_card
 from protocol.studies.messages import (
     STUDIES,
     STUDIES_2,
@@ -163,23 +163,12 @@ def revision_4_without_consent(t: Trial) -> None:
 @case("13.12.1", "only an exact study may compare units", profile=RECORDS)
 def units_are_compared_only_without_noise(t: Trial) -> None:
     wire = t.handshake(me := t.borrow_member(), needs=(STUDIES, STUDY_UNITS))
-    exact = StudyCard(
-        me.network,
-        me.peer,
-        bytes(16),
-        "units",
-        "",
-        (StudyColumn("age", True),),
-        5,
-        10,
-        1,
-        False,
-        checks_units=True,
-    )
-    private = msgspec.msgpack.decode(exact.encode()) | {"epsilon": 1.0}
-    wire.send_messages(StudyOffer(sign_card(STUDY, msgspec.msgpack.encode(private), me.key)))
+    _, body = open_card(STUDY, make_offer(me, "noisy units").card)
+    fields = msgspec.msgpack.decode(body)
+    private = msgspec.msgpack.encode(fields | {"checks_units": True})
+    wire.send_messages(StudyOffer(sign_card(STUDY, private, me.key)))
     wire.expect_silence(SILENCE_S, [StudyReport])
-    offer = StudyOffer(sign_card(STUDY, exact.encode(), me.key))
+    offer = make_offer(me, "units", epsilon=None, checks_units=True)
     wire.send_messages(offer)
     wire.expect(StudyReport, study=card_id(offer.card), decision="offered")
     close_study(wire, offer)
