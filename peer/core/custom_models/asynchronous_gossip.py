@@ -114,6 +114,8 @@ class AsynchronousGossip(RoundProtocol):
         return Turn(f"{turn.version}.{self._turn_started_at}", base)
 
     def list_devices(self) -> list[DeviceShare]:
+        if self.run.checkpoint is not None and self.run.checkpoint.progress.contributors:
+            return []  # The shares in a merged model are unknown.
         contributors = self._models.table.list_contributors()
         total = sum(max(contributor.mass, 0.0) for contributor in contributors)
         devices = []

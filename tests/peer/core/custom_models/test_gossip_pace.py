@@ -304,6 +304,7 @@ def test_halves_of_gossip_that_finish_apart_are_merged_once(cut_at):
     for final in finals:
         assert final.state[0] == pytest.approx(np.mean(halves, axis=0))
     assert list_missing(run) == [()] * 4
+    assert not any(run.get_protocol(host).list_devices() for host in run.hosts)
 
 
 def test_merged_model_outranks_its_parts_and_takes_none_of_them_again():
