@@ -13,16 +13,10 @@ import chinwag
 from peer.client import subprocesses
 from peer.client.frameworks.torch_modules import TorchModule
 from peer.client.model_adapters import ModelAdapter
-from protocol.custom_models.task_builder import draft_custom_task
 from tests.examples.framework_models import keras, layers
+from tests.examples.keras_cards import build, draft
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
-
-
-def build(*middle, seed=0):
-    keras.utils.set_random_seed(seed)
-    first = layers.Dense(3, kernel_initializer=keras.initializers.RandomNormal(seed=seed))
-    return keras.Sequential([keras.Input((3,)), first, *middle, layers.Dense(1, name="head")])
 
 
 def build_frozen(*middle, seed=0):
@@ -53,15 +47,6 @@ def build_with_torch_buffer():
     model = build()
     model.register_buffer("center", torch.zeros(3))
     return model
-
-
-def draft(adapter):
-    adapter.prepare_new_task()
-    fields = {
-        "frozen": adapter.hash_frozen(),
-        "frozen_checksums": tuple(adapter.encode_checksums()),
-    }
-    return draft_custom_task("t", adapter.shared, {}, **fields)
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from peer.client.tensor_treatments import BUFFERS_NOTE, format_treatments
 from protocol.custom_models.task_builder import draft_custom_task
 from tests.examples.framework_models import keras, layers
 from tests.examples.guide_models import NnxFeatures, RandomFeatures
-from tests.examples.test_keras_models import build, draft
+from tests.examples.keras_cards import build, draft
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
