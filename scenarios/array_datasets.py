@@ -35,9 +35,12 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
     Raises `ScenarioError` if the arrays or the settings are unusable.
     """
     has_label_table = any(media.file_column for media in find_media(cell))
-    for name in ("define", "where") if has_label_table else ("target", "define", "where"):
+    for name in ("drop", "define", "where", *(() if has_label_table else ("target",))):
         if getattr(cell.data, name) is not None:
             raise ScenarioError(f"[data] {name} needs named columns, which this source lacks.")
+    share = cell.data.test
+    if isinstance(share, str):
+        raise ScenarioError("[data] test can name a file only if the source is a table.")
     train, test = read_examples(cell)
     sets = [train] if test is None else [train, test]
     targets = np.concatenate([each.y for each in sets])
@@ -65,9 +68,7 @@ def load_array_dataset(cell: Cell, seed: int) -> Dataset:
     if test is None:
         # The split is stratified by the classes of the task, which can list only so many.
         splitter = task if n_classes <= MAX_CLASSES else _draft_regression(task)
-        splits = [
-            _split_bursts(splitter, batch, train.bursts, cell.data.test, seed) for batch in batches
-        ]
+        splits = [_split_bursts(splitter, batch, train.bursts, share, seed) for batch in batches]
         batches, tests = zip(*splits, strict=True)
         test_rows = concatenate_rows(tests)
     else:

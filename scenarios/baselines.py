@@ -87,7 +87,8 @@ class BaselineSelection:
             return None
         protocol = cell.protocol
         partition = (self.seed, cell.data, cell.peers.count, cell.peers.relays)
-        model = (protocol.model, protocol.alpha, protocol.to_options().settings, cell.model)
+        settings = protocol.to_options().settings
+        model = (protocol.model, protocol.alpha, settings, cell.model, cell.metric)
         return self.cache.compute(name, (partition, model, self.parameters, inputs), function, kind)
 
     def compute_curve(
@@ -166,7 +167,8 @@ def _run_server_baselines(
 ) -> dict[str, LearningCurve]:
     world = build_world(selection.cell, selection.seed)
     seconds = seconds or world.seconds
-    training = BuiltinTraining(data_split.dataset.task, data_split.dataset.train, selection.seed)
+    dataset = data_split.dataset
+    training = BuiltinTraining(dataset.task, dataset.train, selection.seed, data_split.scorer)
     cohorts = schedule_cohorts(world, min(exchanges, MAX_ROUNDS), seconds)
     fedavg = partial(run_fedavg, training, world, cohorts)
     scaffold = partial(run_scaffold, training, world, cohorts)
@@ -188,7 +190,7 @@ def score_local_baselines(data_split: Split) -> tuple[float | None, ...]:
             scores.append(None)
         else:
             model = fit_local_model(dataset.task, rows)
-            scores.append(round(model.score(dataset.get_test_rows(k)), 9))
+            scores.append(round(data_split.scorer.score(model, dataset.get_test_rows(k)), 9))
     return tuple(scores)
 
 
@@ -199,7 +201,7 @@ def score_pooled_baseline(data_split: Split) -> float:
     return round(
         fmean(
             map(
-                _fit_pooled(data_split).score,
+                partial(data_split.scorer.score, _fit_pooled(data_split)),
                 data_split.dataset.site_tests or [data_split.dataset.test],
             )
         ),
@@ -228,7 +230,7 @@ def score_best_per_site(data_split: Split) -> float:
     sites = zip(data_split.shares, data_split.dataset.site_tests, strict=True)
     return round(
         fmean(
-            ModelVariants(pooled, train, fit_local).get("best").score(test)
+            data_split.scorer.score(ModelVariants(pooled, train, fit_local).get("best"), test)
             for train, test in sites
             if train
         ),

@@ -12,6 +12,7 @@ from protocol.model_registry import KINDS
 
 from .edge_lists import Graph
 from .release_defaults import STRICT_TESTS_RELEASE, UNSTATED_RELEASE, Release
+from .results import DEFAULT_WITHIN
 from .settings import (
     Algorithm,
     Attack,
@@ -67,6 +68,8 @@ class ScenarioFile:
     release: Release | None = None
     """The release whose defaults and rules for expectations apply, or None if it is not stated."""
     baselines: tuple[BaselineName, ...] | None = None
+    metric: str | None = None
+    within: float = DEFAULT_WITHIN
 
     @property
     def headline(self) -> str:
@@ -106,6 +109,8 @@ class Cell:
     baselines: tuple[BaselineName, ...] | None = None
     """The baselines that the scenario selects, or None for all that apply."""
     release: Release | None = None
+    metric: str | None = None
+    within: float = DEFAULT_WITHIN
 
     def wants_baseline(self, name: str) -> bool:
         """Return True unless the scenario leaves out the baseline."""

@@ -60,10 +60,15 @@ class ChurnTraceError(Exception):
 
 
 def compute_absences(
-    churn: Churn, count: int, seconds: float, folder: str, rng: np.random.Generator
+    churn: Churn,
+    count: int,
+    seconds: float,
+    folder: str,
+    rng: np.random.Generator,
+    names: Mapping[str, int] | None = None,
 ) -> list[Absence]:
     """Return the offline intervals of all peers. Raise `ChurnTraceError` if the trace file is
-    invalid.
+    invalid. `names` gives the indices of the peers that a trace may name.
     """
     end = seconds if churn.until_s is None else min(churn.until_s, seconds)
     match churn.kind:
@@ -84,7 +89,7 @@ def compute_absences(
                 raise ChurnTraceError(
                     "[churn] kind = 'trace' requires the setting 'trace', which names the CSV file of online intervals."
                 )
-            online = _read_online_intervals(Path(folder) / churn.trace, count)
+            online = _read_online_intervals(Path(folder) / churn.trace, count, names or {})
     return _invert_intervals(online, end, end < seconds)
 
 
@@ -162,7 +167,9 @@ def _invert_intervals(
     return intervals
 
 
-def _read_online_intervals(path: Path, count: int) -> dict[int, list[tuple[float, float]]]:
+def _read_online_intervals(
+    path: Path, count: int, names: Mapping[str, int]
+) -> dict[int, list[tuple[float, float]]]:
     """Read a churn trace CSV file and return each peer's online intervals as (start, end) in
     seconds.
 
@@ -181,6 +188,8 @@ def _read_online_intervals(path: Path, count: int) -> dict[int, list[tuple[float
             columns = [block.columns[position] for position in positions]
             for line, *cells in zip(block.lines, *columns, strict=True):
                 where = table.describe_line(line)
+                if not cells[0].isdecimal():  # A number is always an index.
+                    cells[0] = str(names.get(cells[0], cells[0]))
                 values, invalid = parse_floats(cells, table.has_decimal_comma)
                 if invalid:
                     raise ChurnTraceError(

@@ -107,9 +107,9 @@ def run(
 ) -> int | None:
     """Run a built-in scenario or a scenario file.
 
-    The results are written to result.json, metrics.csv, tidy.csv, trace.msgpack and report.html. A
-    scenario with [model] or [algorithm] executes the Python files that it names, so read them first
-    if they are not yours.
+    The results are written to result.json, metrics.csv, tidy.csv, trace.msgpack, report.html and
+    figures/*.svg. A scenario with [model] or [algorithm] executes the Python files that it names,
+    so read them first if they are not yours.
     """
     _limit_blas_threads()
     from . import report, runner
@@ -218,12 +218,16 @@ def compare(folders: Sequence[Path], against: str | None, target: Path | None) -
     help="Output file (default: DIR/report.html).",
 )
 def report(folder: Path, target: Path | None) -> None:
-    """Regenerate the self-contained HTML report of a run."""
+    """Regenerate the self-contained HTML report of a run, and without --out its figures."""
     from . import report, results
 
     path = target or folder / "report.html"
-    page = report.render_report(results.load(folder))
-    _create_writer(folder).write({path: page.encode()})
+    run_results = results.load(folder)
+    if target is None:
+        _create_writer(folder).check(path)
+        report.write(run_results, path)
+    else:
+        _create_writer(folder).write({path: report.render_report(run_results).encode()})
     get_output().print_result({"report": str(path)}, str(path))
 
 

@@ -15,6 +15,7 @@ import numpy as np
 
 from peer.learning.encoded_dataset import Rows
 
+from .datasets import concatenate_rows
 from .sim.inputs_and_results import Fault, PeerPlan
 
 EDIT_KINDS: Final = ("append", "correct")
@@ -68,6 +69,37 @@ def schedule_growth(
                     Fault(step * every_s, "rows_change", (k,), rows=rows.take(np.arange(count)))
                 )
     return tuple(peers), tuple(faults)
+
+
+def append_bad_rows(
+    plans: Sequence[PeerPlan], faults: Sequence[Fault], n_classes: int
+) -> tuple[Fault, ...]:
+    """Convert each `bad_rows` fault to a `rows_change` that appends copies of the peer's rows with
+    wrong targets. They stay behind the rows of later edits.
+    """
+    own = {k: plan.rows for k, plan in enumerate(plans) if plan.rows is not None}
+    bad: dict[int, list[Rows]] = {}
+    script = []
+    for fault in faults:
+        if fault.kind != "bad_rows" and fault.rows is None:
+            script.append(fault)
+            continue
+        for k in filter(own.__contains__, fault.peers):
+            if fault.rows is None:
+                bad.setdefault(k, []).append(_mislabel(own[k], fault.value or 0.0, n_classes))
+            else:
+                own[k] = fault.rows
+            rows = concatenate_rows([own[k], *bad[k]]) if k in bad else own[k]
+            script.append(Fault(fault.at, "rows_change", (k,), rows=rows))
+    return tuple(script)
+
+
+def _mislabel(rows: Rows, factor: float, n_classes: int) -> Rows:
+    """Return `factor` times as many rows, each with the next class or a mirrored number."""
+    copies = rows.take(np.arange(max(round(factor * len(rows)), 1)) % len(rows))
+    if n_classes and rows.y.ndim == 1:
+        return replace(copies, y=(copies.y + 1) % n_classes)
+    return replace(copies, y=rows.y.min(axis=0) + rows.y.max(axis=0) - copies.y)
 
 
 def _undo_edit(fault: Fault, rows: Rows) -> Rows:

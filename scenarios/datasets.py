@@ -85,19 +85,27 @@ def load_dataset(
     target: str | None,
     model: str,
     alpha: float | None,
-    test: float,
+    test: float | str,
     limit: int | None,
     seed: int,
     folder: str,
     site: str | None = None,
     define: str | None = None,
     where: str | None = None,
+    drop: tuple[str, ...] = (),
 ) -> Dataset:
-    """Load at most `limit` rows from each file or site and hold out the fraction `test`. Raise
-    `DataError` for unusable data.
+    """Load at most `limit` rows from each file or site. Hold out the fraction `test`, or read the
+    common test rows from the file of that name. Raise `DataError` for unusable data.
     """
-    task, batches, sites = _load_batches(source, target, model, alpha, folder, site, define, where)
-    splits = [split(task, rows, test, seed) for rows in limit_rows(batches, limit, seed)]
+    table = _load_batches(source, target, model, alpha, folder, site, define, where, drop)
+    task, reader, batches, sites = table
+    batches = limit_rows(batches, limit, seed)
+    if isinstance(test, str):
+        rows = read_rows(reader, str(Source.parse(Path(folder) / Path(test).expanduser())), {})
+        # The concatenation numbers the categories as in the training rows.
+        merged = concatenate_rows([*batches, rows])
+        return Dataset(task, batches, merged.take(slice(-len(rows), None)), sites=sites)
+    splits = [split(task, rows, test, seed) for rows in batches]
     trains, tests = zip(*splits, strict=True)
     return Dataset(task, trains, concatenate_rows(tests), tests if site else (), sites=sites)
 
@@ -151,16 +159,18 @@ def _load_batches(
     site: str | None = None,
     define: str | None = None,
     where: str | None = None,
-) -> tuple[Task, tuple[Rows, ...], tuple[str, ...]]:
-    """Return the task, the rows of each file or site, and their names."""
+    drop: tuple[str, ...] = (),
+) -> tuple[Task, Task, tuple[Rows, ...], tuple[str, ...]]:
+    """Return the task, its form for reading files, and the rows and name of each file or site."""
     if source == SYNTHETIC_SOURCE:
         if site:
             raise DataError("[data] site: the synthetic source has no site column.")
-        if define or where:
+        if define or where or drop:
             raise DataError(
-                "[data] define and where need a table with named columns, which the synthetic source is not."
+                "[data] define, where and drop need a table with named columns, which the synthetic source is not."
             )
-        return *_generate_synthetic(model, alpha), (source,)
+        task, batches = _generate_synthetic(model, alpha)
+        return task, task, batches, (source,)
     if source in DATASETS:
         files = [Path(source)]
         sources = [f"sklearn:{source}"]
@@ -180,7 +190,11 @@ def _load_batches(
     assignments = [line for line in (define or "").splitlines() if line.strip()]
     definitions = infer_definitions(sources[0], assignments, [where] if where else [])
     reports = [profile_source(each, target, definitions=definitions) for each in sources]
-    left_out = [site] if site else []
+    names = [column.name for column in reports[0].columns]
+    if unknown := [name for name in drop if name not in names]:
+        suggestion = toml.suggest_spelling(unknown[0], names)
+        raise DataError(f"[data] drop: {source} has no column {unknown[0]!r}.{suggestion}")
+    left_out = [*drop, site] if site else list(drop)
     if definitions is not None and target is not None:
         left_out += list_leaking_columns(definitions, [target])
     fields = derive_card_fields(
@@ -201,8 +215,8 @@ def _load_batches(
     reader = replace_task(task, definitions=definitions)
     if site:
         sites = _read_sites(reader, sources, site)
-        return task, tuple(sites.values()), tuple(sites)
-    return task, tuple(read_rows(reader, s, {}) for s in sources), name_files(files)
+        return task, reader, tuple(sites.values()), tuple(sites)
+    return task, reader, tuple(read_rows(reader, s, {}) for s in sources), name_files(files)
 
 
 def _read_sites(task: Task, sources: Sequence[str], column: str) -> dict[str, Rows]:

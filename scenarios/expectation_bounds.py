@@ -14,7 +14,7 @@ from protocol.cards.forecasts import FORECAST_MODEL
 from protocol.model_registry import KINDS
 
 from .cells import Cell
-from .results import SCORE_RANGES
+from .results import ERROR_METRICS, SCORE_RANGES
 from .settings import Expectation
 
 
@@ -34,6 +34,8 @@ OTHER_MEASURES: Final = {
     "rows": SHARE,
     "exchanges": Range(0.0, math.inf, "The unit is exchanges per peer."),
     "kilobytes": Range(0.0, math.inf, "The unit is kilobytes per peer."),
+    "seconds_to_target": Range(0.0, math.inf, "The unit is seconds."),
+    "kilobytes_to_target": Range(0.0, math.inf, "The unit is kilobytes per peer."),
     "spread": Range(0.0, math.inf, "The spread is a fraction of the mean model's norm."),
 }
 """The ranges of the measures that are not scores."""
@@ -74,15 +76,19 @@ def _is_vacuous(expectation: Expectation, low: float, high: float) -> bool:
 def _find_range(expectation: Expectation, cell: Cell) -> Range:
     """Return the range of an expectation's measure, less the score that it subtracts."""
     metric = _predict_metric(cell)
-    score = Range(*SCORE_RANGES[metric], SCORE_UNITS[metric])
+    score = Range(*SCORE_RANGES[metric], SCORE_UNITS.get(metric, f"The metric is {metric}."))
     measure = OTHER_MEASURES.get(expectation.measure, score)
     if expectation.minus is None:
         return measure
     low = measure.low - score.high
     high = measure.high - score.low
-    if _is_never_above(expectation.minus, expectation.measure):
+    first: str = expectation.measure
+    second: str = expectation.minus
+    if metric in ERROR_METRICS:
+        first, second = second, first
+    if _is_never_above(second, first):
         low = 0.0
-    if _is_never_above(expectation.measure, expectation.minus):
+    if _is_never_above(first, second):
         high = 0.0
     return Range(low, high, measure.unit)
 
@@ -93,6 +99,8 @@ def _is_never_above(first: str, second: str) -> bool:
 
 def _predict_metric(cell: Cell) -> str:
     """Return the metric of a cell's scores, or "score" if nothing is known about their range."""
+    if cell.metric is not None:
+        return cell.metric
     if cell.model.score is not None:
         return "score"
     if cell.protocol.model == FORECAST_MODEL:

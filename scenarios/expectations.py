@@ -21,11 +21,13 @@ from __future__ import annotations
 
 import dataclasses
 import math
+from collections.abc import Sequence
 from statistics import fmean, median
 from typing import Final
 
 import msgspec
 
+from .peer_names import find_peers
 from .release_defaults import UNSTATED_RELEASE, Release
 from .results import (
     HOLDS,
@@ -40,6 +42,7 @@ from .results import (
 from .scenario import Cell, assign_peer_roles
 from .settings import Expectation
 from .sim.peer_measurements import GroupSpread, PeerMeasurements
+from .targets import NEVER, find_arrival, meets_target
 
 AGREEMENT_TOLERANCE: Final = 0.005
 """A peer counts as agreeing if its score is at most this far below the pooled baseline."""
@@ -53,6 +56,8 @@ the current ones.
 """
 
 PEER_SCORES: Final = frozenset({"mean", "worst", "median"})
+
+DEFERRED: Final = f"{NOT_OBSERVED}it applies to the mean over all seeds."
 
 
 class NotMeasurable(Exception):
@@ -73,7 +78,14 @@ def add_verdicts(
         for name, verdict in current.items()
         if is_failure(verdict) != is_failure(findings[name])
     }
-    return msgspec.structs.replace(result, findings=findings, current_verdicts=differing)
+    seed_values = {
+        description: _measure(expectation, cell, result, measurements or PeerMeasurements())
+        for description, expectation in _describe_expectations(cell).items()
+        if findings[description] == DEFERRED
+    }
+    return msgspec.structs.replace(
+        result, findings=findings, current_verdicts=differing, seed_values=seed_values
+    )
 
 
 def check(
@@ -83,46 +95,67 @@ def check(
     mean accuracy.
 
     Return a mapping from each applicable assertion's description to "holds" or a failure message.
-    A repeated description gets a number, so that no verdict replaces another.
     """
     verdicts: dict[str, str] = {}
+    for description, expectation in _describe_expectations(cell).items():
+        try:
+            value = _measure(expectation, cell, result, measurements or PeerMeasurements())
+        except NotMeasurable as error:
+            verdicts[description] = str(error)
+        else:
+            is_deferred = expectation.over == "seeds"
+            verdicts[description] = DEFERRED if is_deferred else _judge(expectation, value)
+    return verdicts
+
+
+def judge_over_seeds(cell: Cell, seed_results: Sequence[CellResult]) -> list[CellResult]:
+    """Return a cell's results with the verdicts on the means over its seeds. If a seed has no
+    value, its own failure stands.
+    """
+    verdicts = {}
+    for description, expectation in _describe_expectations(cell).items():
+        if all(description in result.seed_values for result in seed_results):
+            mean = fmean(result.seed_values[description] for result in seed_results)
+            verdicts[description] = _judge(expectation, mean)
+    return [
+        msgspec.structs.replace(result, findings=result.findings | verdicts)
+        for result in seed_results
+    ]
+
+
+def _describe_expectations(cell: Cell) -> dict[str, Expectation]:
+    """Return a cell's expectations by their descriptions. A repeated description gets a number, so
+    that no verdict replaces another.
+    """
+    described: dict[str, Expectation] = {}
     for expectation in filter(cell.is_subject_to, cell.findings):
         description = expectation.says
         number = 1
-        while description in verdicts:
+        while description in described:
             number += 1
             description = f"{expectation.says} ({number})"
-        try:
-            verdict = _evaluate(expectation, cell, result, measurements or PeerMeasurements())
-        except NotMeasurable as error:
-            verdict = str(error)
-        verdicts[description] = verdict
-    return verdicts
+        described[description] = expectation
+    return described
 
 
 def _get_release(cell: Cell) -> Release:
     return cell.release or UNSTATED_RELEASE
 
 
-def _evaluate(
+def _measure(
     expectation: Expectation, cell: Cell, result: CellResult, measurements: PeerMeasurements
-) -> str:
+) -> float:
+    """Return the quantity that an expectation bounds. Raise `NotMeasurable` if there is none."""
     samples = select_samples(expectation, cell, result)
     reason = _explain_missed_moment(expectation, samples, result)
     if reason and (_get_release(cell) >= MOMENTS_RELEASE or not samples):
-        return reason
-    needed = {
-        "pooled" if name == "agreeing" else name
-        for name in (expectation.measure, expectation.minus)
-    }
-    if absent := [
-        name
-        for name in ("pooled", "alone", "fedavg", "scaffold")
-        if name in needed and name not in result.baselines
-    ]:
-        return f"This cell has no {absent[0]} baseline."
+        raise NotMeasurable(reason)
+    if absent := [name for name in expectation.baselines if name not in result.baselines]:
+        raise NotMeasurable(f"This cell has no {absent[0]} baseline.")
     if expectation.measure in ("devices", "rows") and not result.coverage:
-        return f"{NOT_OBSERVED}only the simulator measures the share of {expectation.measure} in the model."
+        raise NotMeasurable(
+            f"{NOT_OBSERVED}only the simulator measures the share of {expectation.measure} in the model."
+        )
     if expectation.among == "woken":
         result, measurements = _omit_sleepers(cell, result, measurements)
 
@@ -141,7 +174,15 @@ def _evaluate(
     value = compute(expectation.measure)
     if expectation.minus is not None:
         value -= compute(expectation.minus)
+    if expectation.over == "seeds" and not math.isfinite(value):
+        raise NotMeasurable(f"{expectation.quantity} is {value} with this seed, so it has no mean.")
+    return value
+
+
+def _judge(expectation: Expectation, value: float) -> str:
     name = expectation.quantity
+    if expectation.over == "seeds":
+        name = f"Over the seeds, {name}"
     if expectation.at_least is not None and not value >= expectation.at_least:
         return f"{name} is {value:.4g}; at least {expectation.at_least:g} was expected."
     if expectation.at_most is not None and not value <= expectation.at_most:
@@ -160,7 +201,7 @@ def _measure_named_peers(
     last_s = max(sample[0] for sample in samples)
     peers = [sample[1] for sample in samples]
     if measure == "spread":
-        spread = measurements.spreads.get((last_s, expectation.peers), GroupSpread(None))
+        spread = measurements.spreads.get((last_s, str(expectation.peers)), GroupSpread(None))
         return _require_comparison(spread, last_s, result)
     if measure in ("devices", "rows"):
         coverage = measurements.coverage[last_s]
@@ -272,8 +313,11 @@ def select_samples(expectation: Expectation, cell: Cell, result: CellResult) -> 
     count that it names, or else at the end.
     """
     count = len(result.peers)
-    member = assign_peer_roles(cell, count, result.join_times)
-    selected = member[expectation.peers] if expectation.peers in member else frozenset(range(count))
+    member = assign_peer_roles(cell, count, result.join_times, result.sites)
+    if isinstance(expectation.peers, str):
+        selected = member.get(expectation.peers, frozenset(range(count)))
+    else:
+        selected = frozenset(find_peers(expectation.peers, count, result.sites, "[[finding]]"))
     latest: dict[int, Sample] = {}
     is_done: set[int] = set()
     for sample in result.samples:
@@ -304,19 +348,21 @@ def compute_measure(
     """Compute a summary metric, such as the mean or worst peer score, from per-peer samples, or
     look up the baseline of that name. The spread and the shares are those of all running peers.
     """
-    scores = [score or 0.0 for _, _, _, _, score in samples]
+    scores = [result.fill(score) for _, _, _, _, score in samples]
     moment_s = _find_moment(expectation, samples)
     match measure:
         case "mean":
             return fmean(scores)
         case "worst":
-            return min(scores)
+            return result.find_worst(scores)
         case "median":
             return median(scores)
         case "agreeing":
-            return fmean(
-                score >= result.baselines["pooled"] - AGREEMENT_TOLERANCE for score in scores
-            )
+            close = msgspec.structs.replace(result, within=AGREEMENT_TOLERANCE)
+            return fmean(meets_target(close, score) for score in scores)
+        case "seconds_to_target" | "kilobytes_to_target":
+            arrival = find_arrival(result, [sample[1] for sample in samples]) or NEVER
+            return arrival.seconds if measure == "seconds_to_target" else arrival.bytes_sent / 1000
         case "exchanges":
             return fmean(exchanges for _, _, exchanges, _, _ in samples)
         case "kilobytes":

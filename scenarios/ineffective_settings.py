@@ -147,10 +147,12 @@ RULES: Final = (
         "attack.kind",
         lambda cell: (
             cell.attack.kind != "none"
+            and cell.attack.peers is None
             and (not cell.attack.share or _selects_no_peer(cell, cell.attack.share))
         ),
         "because the share of attackers rounds to no peer",
     ),
+    Rule("attack.share", lambda cell: cell.attack.peers is not None, "beside peers"),
     Rule(
         "protocol.encoding protocol.period_s",
         lambda cell: cell.protocol.privacy == "sums",

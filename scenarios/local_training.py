@@ -39,6 +39,7 @@ from protocol.custom_models.task_definition import SharedTensor
 from .cells import ScenarioError, derive_rng
 from .datasets import Dataset
 from .example_store import split_batches
+from .sim.scoring import Scorer
 from .sim.trainer import SimulatedTrainer
 from .user_code import CODE_HINT, UserFunction
 
@@ -113,8 +114,9 @@ class BuiltinTraining(LocalTraining):
     All clients take each step together, which is several times faster than training them in turn.
     """
 
-    def __init__(self, task: Task, pooled: Rows, seed: int) -> None:
+    def __init__(self, task: Task, pooled: Rows, seed: int, scorer: Scorer | None = None) -> None:
         super().__init__()
+        self._scorer = scorer or Scorer()
         self._task = task
         self._seed = seed
         self._learner = learner_of(task)
@@ -178,9 +180,8 @@ class BuiltinTraining(LocalTraining):
         return gradients
 
     def score(self, weights: Array, rows: Rows) -> float:
-        return fit(
-            self._task, self._statistics, self.layout.split(weights.astype(np.float64))
-        ).score(rows)
+        model = fit(self._task, self._statistics, self.layout.split(weights.astype(np.float64)))
+        return self._scorer.score(model, rows)
 
     def _sample(self, peer: int, rows: Rows, round: int) -> tuple[Array, Array, float]:
         """Return a client's mini-batches for one round, their targets, and the factor by which

@@ -37,7 +37,7 @@ TRIGGERS: Final = {
 ONLINE_FAULTS: Final = ("crash", "restart", "cut", "leave")
 """The kinds of faults that act only on a running peer."""
 
-PASSING_FAULTS: Final = ("stop", "partition", "one_way", "clog", "slow_cpu")
+PASSING_FAULTS: Final = ("stop", "partition", "one_way", "clog", "slow_cpu", "slow_link")
 """The kinds of faults that act on a peer if it runs at any time before they end."""
 
 UPKEEP_EVENTS: Final = {
@@ -84,7 +84,7 @@ def find_faults_without_effect(cell: Cell, result: CellResult) -> dict[str, str]
     """
     idle = {}
     # A share of 0 declares no attacker, as in the control cell of a sweep.
-    if cell.attack.kind != "none" and cell.attack.share > 0:
+    if cell.attack.kind != "none" and (cell.attack.peers or cell.attack.share > 0):
         attackers = [peer for peer in result.peers if peer.liar is not None]
         name = f"[attack] {cell.attack.kind}"
         if not attackers:
@@ -120,6 +120,8 @@ def _find_end(outcome: Outcome) -> float:
 
 def _list_starts_after(cell: Cell, world: World, end_s: float) -> Iterator[str]:
     """Yield the names of the faults and joins that had not begun when a run ended at `end_s`."""
+    if cell.attack.kind != "none" and cell.attack.at_s >= end_s > 0:
+        yield f"[attack] at {cell.attack.at_s:g} s"
     for fault in cell.faults:
         if fault.at_s >= end_s:
             yield _name_fault(fault.kind, fault.at_s)

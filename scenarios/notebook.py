@@ -15,6 +15,7 @@ the command line.
 
 from __future__ import annotations
 
+import hashlib
 import sys
 import warnings
 from collections.abc import Callable, Mapping, Sequence, Set
@@ -25,6 +26,9 @@ from typing import Any
 
 import tomlkit
 
+from peer.client.file_replacement import replace_files
+from peer.home.atomic_files import make_folder
+from peer.terminal.output import CommandOutput, GlobalOptions
 from peer.text.formatting import plural
 from peer.text.install_advice import format_install_command
 from protocol.versions import parse_version
@@ -34,6 +38,7 @@ from .array_sources import SITE_KEY, convert_source, holds_examples, name_arrays
 from .cells import ScenarioError
 from .edge_lists import is_directed_graph, is_edge_list, list_networkx_edges
 from .ineffective_settings import list_run_warnings, list_warnings
+from .progress import Progress
 from .release_defaults import Release
 from .results import HOLDS, CellResult, Results, is_failure
 from .runner import ExecutorOptions, RunBackend
@@ -50,6 +55,8 @@ class Scenario:
     setting given as a list becomes an axis of the parameter sweep. `model` and `algorithm` accept
     functions, and a topology may be a NetworkX graph or a list of edges. The `source` and the
     `test` set of `data` may each be a pair of arrays or a PyTorch dataset, and its `site` an array.
+    Both may also be pandas or polars frames, which a run saves in its folder. `metric` selects the
+    score, and `within` the target's distance from the pooled one.
     `baselines` selects the baselines, and may be empty. `release` names the version of Chinwag
     whose defaults and rules apply. To read a scenario file, use `Scenario.load`.
 
@@ -65,6 +72,8 @@ class Scenario:
         *,
         baselines: Sequence[str] | None = None,
         release: str | None = None,
+        metric: str | None = None,
+        within: float | None = None,
         **tables: Any,
     ):
         advice = f"Scenario() defines a new scenario. Use Scenario.load({str(name)!r}) to read one."
@@ -79,10 +88,13 @@ class Scenario:
             "seeds": list(seeds),
             "baselines": baselines,
             "release": release,
+            "metric": metric,
+            "within": within,
         }
         base = Path(folder).absolute()
         converter = _TableConverter(base, parse_version(str(release)))
         text = tomlkit.dumps(converter.convert({"scenario": head, **tables}))
+        self._frames = converter.frames
         self._scenario = scenario.parse(
             text, name, str(base), functions=converter.functions, has_file=False
         )
@@ -92,6 +104,7 @@ class Scenario:
     def load(cls, path_or_name: str | Path) -> Scenario:
         """Load a built-in scenario by name, or a scenario file by path."""
         instance = cls.__new__(cls)
+        instance._frames = {}
         instance._scenario = scenario.load(path_or_name)
         _warn(list_warnings(instance._scenario))
         return instance
@@ -119,19 +132,39 @@ class Scenario:
         """
         from . import report
 
-        run_results = runner.run(
-            self._scenario,
-            Path(out),
-            on=on,
-            seeds=seeds,
-            places=ExecutorOptions(jobs, cluster),
-            is_resumed=resume,
-        )
+        output = CommandOutput(GlobalOptions())
+        chosen = self._save_frames(Path(out), output)
+        cost = runner.estimate_total_cost(chosen, chosen.seeds if seeds is None else seeds)
+        with Progress(output, cost, reports_end=False) as progress:
+            run_results = runner.run(
+                chosen,
+                Path(out),
+                on=on,
+                seeds=seeds,
+                places=ExecutorOptions(jobs, cluster),
+                is_resumed=resume,
+                watcher=progress,
+            )
         report.write(run_results, Path(out) / "report.html")
-        _warn(list_run_warnings(self._scenario, run_results))
+        _warn(list_run_warnings(chosen, run_results))
         run = Run(Path(out), run_results)
         _warn(run._list_problems())
         return run
+
+    def _save_frames(self, folder: Path, output: CommandOutput) -> scenario.ScenarioFile:
+        """Write the data frames into a run's folder, and return the scenario that reads them."""
+        old = self._scenario
+        if not self._frames:
+            return old
+        make_folder(folder)
+        document: Any = tomlkit.parse(old.text)
+        for key, content in self._frames.items():
+            path = folder.absolute() / document["data"][key]
+            replace_files({path: content}, 0o600)
+            document["data"][key] = str(path)
+            output.note(f"The rows of data.{key} are saved in {path}.")
+        text = tomlkit.dumps(document)
+        return scenario.parse(text, old.name, old.folder, functions=old.functions, has_file=False)
 
     def __repr__(self) -> str:
         return f"<Scenario {self._scenario.name}: cells {len(scenario.expand_cells(self._scenario))}, seeds {list(self._scenario.seeds)}>"
@@ -179,7 +212,9 @@ class Run:
         """Return a pandas DataFrame with one row per cell, seed, time and peer, and a column for
         each swept setting.
 
-        The score of a peer without a model is NaN.
+        The score of a peer without a model is NaN. `seconds_to_target` and `bytes_to_target`
+        describe the whole seed. They are infinite if it never arrived, and NaN without a pooled
+        baseline.
         """
         try:
             pandas = import_module("pandas")
@@ -190,7 +225,7 @@ class Run:
         frame = pandas.DataFrame(
             tidy_results.iterate_rows(self.results), columns=tidy_results.list_columns(self.results)
         )
-        return frame.astype({"score": float})
+        return frame.astype(dict.fromkeys(("score", "seconds_to_target", "bytes_to_target"), float))
 
     def __repr__(self) -> str:
         rows = result_comparison.format_comparison(self._compare_cells())
@@ -247,15 +282,31 @@ class _TableConverter:
         self._folder = folder
         self._release = release
         self.functions: dict[str, Callable[..., Any]] = {}
+        self.frames: dict[str, bytes] = {}
+        """The data frames of `[data]` as CSV files, by their settings."""
 
     def convert(self, tables: Mapping[str, Any]) -> dict[str, Any]:
         if isinstance(tables.get("data"), Mapping):
-            tables = {**tables, "data": self._name_arrays(tables["data"])}
+            tables = {**tables, "data": self._name_arrays(self._name_frames(tables["data"]))}
         document: dict[str, Any] = self._convert_value(tables, ())
         peers = document.get("peers")
         if isinstance(peers, dict) and "topology" in peers:
             peers["topology"] = self._name_graphs(peers["topology"], document)
         return document
+
+    def _name_frames(self, table: Mapping[str, Any]) -> dict[str, Any]:
+        """Return `[data]` with a file name in place of each data frame. The name depends on the
+        rows, so that a run is never resumed with others.
+        """
+        data = dict(table)
+        for key in ("source", "test"):
+            frame: Any = data.get(key)
+            if not hasattr(frame, "columns"):
+                continue
+            text = frame.write_csv() if hasattr(frame, "write_csv") else frame.to_csv(index=False)
+            self.frames[key] = text.encode()
+            data[key] = f"{key}-{hashlib.sha256(self.frames[key]).hexdigest()[:12]}.csv"
+        return data
 
     def _name_arrays(self, table: Mapping[str, Any]) -> dict[str, Any]:
         """Return `[data]` with a reference in place of each source that holds examples."""

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 LINE_EVERY_S: Final = 5.0
 """The minimum interval between progress lines when no progress bar can be drawn."""
 
+MIN_MEASURED_SHARE: Final = 0.1
+
 WATCH_EVERY_S: Final = 0.5
 
 MIN_ADVISED_S: Final = 10.0
@@ -38,7 +40,10 @@ class Progress:
         cost: float,
         clock: Callable[[], float] = time.monotonic,
         cache: BaselineCache | None = None,
+        *,
+        reports_end: bool = True,
     ) -> None:
+        self._reports_end = reports_end
         self._cache = cache or BaselineCache()
         self._running: list[str] = []
         self._has_ended = threading.Event()
@@ -112,25 +117,24 @@ class Progress:
 
     @property
     def left_s(self) -> float | None:
-        """Return the estimated seconds until the sweep ends, or None until its first experiment has
-        finished.
+        """Return the estimated seconds until the sweep ends, or None until a tenth of it has run.
+        The first cells also pay for imports and for shared baselines.
         """
+        if not self._done or self._done < MIN_MEASURED_SHARE * (self._cost - self._reused):
+            return None
         remaining_cost = max(self._cost - self._reused - self._done, 0.0)
-        return (
-            remaining_cost * (self._clock() - self._started_at) / self._done if self._done else None
-        )
+        return remaining_cost * (self._clock() - self._started_at) / self._done
 
     def _show(self, label: str) -> None:
         remaining_s = self.left_s
         estimate = "" if remaining_s is None else f"{format_duration(remaining_s)} left"
         done = self._reused + self._done
+        is_end = self._reports_end and done >= self._cost * (1 - 1e-9)
         if self._bar is not None:
             self._bar.update(
                 self._row, completed=done, description=label or "running", left=estimate
             )
-        elif label and (
-            self._clock() >= self._printed_at + LINE_EVERY_S or done >= self._cost * (1 - 1e-9)
-        ):
+        elif label and (is_end or self._clock() >= self._printed_at + LINE_EVERY_S):
             self._printed_at = self._clock()
             self._out.note(
                 f"{100 * done / self._cost:3.0f} %  {label}"

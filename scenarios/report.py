@@ -1,7 +1,7 @@
 """The self-contained HTML report of a scenario run. It works offline, is printable and supports
 dark mode.
 
-The report opens with the expectations and the comparison table. For each cell it plots the score
+The report opens with the comparison table and the scores. For each cell it plots the score
 against exchanges, bytes and time with 95 % confidence bands, the spread of the models, the
 communication pattern and the faults. It depends only on `results.Results`, so it can be regenerated
 at any time.
@@ -12,16 +12,21 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from html import escape
+from itertools import dropwhile
 from pathlib import Path
 from statistics import fmean
 from typing import Any, Final
 
 from peer.client.file_replacement import replace_files
+from peer.home.atomic_files import make_folder
 from peer.reports import charts, html_layout
 from peer.reports.charts import ChartLine, ChartSpan
 from peer.text.formatting import format_bytes
 
+from . import figure_files
+from .figure_files import Figure
 from .result_comparison import (
     BASELINES,
     ComparedCell,
@@ -43,6 +48,11 @@ from .results import (
     Sample,
     is_failure,
 )
+
+FIGURES: Final = "figures"
+
+MIN_MARGIN: Final = 0.2
+"""The least range of a score axis beside that of the late scores, as a share of the largest."""
 
 POINTS: Final = 60
 """The number of points per curve. More would not be visible at this chart size."""
@@ -92,21 +102,53 @@ STYLE: Final = """
 
 
 def write(results: Results, path: Path) -> None:
-    """Write the HTML report to `path` atomically. Raise `OSError` on failure."""
-    replace_files({path: render_report(results).encode()})
+    """Write the HTML report to `path`, and its charts into the folder `figures` beside it. Raise
+    `OSError` on failure.
+    """
+    make_folder(path.parent / FIGURES)
+    replace_files(render_files(results, path))
+
+
+def render_files(results: Results, path: Path) -> dict[Path, bytes]:
+    """Return the contents of the files that `write` writes."""
+    sections = _build_sections(results)
+    files = {path: _render_page(results, sections).encode()}
+    for section in sections:
+        for figure in section.figures:
+            for name, content in figure_files.render_files(section.prefix, figure).items():
+                files[path.parent / FIGURES / name] = content
+    return files
 
 
 def render_report(results: Results) -> str:
     """Render the complete report as an HTML document."""
-    cells = group_by_cell(results.cells)
-    warnings = render_warnings(list(describe_misses(results.cells)))
-    header = _render_header(results) + warnings
-    body = [header, _render_checks(results.cells), _render_comparison(results)]
+    return _render_page(results, _build_sections(results))
+
+
+@dataclass(frozen=True, slots=True)
+class _Section:
+    """A group of figures, whose file names start with `prefix`, and the HTML that follows them."""
+
+    title: str
+    prefix: str
+    figures: Sequence[Figure]
+    rest: str = ""
+
+
+def _build_sections(results: Results) -> list[_Section]:
+    """Return the scores of all cells over time and bytes, followed by each cell's details."""
+    cells = list(group_by_cell(results.cells).values())
+    sections = []
     if 1 < len(cells) <= MAX_OVERVIEW_CELLS:
-        body.append(_render_section("All cells", _plot_overviews(list(cells.values()))))
-    for seed_results in cells.values():
-        body.append(_render_cell(seed_results))
-    return html_layout.render_document(results.scenario, "\n".join(body), STYLE)
+        sections.append(_Section("All cells", "all", _plot_overviews(cells)))
+    return sections + [_build_cell_section(each, number) for number, each in enumerate(cells, 1)]
+
+
+def _render_page(results: Results, sections: Sequence[_Section]) -> str:
+    header = _render_header(results) + render_warnings(list(describe_misses(results.cells)))
+    rendered = [_render_section(section) for section in sections]
+    body = [header, _render_comparison(results), *rendered[:1], _render_checks(results.cells)]
+    return html_layout.render_document(results.scenario, "\n".join(body + rendered[1:]), STYLE)
 
 
 # Summary
@@ -215,56 +257,74 @@ def render_comparison_table(lines: Sequence[ComparedCell]) -> str:
 
 def _render_comparison(results: Results) -> str:
     table = render_comparison_table(compare({results.scenario: results}))
-    unit = SCORE_UNITS[results.cells[0].metric if results.cells else "r2"]
+    metric = results.cells[0].metric if results.cells else "r2"
+    unit = SCORE_UNITS.get(metric, metric)
     note = f"Means over seeds ± 95 % confidence, in {unit}. “constant” is the score of always giving the same answer. “−” columns are paired differences; * marks intervals that exclude zero."
+    for result in results.cells[:1]:
+        distance = f"{100 * result.within:g} %" if result.is_error else f"{result.within:g}"
+        note += f" The target is a mean score that stays within {distance} of the pooled one; its columns are medians."
     return html_layout.render_html_section("Means", f'{table}<p class="note">{note}</p>')
 
 
 # Charts for one cell
 
 
-def _render_cell(seed_results: Sequence[CellResult]) -> str:
+def _build_cell_section(seed_results: Sequence[CellResult], number: int) -> _Section:
     first = seed_results[0]
     spans = _build_fault_spans(first)
     figures = [
-        _plot_scores(_build_learning_curves(seed_results, 2, 0), 2, first.metric),
-        _plot_scores(_build_learning_curves(seed_results, 3, 1), 3, first.metric),
         _plot_scores(_build_time_curves(seed_results), None, first.metric, spans),
-        _render_figure(
-            "Spread of the online peers' models",
-            charts.render_line_chart(
-                _build_spread_curves(seed_results),
-                x="time",
-                show_x=_format_seconds,
-                show_y=_format_scientific,
-                is_log_y=True,
-                spans=spans,
-            ),
-        ),
-        _render_figure(f"Communication graph (seed {first.seed})", _plot_communication(first)),
-        _render_figure(
-            f"Communication graph by quarter (seed {first.seed})", _plot_quarters(first)
-        ),
-        _render_figure(f"Exchanges over time (seed {first.seed})", _plot_activity(first)),
+        _plot_scores(_build_learning_curves(seed_results, 3, 1), 3, first.metric),
+        _plot_scores(_build_learning_curves(seed_results, 2, 0), 2, first.metric),
     ]
     if first.coverage:
+        lines = _build_coverage_curves(seed_results)
         chart = charts.render_line_chart(
-            _build_coverage_curves(seed_results),
-            x="time",
-            show_x=_format_seconds,
-            show_y=_format_percent,
-            within=(0.0, 1.0),
+            lines, x="time", show_x=_format_seconds, show_y=_format_percent, within=(0.0, 1.0)
         )
-        figures.insert(3, _render_figure("Share of devices and rows in the model", chart))
+        figures.append(Figure("Share of devices and rows in the model", chart, lines))
+    lines = _build_spread_curves(seed_results)
+    chart = charts.render_line_chart(
+        lines,
+        x="time",
+        show_x=_format_seconds,
+        show_y=_format_scientific,
+        is_log_y=True,
+        spans=spans,
+    )
+    figures += [
+        Figure("Spread of the online peers' models", chart, lines),
+        Figure(f"Communication graph (seed {first.seed})", _plot_communication(first)),
+        Figure(f"Communication graph by quarter (seed {first.seed})", _plot_quarters(first)),
+        Figure(f"Exchanges over time (seed {first.seed})", _plot_activity(first)),
+    ]
     if first.faults:
-        figures.append(_render_figure(f"Faults (seed {first.seed})", _plot_faults(first)))
+        figures.append(Figure(f"Faults (seed {first.seed})", _plot_faults(first)))
     title = format_cell_label(first.axes) if first.axes else "Learning curves"
-    return _render_section(title, figures, _render_peer_table(first))
+    return _Section(title, f"cell {number}", figures, _render_peer_table(first))
+
+
+def _fit_to_results(lines: Sequence[ChartLine]) -> list[ChartLine]:
+    """Start each line where it comes near the scores of the lines' second halves. The first points,
+    at which few peers have a model, would otherwise stretch the axis to zero.
+    """
+    late = [point[1] for line in lines for point in line.points[len(line.points) // 2 :]]
+    if not late:
+        return list(lines)
+    margin = max(max(late) - min(late), MIN_MARGIN * max(map(abs, late))) / 2
+    low = min(late) - margin
+    high = max(late) + margin
+    return [
+        replace(
+            line, points=list(dropwhile(lambda point: not low <= point[1] <= high, line.points))
+        )
+        for line in lines
+    ]
 
 
 def _plot_scores(
     lines: Sequence[ChartLine], column: int | None, metric: str, spans: Sequence[ChartSpan] = ()
-) -> str:
+) -> Figure:
     """Render a figure of scores over a column of the samples, or over time if that is None."""
     axes: dict[int | None, tuple[str, str, Callable[[float], str]]] = {
         2: ("exchanges", "exchanges per peer", _format_number),
@@ -273,7 +333,7 @@ def _plot_scores(
     }
     name, label, show_x = axes[column]
     chart = charts.render_line_chart(
-        lines,
+        _fit_to_results(lines),
         x=label,
         show_x=show_x,
         show_y=_format_percent if metric == "accuracy" else _format_number,
@@ -281,7 +341,7 @@ def _plot_scores(
         spans=spans,
         within=SCORE_RANGES[metric],
     )
-    return _render_figure(f"Score over {name}", chart)
+    return Figure(f"Score over {name}", chart, lines)
 
 
 def _build_learning_curves(
@@ -297,7 +357,7 @@ def _build_learning_curves(
     stops = _choose_log_positions(
         [value for run in runs for samples in run for s in samples if (value := s[column] or 0) > 0]
     )
-    drawn = _build_score_lines(runs, column, stops)
+    drawn = _build_score_lines(seed_results[0], runs, column, stops)
     for name, colour in (("fedavg", "blue"), ("scaffold", "purple")):
         series = [result.courses[name] for result in seed_results if result.courses.get(name)]
         if series and stops:
@@ -321,19 +381,25 @@ def _build_time_curves(seed_results: Sequence[CellResult]) -> list[ChartLine]:
     times = sorted({s[0] for result in seed_results for s in result.samples})
     stops = [times[k] for k in _subsample_indices(len(times), 2 * POINTS)]
     runs = [_group_by_peer(result) for result in seed_results]
-    return _build_score_lines(runs, 0, stops) + _build_baseline_lines(seed_results, stops)
+    lines = _build_score_lines(seed_results[0], runs, 0, stops)
+    return lines + _build_baseline_lines(seed_results, stops)
 
 
 def _build_score_lines(
-    runs: Sequence[Sequence[Sequence[Sample]]], column: int, stops: Sequence[float]
+    first: CellResult,
+    runs: Sequence[Sequence[Sequence[Sample]]],
+    column: int,
+    stops: Sequence[float],
 ) -> list[ChartLine]:
     """Build the lines of the mean and the worst score over one `column` of the samples."""
     means, worst = [], []
     for stop in stops:
-        values = [scores for run in runs if (scores := _scores_at(run, column, stop))]
+        values = [
+            list(map(first.fill, found)) for run in runs if (found := _scores_at(run, column, stop))
+        ]
         if values:  # There is nothing to plot until a peer has a model.
             means.append((stop, *_estimate_band([fmean(v) for v in values])))
-            worst.append((stop, fmean([min(v) for v in values]), None))
+            worst.append((stop, fmean(map(first.find_worst, values)), None))
     return [
         ChartLine(MEAN_CURVE_LABEL, means, "green"),
         ChartLine("worst peer", worst, "green", is_thin=True),
@@ -371,15 +437,17 @@ def _build_baseline_lines(
     return drawn
 
 
-def _plot_overviews(cells: Sequence[Sequence[CellResult]]) -> list[str]:
+def _plot_overviews(cells: Sequence[Sequence[CellResult]]) -> list[Figure]:
     """Plot the cells' mean scores together. The first cell is the reference in every chart."""
     metric = cells[0][0].metric
     others_per_chart = len(CURVE_COLORS) - 1
     figures = []
     for first in range(1, len(cells), others_per_chart):
         group = [cells[0], *cells[first : first + others_per_chart]]
-        for column in (2, 3, None):
-            figures.append(_plot_scores(_build_mean_curves(group, column), column, metric))
+        suffix = f" (cells {first + 1} to {first + len(group) - 1})" if first > 1 else ""
+        for column in (None, 3):
+            figure = _plot_scores(_build_mean_curves(group, column), column, metric)
+            figures.append(replace(figure, title=figure.title + suffix))
     return figures
 
 
@@ -590,11 +658,11 @@ def _group_by_peer(result: CellResult) -> list[list[Sample]]:
     ]
 
 
-def _scores_at(run: Sequence[Sequence[Sample]], column: int, stop: float) -> list[float]:
+def _scores_at(run: Sequence[Sequence[Sample]], column: int, stop: float) -> list[float | None]:
     """Return each peer's latest score at which a progress measure, such as exchanges or bytes sent,
     had not passed `stop`.
 
-    `column` is the index of that measure in a sample. A peer without a model scores 0. The list is
+    `column` is the index of that measure in a sample. A peer without a model has None. The list is
     empty if no peer has a model, or if one was first sampled after it had passed `stop`. If the
     measure is time, such a peer has not started yet and is left out.
     """
@@ -608,7 +676,7 @@ def _scores_at(run: Sequence[Sequence[Sample]], column: int, stop: float) -> lis
         scores.append(samples[n_earlier - 1][4])
     if all(score is None for score in scores):
         return []
-    return [score or 0.0 for score in scores]
+    return scores
 
 
 def _choose_log_positions(values: Sequence[float]) -> list[float]:
@@ -632,14 +700,14 @@ def _estimate_band(values: Sequence[float]) -> tuple[float, float | None]:
 # Formatting
 
 
-def _render_section(title: str, figures: Sequence[str], rest: str = "") -> str:
-    return html_layout.render_html_section(
-        title, f'<div class="figures">{"".join(figures)}</div>{rest}'
+def _render_section(section: _Section) -> str:
+    figures = "".join(
+        f"<figure><figcaption>{escape(figure.title)}</figcaption>{figure.drawn}</figure>"
+        for figure in section.figures
     )
-
-
-def _render_figure(title: str, drawn: str) -> str:
-    return f"<figure><figcaption>{escape(title)}</figcaption>{drawn}</figure>"
+    return html_layout.render_html_section(
+        section.title, f'<div class="figures">{figures}</div>{section.rest}'
+    )
 
 
 def _format_optional(value: Any, show: Callable[[float], str]) -> str:

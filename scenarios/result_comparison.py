@@ -13,13 +13,14 @@ import io
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from statistics import NormalDist, fmean, stdev
+from statistics import NormalDist, fmean, median, stdev
 from typing import Any, Final, NotRequired, TypedDict
 
 from peer import __version__
 from peer.text.formatting import plural
 
 from .results import HOLDS, CellResult, Results
+from .targets import NEVER, Arrival, find_arrival, meets_target
 
 CONFIDENCE: Final = 0.95
 
@@ -49,6 +50,10 @@ BASELINES: Final = {
 """The display names of the baselines that every report compares with gossip."""
 
 METRIC_LABELS: Final = {"accuracy": "accuracy %", "r2": "R²", "score": "your score"}
+
+CONSTANT_NOTE: Final = (
+    "Always giving the same answer meets the target too, so reaching it shows little."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +106,13 @@ class ComparedCell:
     notes: tuple[str, ...] = ()
     constant: Estimate | None = None
     """The score of always giving the same answer."""
+    arrivals: tuple[Arrival, ...] = ()
+    """Each seed's time and bytes to the target. There are none without a pooled baseline."""
+
+    @property
+    def median_arrival(self) -> Arrival | None:
+        """The medians over all seeds, in which one that never arrived counts as the slowest."""
+        return Arrival(*map(median, zip(*self.arrivals, strict=True))) if self.arrivals else None
 
 
 class EstimateRecord(TypedDict):
@@ -124,6 +136,9 @@ class ComparisonRecord(TypedDict):
     baselines: dict[str, EstimateRecord]
     differences: dict[str, EstimateRecord]
     seeds_with_faults: int
+    seconds_to_target: float | None
+    bytes_to_target: float | None
+    seeds_never_at_target: int | None
     notes: NotRequired[list[str]]
 
 
@@ -219,8 +234,11 @@ def _summarize_cell(
     sent = estimate(fmean(peer.bytes_sent for peer in result.peers) for result in seed_results)
     assert exchanges is not None
     assert sent is not None
-    worst = estimate(min(result.scores) for result in seed_results if result.scores)
+    worst = estimate(result.find_worst(result.scores) for result in seed_results if result.scores)
     faults = sum(bool(result.faults_found) for result in seed_results)
+    notes = [note for result in seed_results for note in result.notes]
+    if any(map(_is_target_trivial, seed_results)):
+        notes.append(CONSTANT_NOTE)
     return ComparedCell(
         run,
         cell,
@@ -234,9 +252,16 @@ def _summarize_cell(
         differences,
         faults,
         fmean(result.n_without_model for result in seed_results),
-        tuple(dict.fromkeys(note for result in seed_results for note in result.notes)),
+        tuple(dict.fromkeys(notes)),
         estimate(r.constant_score for r in seed_results if r.constant_score is not None),
+        tuple(filter(None, map(find_arrival, seed_results))),
     )
+
+
+def _is_target_trivial(result: CellResult) -> bool:
+    if result.constant_score is None or "pooled" not in result.baselines:
+        return False
+    return meets_target(result, result.constant_score)
 
 
 def _index_scores_by_seed(seed_results: Iterable[CellResult]) -> dict[int, float]:
@@ -322,6 +347,8 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
         *(f"− {BASELINES[name]}" for name in names),
         "exchanges",
         "kB per peer",
+        "s to target",
+        "kB to target",
     ]
     if len(runs) > 1:
         head.insert(0, "run")
@@ -340,12 +367,36 @@ def format_comparison(lines: Sequence[ComparedCell]) -> list[list[str]]:
         row += [value.text(scale, digits) if value else "–" for value in scores]
         row += [_format_difference(line.differences.get(name), scale, digits) for name in names]
         row += [f"{line.exchanges.mean:.0f}", f"{line.bytes_sent.mean / 1000:.0f}"]
+        row += _format_arrival(line)
         if has_reference:
             row.append(_format_difference(line.differences.get("reference"), scale, digits))
         if lacks_models:
             row.append(f"{round(line.without_model, 2):g}")
         rows.append(row)
     return rows
+
+
+def _format_arrival(line: ComparedCell) -> list[str]:
+    """Format the median seconds and kilobytes to the target, with the seeds that never arrived."""
+    arrival = line.median_arrival
+    if arrival is None:
+        return ["–", "–"]
+    n_never = line.arrivals.count(NEVER)
+    if arrival == NEVER:
+        return [f"never in {n_never} of {len(line.arrivals)}", "never"]
+    never = f" (never in {n_never})" if n_never else ""
+    return [f"{round(arrival.seconds, 2):g}{never}", f"{arrival.bytes_sent / 1000:.0f}"]
+
+
+def _list_arrival_values(line: ComparedCell) -> tuple[float | None, float | None, int | None]:
+    """Return the median seconds and bytes to the target, unless they are infinite, and the number
+    of seeds that never arrived.
+    """
+    arrival = line.median_arrival
+    if arrival is None:
+        return None, None, None
+    seconds, bytes_sent = (None, None) if arrival == NEVER else arrival
+    return seconds, bytes_sent, line.arrivals.count(NEVER)
 
 
 def _format_difference(difference: Estimate | None, scale: float, digits: int) -> str:
@@ -360,6 +411,7 @@ def to_records(lines: Sequence[ComparedCell]) -> list[ComparisonRecord]:
     """
     records = []
     for line in lines:
+        seconds, bytes_sent, n_never = _list_arrival_values(line)
         record = ComparisonRecord(
             run=line.run,
             cell=line.cell,
@@ -373,6 +425,9 @@ def to_records(lines: Sequence[ComparedCell]) -> list[ComparisonRecord]:
             baselines={name: value.to_record() for name, value in line.baselines.items()},
             differences={name: value.to_record() for name, value in line.differences.items()},
             seeds_with_faults=line.faults,
+            seconds_to_target=seconds,
+            bytes_to_target=bytes_sent,
+            seeds_never_at_target=n_never,
         )
         if line.notes:
             record["notes"] = list(line.notes)
@@ -386,9 +441,18 @@ def as_csv(lines: Sequence[ComparedCell]) -> str:
     """
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(
-        ["run", "cell", "axes", "method", "seeds", "mean", "half", "difference", "difference_half"]
-    )
+    head = [
+        "run",
+        "cell",
+        "axes",
+        "method",
+        "seeds",
+        "mean",
+        "half",
+        "difference",
+        "difference_half",
+    ]
+    writer.writerow([*head, "seconds_to_target", "bytes_to_target", "seeds_never_at_target"])
     for line in lines:
         for method, score in {"gossip": line.score, **line.baselines}.items():
             if score is not None:
@@ -398,6 +462,7 @@ def as_csv(lines: Sequence[ComparedCell]) -> str:
                     score.half,
                     difference.mean if difference else None,
                     difference.half if difference else None,
+                    *(_list_arrival_values(line) if method == "gossip" else [None] * 3),
                 ]
                 fields = ["" if number is None else repr(number) for number in numbers]
                 writer.writerow(

@@ -8,6 +8,7 @@ run resume.
                                            relative paths
     DIR/cells/CELL/SEED/result.json …      the results of one cell and seed
     DIR/result.json, metrics.csv, tidy.csv, trace.msgpack, report.html      the combined results
+    DIR/figures/*.svg                      the report's charts
 """
 
 from __future__ import annotations
@@ -40,13 +41,23 @@ start, and a missing score is empty.
 QUARTERS: Final = 4
 """The number of equal time intervals in which exchanges between pairs of peers are counted."""
 
+SHARE_METRICS: Final = ("balanced_accuracy", "auc", "average_precision", "recall", "precision")
+
+ERROR_METRICS: Final = ("log_loss", "rmse", "mae")
+"""The metrics of which lower values are better."""
+
 SCORE_RANGES: Final = {
     "accuracy": (0.0, 1.0),
     "r2": (-math.inf, 1.0),
     "skill": (-math.inf, 1.0),
     "score": (-math.inf, math.inf),
+    **dict.fromkeys(SHARE_METRICS, (0.0, 1.0)),
+    **dict.fromkeys(ERROR_METRICS, (0.0, math.inf)),
 }
 """The valid score range of each metric."""
+
+DEFAULT_WITHIN: Final = 0.01
+"""The default distance of the target from the pooled score, which is one point of accuracy."""
 
 CELL_FILES: Final = ("trace.msgpack", "metrics.csv", "result.json")
 
@@ -209,6 +220,23 @@ class CellResult(msgspec.Struct, frozen=True):
     """
     sites: tuple[str, ...] = ()
     """The site or file of each peer, if the partition gives each one."""
+    within: float = DEFAULT_WITHIN
+    """The distance of the target from the pooled score."""
+    seed_values: dict[str, float] = {}
+    """This seed's value of each expectation that bounds the mean over the seeds."""
+
+    @property
+    def is_error(self) -> bool:
+        return self.metric in ERROR_METRICS
+
+    def fill(self, score: float | None) -> float:
+        """Return a peer's score. Without a model it is 0, or the constant's if 0 is no error."""
+        if score is not None:
+            return score
+        return (self.constant_score or 0.0) if self.is_error else 0.0
+
+    def find_worst(self, scores: Iterable[float]) -> float:
+        return max(scores) if self.is_error else min(scores)
 
     @property
     def key(self) -> tuple[str, int]:
@@ -222,8 +250,8 @@ class CellResult(msgspec.Struct, frozen=True):
 
     @property
     def scores(self) -> list[float]:
-        """Return the scores of the honest peers, with 0 for a peer without a model."""
-        return [peer.score or 0.0 for peer in self._list_scored_peers()]
+        """Return the scores of the honest peers, including those without a model."""
+        return [self.fill(peer.score) for peer in self._list_scored_peers()]
 
     @property
     def n_without_model(self) -> int:
@@ -437,6 +465,8 @@ def _prepare_for_json(result: CellResult) -> CellResult:
         current_verdicts=result.current_verdicts or msgspec.UNSET,
         idle_faults=result.idle_faults or msgspec.UNSET,
         sites=result.sites or msgspec.UNSET,
+        within=msgspec.UNSET if result.within == DEFAULT_WITHIN else result.within,
+        seed_values=result.seed_values or msgspec.UNSET,
     )
 
 

@@ -30,6 +30,7 @@ from protocol.cards.forecasts import FORECAST_MODEL
 from . import results, sweep_executors, tidy_results, user_code
 from .baseline_cache import WHOLE_RUN, BaselineCache, open_cache
 from .cells import Functions
+from .expectations import add_verdicts, judge_over_seeds
 from .results import QUARTERS, CellResult, PeerScore, Results
 from .scenario import Cell, ScenarioError, ScenarioFile, build_world, expand_cells, parse
 from .sim.trace import TraceEvent
@@ -52,6 +53,9 @@ INPUTS_DIGEST: Final = "inputs.sha256"
 """The file that identifies the user's code and graphs, so that a sweep is not resumed with other
 ones.
 """
+
+GOLDEN_RATIO: Final = 0.618034
+"""The fractions of its multiples spread any first few cells evenly over a sweep."""
 
 COMMITTED: Final = "exchange.committed"
 """The kind of trace event that both peers emit when they commit an exchange."""
@@ -112,6 +116,8 @@ def run(
                     watcher.on_cell_reused(estimate_cost(cell))
             else:
                 missing.append((index, seed))
+    # Cells differ in cost beyond their estimate, so the time left is judged from a mix of them.
+    missing.sort(key=lambda job: (chosen.index(job[1]), job[0] * GOLDEN_RATIO % 1.0))
     source = (peer.__version__, scenario.text, scenario.name, scenario.folder)
     with nullcontext(cache) if cache else open_cache() as shared:
         jobs = [(*source, index, seed, on, functions, shared) for index, seed in missing]
@@ -122,8 +128,10 @@ def run(
             if watcher is not None:
                 label = f"{result.cell}, seed {result.seed}"
                 watcher.on_cell_finished(estimate_cost(planned[job[4]]), label)
-    in_order = tuple(completed[cell.name, seed] for cell in planned for seed in chosen)
-    combined = Results(scenario.name, scenario.about, on, in_order)
+    in_order = []
+    for cell in planned:
+        in_order += judge_over_seeds(cell, [completed[cell.name, seed] for seed in chosen])
+    combined = Results(scenario.name, scenario.about, on, tuple(in_order))
     results.write(folder, combined)
     tidy_results.write(combined, folder / "tidy.csv")
     return combined
@@ -160,6 +168,8 @@ def _build_checked_world(cell: Cell, seed: int, on: RunBackend) -> World:
             "A scenario with [model] or [algorithm] runs only in the simulator.",
             "omit --on, or use chinwag rehearse for real daemons",
         )
+    if on != "sim" and (cell.metric is not None or cell.protocol.use != "shared"):
+        raise ScenarioError("metric and use apply only to the simulator.", "omit --on")
     if on != "sim" and cell.peers.view is not None:
         raise ScenarioError("[peers] view applies only to the simulator.", "omit --on")
     world = build_world(cell, seed)
@@ -230,11 +240,11 @@ def run_cell(
     Raise `ScenarioError` if the configuration is invalid, or `ControlError` if it cannot run on
     real daemons.
     """
-    from . import expectations
     from .sim.trace import pack_trace
 
     result, events, measurements = _run_any_kind(cell, seed, on, cache or BaselineCache())
-    result = expectations.add_verdicts(cell, result, measurements)
+    result = msgspec.structs.replace(result, within=cell.within)
+    result = add_verdicts(cell, result, measurements)
     return _keep_selected_baselines(cell, result), pack_trace(events)
 
 
@@ -309,6 +319,10 @@ def _run_any_kind(
     result = add_missed_events(cell, world, outcome, result)
     tests = [plan.test for plan in world.peers if plan.test] or [world.test]
     constant = score_constant_answer(result.metric, tests) if result.scores else None
+    if cell.metric is not None:
+        constant = round(
+            fmean(world.scorer.measure_constant(rows)[cell.metric] for rows in tests), 9
+        )
     result = msgspec.structs.replace(result, constant_score=constant)
     return result, outcome.trace, outcome.measurements
 
@@ -389,6 +403,8 @@ def _describe_reduced_view(cell: Cell, world: World, on: RunBackend) -> list[str
 
 
 def _name_metric(cell: Cell, world: World) -> str:
+    if cell.metric is not None:
+        return cell.metric
     if cell.model.score is not None:
         return "score"
     if world.model == FORECAST_MODEL:

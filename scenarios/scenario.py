@@ -12,9 +12,10 @@ valid key.
 from __future__ import annotations
 
 import itertools
+import math
 import tomllib
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,6 +25,7 @@ from peer import __version__
 from peer.home import toml
 from peer.learning.encoded_dataset import Rows
 from peer.learning.errors import DataError
+from peer.learning.metrics import find_positive_class
 from protocol.cards.forecasts import FORECAST_MODEL
 from protocol.cards.task_drafts import replace_task
 from protocol.cards.tasks import Settings
@@ -33,14 +35,16 @@ from . import churn, heterogeneous_data, partition, topology
 from .array_datasets import load_array_dataset
 from .array_sources import is_array_source
 from .cells import RETRY_HINT, Cell, Functions, ScenarioError, ScenarioFile, derive_rng
-from .dataset_edits import apply_script, schedule_growth
+from .dataset_edits import append_bad_rows, apply_script, schedule_growth
 from .datasets import Dataset, concatenate_rows, load_dataset
 from .edge_lists import Graph, is_edge_list, load_graph
 from .forecasts import load_logs
 from .media_sources import find_media
+from .peer_names import find_peers, index_names, name_peers
 from .release_defaults import UNSTATED_RELEASE, Release, parse_release, restore_defaults
-from .settings import TABLES, Data, Expectation, ScenarioHeader, ScheduledFault
+from .settings import LIST_SETTINGS, TABLES, Data, Expectation, ScenarioHeader, ScheduledFault
 from .settings_validation import (
+    check_scoring,
     check_user_code,
     make_nesting_error,
     reject_deep_keys,
@@ -50,6 +54,7 @@ from .settings_validation import (
     reject_large_sweep,
 )
 from .sim.inputs_and_results import Fault, Latency, NetworkConditions, PeerPlan, World
+from .sim.scoring import Scorer
 from .site_order import order_names
 
 BUILTIN_DIRECTORY: Final = Path(__file__).parent / "bundled"
@@ -123,6 +128,7 @@ def parse(
         cells = expand_cells(scenario)
         for cell in cells:
             check_user_code(cell, scenario.tables)
+            check_scoring(cell)
         reject_ineffective_settings(cells)
     except toml.SettingError as mistake:
         line = toml.find_line(text, mistake.path, mistake.key) if has_file else None
@@ -189,6 +195,8 @@ def _parse_document(document: dict[str, Any], name: str, folder: str, text: str)
         graphs,
         release=release,
         baselines=head.baselines,
+        metric=head.metric,
+        within=head.within,
     )
 
 
@@ -243,7 +251,7 @@ def expand_cells(scenario: ScenarioFile) -> list[Cell]:
         (table, key): value
         for table, found in scenario.tables.items()
         for key, value in found.items()
-        if isinstance(value, list)
+        if isinstance(value, list) and (table, key) not in LIST_SETTINGS
     }
     for name, fault in scenario.faults.items():
         for key, value in fault.items():
@@ -306,6 +314,8 @@ def _build_cell(scenario: ScenarioFile, chosen: Mapping[tuple[str, str], Any]) -
         functions=scenario.functions,
         baselines=scenario.baselines,
         release=scenario.release,
+        metric=scenario.metric,
+        within=scenario.within,
     )
 
 
@@ -327,12 +337,33 @@ class Split:
     shares: tuple[Rows | None, ...]
     sites: tuple[str, ...] = ()
     """The site or file of each peer, if the partition gives each one."""
+    scorer: Scorer = field(default_factory=Scorer)
 
 
 def partition_dataset(cell: Cell, seed: int) -> Split:
     """Load an experiment's dataset and partition it among the peers. Raise `ScenarioError` if that
-    is not possible.
+    is not possible, or if the scenario's metric is not defined on the test rows.
     """
+    split = _partition_rows(cell, seed)
+    if cell.metric is None:
+        return split
+    dataset = split.dataset
+    n_classes = len(dataset.task.target.classes)
+    positive = find_positive_class(dataset.train.y) if n_classes == 2 else 1
+    scorer = Scorer(cell.metric, n_classes, positive)
+    names = dataset.sites if dataset.site_tests else [cell.data.source]
+    for name, rows in zip(names, dataset.site_tests or [dataset.test], strict=True):
+        metrics = scorer.measure_constant(rows)
+        defined = [key for key, value in metrics.items() if not math.isnan(value)]
+        if cell.metric not in defined:
+            raise ScenarioError(
+                f"[scenario] metric: {cell.metric} is not defined on the test rows of {name}.",
+                f"choose one of {', '.join(defined)}",
+            )
+    return replace(split, scorer=scorer)
+
+
+def _partition_rows(cell: Cell, seed: int) -> Split:
     data, peers, protocol = cell.data, cell.peers, cell.protocol
     try:
         if data.partition == "logs" or protocol.model == FORECAST_MODEL:
@@ -433,6 +464,7 @@ def _load_examples(cell: Cell, seed: int) -> Dataset:
         site=site,
         define=data.define,
         where=data.where,
+        drop=data.drop or (),
     )
 
 
@@ -461,7 +493,7 @@ def _load_logs(cell: Cell, seed: int) -> Split:
         data != Data(**supported)
         or cell.peers.relays
         or cell.attack.kind != "none"
-        or any(f.kind == "correct" for f in cell.faults)
+        or any(f.kind in ("correct", "bad_rows") for f in cell.faults)
     ):
         raise ScenarioError(
             f"A forecast takes no relays, attack or corrections, and in [data] only {', '.join(supported)}."
@@ -494,25 +526,28 @@ def build_world(cell: Cell, seed: int) -> World:
     peers = cell.peers
     network = cell.network
     protocol = cell.protocol
-    roles = assign_peer_roles(cell, count)
+    sites = partitioned.sites
+    roles = assign_peer_roles(cell, count, sites=sites)
     plans = tuple(
         PeerPlan(
-            name=f"peer-{k:0{len(str(count - 1))}d}",
+            name=name,
             rows=partitioned.shares[k],
             test=partitioned.dataset.site_tests[k] if partitioned.dataset.site_tests else None,
             joins_at=peers.late_at_s if k in roles["late"] else 0.0,
             cpu=peers.slow_cpu if k in roles["slow"] else 1.0,
             liar=cell.attack.kind if k in roles["liars"] else None,
+            lies_from=cell.attack.at_s,
         )
-        for k in range(count)
+        for k, name in enumerate(name_peers(count))
     )
     pairs = _build_edges(cell, count, seed)
-    plans, faults = apply_script(plans, _schedule_faults(cell, count, seed))
+    plans, faults = apply_script(plans, _schedule_faults(cell, count, sites, seed))
     if cell.data.grows_every_s is not None:
         plans, appends = schedule_growth(
             plans, cell.data.initial, cell.data.grows_every_s, cell.stop.seconds
         )
         faults = tuple(sorted((*faults, *appends), key=lambda fault: fault.at))
+    faults = append_bad_rows(plans, faults, len(partitioned.dataset.task.target.classes))
     world = World(
         peers=plans,
         test=partitioned.dataset.test,
@@ -539,21 +574,31 @@ def build_world(cell: Cell, seed: int) -> World:
         view=peers.view,
         settings=partitioned.dataset.task.settings,
         scores_alone=cell.wants_baseline("alone"),
-        sites=partitioned.sites,
-        compared_groups=_list_compared_groups(cell, plans),
+        scorer=partitioned.scorer,
+        variant=protocol.use,
+        sites=sites,
+        compared_groups=_list_compared_groups(cell, plans, sites),
     )
     if cell.has_user_code:
         return world
     return replace(world, card=build_card(cell, partitioned.dataset.task, world))
 
 
-def _list_compared_groups(cell: Cell, plans: Sequence[PeerPlan]) -> dict[str, frozenset[int]]:
-    """Return the honest peers with data in each group whose spread an expectation names."""
+def _list_compared_groups(
+    cell: Cell, plans: Sequence[PeerPlan], sites: Sequence[str]
+) -> dict[str, frozenset[int]]:
+    """Return the honest peers with data in each group whose spread an expectation names. Raise
+    `ScenarioError` if any expectation names an unknown peer.
+    """
     joiners = [k for k, plan in enumerate(plans) if plan.joins_at > 0]
-    roles = assign_peer_roles(cell, len(plans), joiners)
+    roles = assign_peer_roles(cell, len(plans), joiners, sites)
+    for each in cell.findings:
+        if not isinstance(each.peers, str) and cell.is_subject_to(each):
+            listed = find_peers(each.peers, len(plans), sites, "[[finding]]")
+            roles[str(each.peers)] = frozenset(listed)
     learners = frozenset(k for k, plan in enumerate(plans) if plan.rows is not None)
     learners -= roles["liars"]
-    names = [each.peers for each in cell.findings if each.measure == "spread"]
+    names = [str(each.peers) for each in cell.findings if each.measure == "spread"]
     return {name: learners & roles.get(name, learners) for name in names}
 
 
@@ -574,7 +619,7 @@ def _build_edges(cell: Cell, count: int, seed: int) -> topology.Pairs | None:
 
 
 def assign_peer_roles(
-    cell: Cell, count: int, joiners: Iterable[int] = ()
+    cell: Cell, count: int, joiners: Iterable[int] = (), sites: Sequence[str] = ()
 ) -> dict[str, frozenset[int]]:
     """Return the indices of the late, slow and Byzantine ("liars") peers, and of all remaining
     peers ("others"). The `joiners` are late too, whether or not `[peers] late` selects them.
@@ -584,28 +629,31 @@ def assign_peer_roles(
         for name, share in (("late", cell.peers.late), ("slow", cell.peers.slow))
     }
     last["late"] = last["late"].union(joiners)
-    byzantine = round(cell.attack.share * count) if cell.attack.kind != "none" else 0
-    roles = {**last, "liars": frozenset(range(byzantine))}
+    attackers = cell.attack.peers or range(round(cell.attack.share * count))
+    liars = () if cell.attack.kind == "none" else find_peers(attackers, count, sites, "[attack]")
+    roles = {**last, "liars": frozenset(liars)}
     return {**roles, "others": frozenset(range(count)).difference(*roles.values())}
 
 
-def _schedule_faults(cell: Cell, count: int, seed: int) -> tuple[Fault, ...]:
+def _schedule_faults(cell: Cell, count: int, sites: Sequence[str], seed: int) -> tuple[Fault, ...]:
     rng, faults = derive_rng(seed, "faults"), []
     for fault in cell.faults:
-        peers = fault.peers
-        if peers is None:
+        if fault.peers is not None:
+            peers = find_peers(fault.peers, count, sites, f"[[fault]] {fault.kind}")
+        else:
             assert fault.share is not None
             peers = tuple(
                 sorted(int(k) for k in rng.permutation(count)[: max(round(fault.share * count), 1)])
             )
-        if invalid := [k for k in peers if not 0 <= k < count]:
-            raise ScenarioError(
-                f"[[fault]] {fault.kind}: there is no peer {invalid[0]}; there are {count}, and the first is 0."
-            )
         faults.append(Fault(fault.at_s, fault.kind, peers, fault.until_s, fault.value))
     try:
         absences = churn.compute_absences(
-            cell.churn, count, cell.stop.seconds, cell.folder, derive_rng(seed, "churn")
+            cell.churn,
+            count,
+            cell.stop.seconds,
+            cell.folder,
+            derive_rng(seed, "churn"),
+            index_names(count, sites),
         )
     except churn.ChurnTraceError as error:
         raise ScenarioError(str(error)) from None

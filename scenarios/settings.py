@@ -30,9 +30,16 @@ from protocol.custom_models.messages import MAX_ROUNDS
 from protocol.model_registry import KINDS
 from protocol.secagg.attendance import MAX_WAIT_FOR_ABSENT_S
 
+from .results import DEFAULT_WITHIN
 from .sim.inputs_and_results import ATTACK_KINDS
 
 Share = Annotated[float, Meta(ge=0, le=1)]
+
+PeerList = Annotated[tuple[int | str, ...], Meta(min_length=1)]
+"""Peers by their zero-based indices, their names or the names of their sites."""
+
+LIST_SETTINGS: Final = (("attack", "peers"), ("data", "drop"))
+"""The settings whose value is a list, and which therefore cannot be swept."""
 
 if TYPE_CHECKING:
     ModelName = str
@@ -53,6 +60,10 @@ class Data(Table, frozen=True):
         ),
     ] = "digits"
     target: Annotated[str | None, Meta(description="target column of the CSV files")] = None
+    drop: Annotated[
+        tuple[str, ...] | None,
+        Meta(description="list of columns to exclude, as in task new --drop"),
+    ] = None
     encoder: Annotated[
         str | None,
         Meta(description="encoder of a media folder, as in task new --encoder"),
@@ -89,7 +100,8 @@ class Data(Table, frozen=True):
     shards: Annotated[int, Meta(ge=1, le=100, description="label-sorted shards per peer")] = 2
     least: Annotated[int, Meta(ge=1, description="minimum rows per peer")] = 2
     test: Annotated[
-        float, Meta(gt=0, lt=1, description="fraction of rows held out for testing")
+        Annotated[float, Meta(gt=0, lt=1)] | str,
+        Meta(description="fraction of rows held out for testing, or a table of test rows"),
     ] = 0.25
     rows: Annotated[
         Annotated[int, Meta(ge=2)] | None,
@@ -237,6 +249,10 @@ class Attack(Table, frozen=True):
         Meta(description="behaviour of the Byzantine peers"),
     ] = "none"
     share: Annotated[Share, Meta(description="fraction of peers that are Byzantine")] = 0.1
+    peers: Annotated[
+        PeerList | None, Meta(description="list of the Byzantine peers, instead of a share")
+    ] = None
+    at_s: Annotated[float, Meta(ge=0, description="time at which the attack starts")] = 0.0
 
 
 Count = Annotated[int, Meta(ge=0, le=1000)]
@@ -337,6 +353,10 @@ class Protocol(Table, frozen=True):
             description="score the mixture that devices serve, instead of the shared forecast model"
         ),
     ] = False
+    use: Annotated[
+        Literal["shared", "personalized", "local", "best", "auto"],
+        Meta(description="variant of the model that is scored"),
+    ] = "shared"
     privacy: Annotated[
         Literal["open", "sums"],
         Meta(description="open: gossip averaging; sums: secure aggregation"),
@@ -486,6 +506,8 @@ FAULT_VALUE_BOUNDS: Final[dict[str, tuple[float, float, bool]]] = {
     "crash": (0.0, 1.0, False),
     "cut": (0.0, 1.0, False),
     "slow_cpu": (0.001, 1.0, False),
+    "slow_link": (1.0, 1e12, True),
+    "bad_rows": (0.0, 100.0, True),
     "clock_jump": (-1e6, 1e6, True),
     "clock_drift": (-0.5, 0.5, True),
     "leave": (0.0, 1.0, False),
@@ -504,16 +526,13 @@ class ScheduledFault(Table, frozen=True):
     kind: Literal[
         "crash", "restart", "cut", "partition", "one_way", "clog", "slow_cpu", "clock_jump",
         "clock_drift", "full_disk", "leave", "rows_change", "stop", "join", "append", "correct",
-        "approve",
+        "approve", "slow_link", "bad_rows",
     ]  # fmt: skip
     at_s: Annotated[float, Meta(ge=0, description="start time")]
     until_s: Annotated[
         Annotated[float, Meta(ge=0)] | None, Meta(description="end time; permanent if not set")
     ] = None
-    peers: Annotated[
-        Annotated[tuple[int, ...], Meta(min_length=1)] | None,
-        Meta(description="zero-based peer indices"),
-    ] = None
+    peers: Annotated[PeerList | None, Meta(description="indices, names or sites of peers")] = None
     share: Annotated[
         Annotated[float, Meta(gt=0, le=1)] | None, Meta(description="fraction of peers affected")
     ] = None
@@ -528,7 +547,8 @@ class ScheduledFault(Table, frozen=True):
             raise ValueError(
                 f"ends before it starts: {self.kind} from {self.at_s:g} to {self.until_s:g} s"
             )
-        if self.until_s is not None and self.kind in ("join", "append", "correct", "approve"):
+        is_momentary = self.kind in ("join", "append", "correct", "approve", "bad_rows")
+        if self.until_s is not None and is_momentary:
             raise ValueError(f"{self.kind} takes no until_s")
         minimum, maximum, is_required = FAULT_VALUE_BOUNDS.get(self.kind, (0.0, 0.0, False))
         if self.value is None and is_required:
@@ -551,6 +571,8 @@ Measure = Literal[
     "scaffold",
     "exchanges",
     "kilobytes",
+    "seconds_to_target",
+    "kilobytes_to_target",
     "spread",
     "agreeing",
     "devices",
@@ -582,7 +604,8 @@ class Expectation(Table, frozen=True):
         Annotated[float, Meta(ge=0)] | None, Meta(description="evaluate at this time")
     ] = None
     peers: Annotated[
-        Literal["all", "late", "slow", "others", "present"], Meta(description="peers to evaluate")
+        Literal["all", "late", "slow", "others", "present"] | PeerList,
+        Meta(description="peers to evaluate"),
     ] = "all"
     when: Annotated[dict[str, Any], Meta(description="only in cells with these settings")] = (
         msgspec.field(default_factory=dict)
@@ -590,12 +613,25 @@ class Expectation(Table, frozen=True):
     among: Annotated[
         Literal["all", "woken"], Meta(description="peers that `devices` and `pooled` refer to")
     ] = "all"
+    over: Annotated[
+        Literal["each", "seeds"], Meta(description="bound each seed, or the mean over the seeds")
+    ] = "each"
 
     def __post_init__(self) -> None:
+        is_qualified = (self.minus, self.at_s, self.after_exchanges) != (None, None, None)
+        if self.measure.endswith("_to_target") and is_qualified:
+            raise ValueError(f"has {self.measure}, which takes no minus, at_s or after_exchanges")
         if self.among != "all" and not {self.measure, self.minus} & {"devices", "pooled"}:
             raise ValueError("has among, which applies only to devices and pooled")
         if self.at_least is None and self.at_most is None:
             raise ValueError("needs at_least or at_most")
+
+    @property
+    def baselines(self) -> list[str]:
+        """The baselines that the expectation needs."""
+        needs_pooled = self.measure == "agreeing" or self.measure.endswith("_to_target")
+        named = ("pooled" if needs_pooled else self.measure, self.minus)
+        return [name for name in ("pooled", "alone", "fedavg", "scaffold") if name in named]
 
     @property
     def quantity(self) -> str:
@@ -617,6 +653,8 @@ TABLES: Final[dict[str, type[Table]]] = {
 }
 """Tables whose settings may be swept."""
 
+ACTIVE_ATTACKS: Final = tuple(kind for kind in ATTACK_KINDS if kind != "copied_key")
+
 SETTING_DEPENDENCIES: Final[dict[tuple[str, str], tuple[str, tuple[str, ...]]]] = {
     ("data", "alpha"): ("partition", ("dirichlet", "quantity")),
     ("data", "shards"): ("partition", ("shards",)),
@@ -628,7 +666,7 @@ SETTING_DEPENDENCIES: Final[dict[tuple[str, str], tuple[str, tuple[str, ...]]]] 
     ("churn", "day_s"): ("kind", ("phones", "shifts")),
     ("churn", "session_s"): ("kind", ("phones", "sessions")),
     ("churn", "trace"): ("kind", ("trace",)),
-    ("attack", "share"): ("kind", tuple(kind for kind in ATTACK_KINDS if kind != "copied_key")),
+    **{("attack", key): ("kind", ACTIVE_ATTACKS) for key in ("share", "peers", "at_s")},
     ("protocol", "encoding"): (
         "model",
         tuple(name for name, kind in list_all_kinds().items() if kind.is_trained),
@@ -641,6 +679,11 @@ values.
 
 
 BaselineName = Literal["alone", "pooled", "fedavg", "scaffold", "best"]
+
+MetricName = Literal[
+    "accuracy", "balanced_accuracy", "auc", "average_precision", "recall", "precision", "log_loss",
+    "r2", "rmse", "mae",
+]  # fmt: skip
 
 
 class ScenarioHeader(Table, frozen=True):
@@ -660,3 +703,9 @@ class ScenarioHeader(Table, frozen=True):
         tuple[BaselineName, ...] | None,
         Meta(description="baselines to compute; all that apply if not set"),
     ] = None
+    metric: Annotated[
+        MetricName | None, Meta(description="score of a built-in model; accuracy or R² if not set")
+    ] = None
+    within: Annotated[
+        float, Meta(ge=0, le=1, description="distance of the target from the pooled score")
+    ] = DEFAULT_WITHIN

@@ -10,13 +10,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, get_args
+from typing import Any, Final
 
 from peer.home.toml import SettingError
+from protocol.model_registry import KINDS
 
 from .cells import Cell, ScenarioError
 from .expectation_bounds import describe_vacuous_expectations
-from .settings import SETTING_DEPENDENCIES, BaselineName, Data, Peers, Protocol, Upkeep
+from .settings import SETTING_DEPENDENCIES, Data, Peers, Protocol, Upkeep
 
 MAX_APPENDS: Final = 1000
 """Maximum number of appends per peer. Every version of a growing file is held in memory."""
@@ -94,6 +95,28 @@ def reject_duplicate_values(
                 key,
                 f"[{table}] {key}: {values[first]!r} and {values[index]!r} would be the same cell.",
             )
+
+
+def check_scoring(cell: Cell) -> None:
+    """Raise SettingError if a cell selects a metric, a variant or a later attack that its kind of
+    experiment cannot provide.
+    """
+    if cell.attack.at_s and cell.has_user_code:
+        message = "[attack] at_s does not apply to your own model or algorithm."
+        raise SettingError(("attack",), "at_s", message)
+    kind = KINDS[cell.protocol.model]
+    has_other_scores = (
+        cell.has_user_code
+        or cell.upkeep.days is not None
+        or cell.protocol.clusters > 1
+        or cell.data.partition in ("vertical", "logs", "permuted", "shifted", "targets")
+        or not kind.has_target
+    )
+    reason = "applies only to one built-in classifier or regressor on ordinary partitions."
+    if has_other_scores and cell.metric is not None:
+        raise SettingError(("scenario",), "metric", f"[scenario] metric {reason}")
+    if has_other_scores and cell.protocol.use != "shared":
+        raise SettingError(("protocol",), "use", f"[protocol] use {reason}")
 
 
 def reject_ineffective_settings(cells: Sequence[Cell]) -> None:
@@ -211,9 +234,8 @@ def _check_protocol_of_user_code(cell: Cell, given: Mapping[str, Any]) -> None:
 def _check_expected_baselines(cell: Cell) -> None:
     """Raise SettingError if an expectation needs a baseline that the scenario leaves out."""
     for finding in cell.findings:
-        for measure in (finding.measure, finding.minus):
-            name = "pooled" if measure == "agreeing" else measure
-            if name in get_args(BaselineName) and not cell.wants_baseline(str(name)):
+        for name in finding.baselines:
+            if not cell.wants_baseline(name):
                 message = f'[scenario] baselines lacks "{name}", which a [[finding]] needs.'
                 raise SettingError(("scenario",), "baselines", message)
 

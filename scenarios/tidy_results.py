@@ -13,6 +13,7 @@ from typing import Any
 from peer.client.file_replacement import replace_files
 
 from .results import Results
+from .targets import find_arrival
 
 
 def list_columns(results: Results) -> list[str]:
@@ -31,12 +32,17 @@ def list_columns(results: Results) -> list[str]:
         "exchanges",
         "bytes_sent",
         "score",
+        "seconds_to_target",
+        "bytes_to_target",
     ]
 
 
 def iterate_rows(results: Results) -> Iterator[tuple[Any, ...]]:
-    """Yield the rows of the table. The score of a peer without a model is None."""
+    """Yield the rows of the table. The score of a peer without a model is None, and so are the
+    last two columns without a pooled baseline. Those are infinite if the seed never arrived.
+    """
     for result in results.cells:
+        arrival = find_arrival(result) or (None, None)
         settings = [value for _, value in sorted(result.axes.items())]
         # Tuples can be grouped by, unlike lists.
         settings = [tuple(value) if isinstance(value, list) else value for value in settings]
@@ -53,6 +59,7 @@ def iterate_rows(results: Results) -> Iterator[tuple[Any, ...]]:
                 peer,
                 is_byzantine,
                 *measured,
+                *arrival,
             )
 
 

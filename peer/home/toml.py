@@ -105,7 +105,7 @@ def _rephrase_error(error: str, value: Any, kind: Any) -> str:
         import difflib
 
         known = _literals(kind)
-        close = difflib.get_close_matches(word[1], known, 1, 0.5) or known
+        close = difflib.get_close_matches(word[1], known, 1, 0.75) or known
         return f"{where}{word[1]!r} is not known; {' or '.join(map(repr, close))} is"
     if minimum := re.fullmatch(r"Expected `array` of length >= (\d+)", message):
         return f"{where}a list of at least {minimum[1]} is needed"

@@ -27,6 +27,9 @@ def begin_fault(environment: Environment, fault: Fault) -> None:
         barrier = Barrier(frozenset(fault.peers), *BARRIERS[fault.kind])
         links.raise_barrier(barrier)
         recoveries.append(partial(links.lift_barrier, barrier))
+    elif fault.kind == "slow_link":
+        links.model.limit_uplinks(fault.peers, fault.value)
+        recoveries.append(partial(links.model.limit_uplinks, fault.peers, None))
     elif fault.kind == "cut":
         links.break_links(set(fault.peers), 1.0 if fault.value is None else fault.value)
     else:

@@ -43,7 +43,7 @@ class MessageLinks:
     def __init__(
         self, conditions: NetworkConditions, queue: EventQueue, random: Random, n_peers: int
     ) -> None:
-        self._model = LinkModel(conditions, random)
+        self.model = LinkModel(conditions, random)
         self._queue = queue
         self._random = random
         self._channels: dict[tuple[int, int], _Channel] = defaultdict(_Channel)
@@ -95,15 +95,15 @@ class MessageLinks:
         # A real uplink interleaves the packets of its connections, so a request or an announcement
         # does not wait for the models that go to other peers.
         has_payload = size_bytes > HEADER_BYTES
-        departure = self._model.reserve_bandwidth(
+        departure = self.model.reserve_bandwidth(
             source, size_bytes, self._queue.now, channel.sent_until, uses_uplink=has_payload
         )
         channel.sent_until = departure
-        delay_s = self._model.draw_retransmission_delay(size_bytes)
+        delay_s = self.model.draw_retransmission_delay(size_bytes)
         if delay_s is None:
             self._n_pending -= 1
             return
-        delay_s += self._model.draw_latency(source, target)
+        delay_s += self.model.draw_latency(source, target)
         channel.arrival = max(departure + delay_s, channel.arrival)
         self._queue.at(channel.arrival, self._arrive, (channel, channel.breaks, deliver))
 

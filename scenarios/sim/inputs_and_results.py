@@ -11,6 +11,7 @@ from protocol.cards.tasks import Settings, Task
 from protocol.secagg.cohort import MAX_COHORT_SIZE
 
 from .peer_measurements import PeerMeasurements
+from .scoring import Scorer
 from .trace import TraceEvent
 
 FAULTS: Final = (
@@ -81,6 +82,7 @@ class PeerPlan:
     liar: str | None = None
     test: Rows | None = None
     """The peer's own test rows, which replace those of the world."""
+    lies_from: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +98,7 @@ class Fault:
     one_way      Traffic from these peers to the others is blocked; the reverse direction works.
     clog         All outgoing traffic is queued and then released in a burst.
     slow_cpu     The CPU speed is multiplied by `value`.
+    slow_link    The peers send at most `value` bytes per second.
     clock_jump   The clock is permanently shifted by `value` seconds.
     clock_drift  The clock runs fast by the fraction `value`.
     full_disk    The daemon stops at its next write and restarts at `until`.
@@ -176,6 +179,8 @@ class World:
     elsewhere: tuple[int, ...] = ()
     most_together: int = MAX_COHORT_SIZE
     protocol: str = "gossip"
+    scorer: Scorer = field(default_factory=Scorer)
+    variant: str = "shared"
     scores_alone: bool = True
     compared_groups: dict[str, frozenset[int]] = field(default_factory=dict)
     sites: tuple[str, ...] = ()

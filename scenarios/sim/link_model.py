@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from random import Random
 from typing import Final
 
@@ -30,6 +31,11 @@ class LinkModel:
         self._seed = random.getrandbits(64)
         self._pair_factors: dict[tuple[int, int], float] = {}
         self._uplink_free_at: dict[int, float] = {}
+        self._uplink_limits: dict[int, float | None] = {}
+
+    def limit_uplinks(self, hosts: Iterable[int], bytes_per_s: float | None) -> None:
+        """Replace the upload bandwidth of some hosts, or with None restore it."""
+        self._uplink_limits |= dict.fromkeys(hosts, bytes_per_s)
 
     def reserve_bandwidth(
         self,
@@ -48,9 +54,10 @@ class LinkModel:
         conditions = self._conditions
         start = now
         end = now
-        if conditions.uplink_bytes_per_s is not None and uses_uplink:
+        uplink_bytes_per_s = self._uplink_limits.get(source) or conditions.uplink_bytes_per_s
+        if uplink_bytes_per_s is not None and uses_uplink:
             start = max(now, self._uplink_free_at.get(source, 0.0))
-            end = start + size_bytes / conditions.uplink_bytes_per_s
+            end = start + size_bytes / uplink_bytes_per_s
             self._uplink_free_at[source] = end
         if conditions.bytes_per_s is None:
             return end

@@ -117,7 +117,7 @@ class SimulatedNetwork:
                 near[a].add(b)
                 near[b].add(a)
             self._reach = [frozenset(n) for n in near]
-        self._model = LinkModel(conditions, random)
+        self.model = LinkModel(conditions, random)
 
     def list_reachable(self, host: int) -> list[int]:
         """Return the sorted hosts that `host` can reach directly or through the relay broker,
@@ -358,11 +358,11 @@ class SimulatedNetwork:
             return
         departure = self._queue.now
         if data is not None:
-            departure = self._model.reserve_bandwidth(
+            departure = self.model.reserve_bandwidth(
                 source, len(data), self._queue.now, link.sent_until[direction]
             )
             link.sent_until[direction] = departure
-        wait = self._model.draw_retransmission_delay(len(data or b""))
+        wait = self.model.draw_retransmission_delay(len(data or b""))
         if wait is None:
             self._break(link)
             return
@@ -416,4 +416,4 @@ class SimulatedNetwork:
         return list(self._links_by_host[host].values())
 
     def _delay(self, a: SimulatedHost, b: SimulatedHost) -> float:
-        return self._model.draw_latency(a.number, b.number)
+        return self.model.draw_latency(a.number, b.number)

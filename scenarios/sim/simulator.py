@@ -201,10 +201,23 @@ class Simulation:
         trainer = SimulatedTrainer(
             self.task, plan.rows, plan.test or self.world.test, self.world.sample_every_s
         )
+        trainer.scorer = world.scorer
+        trainer.variant = world.variant
         host = SimulatedHost(number, make_member_identity(number), config, trainer, plan.cpu)
-        if plan.liar is not None:
-            install_attack(plan.liar, host, Random(self._random.getrandbits(64)))
+        if plan.liar is None:
+            return host
+        random = Random(self._random.getrandbits(64))
+        if plan.lies_from:
+            self.queue.at(plan.lies_from, self._start_attack, (plan.liar, host, random))
+        else:
+            install_attack(plan.liar, host, random)
         return host
+
+    def _start_attack(self, kind: str, host: SimulatedHost, random: Random) -> None:
+        """Turn a running peer into an attacker, which computes its statistics again."""
+        install_attack(kind, host, random)
+        self.invariants.record_change((host.number,))
+        host.feed(ev.RowsChanged(self.task_id))
 
     def _discover_local(self, host: SimulatedHost, boots: int) -> None:
         """Simulate mDNS discovery by periodically giving a host the addresses of some running peers
@@ -296,7 +309,7 @@ class Simulation:
         )
 
     def _score_alone(self, host: SimulatedHost) -> float | None:
-        return host.trainer.score_local_baseline() if self.world.scores_alone else None
+        return host.trainer.score_alone() if self.world.scores_alone else None
 
     def get_published_model(self, host: SimulatedHost) -> tuple[Arrays, Arrays] | None:
         """Return the (statistics, weights) that a host predicts with, or None if it has no model.

@@ -5,6 +5,7 @@ peer's partition.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 import numpy as np
 
@@ -32,13 +33,16 @@ from peer.learning.secagg.multi_step_algorithm import Algorithm, AlgorithmRuns
 from peer.learning.secagg.table_cell_hashes import Cells
 from peer.learning.secagg.training import run_training_job
 from peer.learning.stats.pooled_moments import NothingLearned
+from peer.learning.variants.model_selection import ModelVariants
 from peer.worker.algorithm_steps import advance_algorithm, return_arrays
 from peer.worker.dataset_snapshots import SnapshotStore
-from peer.worker.jobs import TaskDataset, select_prefixed
+from peer.worker.jobs import TaskDataset, fit_local_model, select_prefixed
 from peer.worker.release_rule.jobs import run_ledger_job
 from peer.worker.requests import JobOutput, ReadSettings
 from protocol.cards.tasks import Task
 from protocol.tensors import Arrays
+
+from .scoring import Scorer
 
 
 class SimulatedTrainer:
@@ -54,6 +58,9 @@ class SimulatedTrainer:
         """A hook through which attacks alter local statistics or updated weights. For weights, it
         also receives the previous values.
         """
+        self.scorer = Scorer()
+        self.variant = "shared"
+        """The metric and the variant of the samples. Neither changes what the core is told."""
         self.fingerprints_every_task = False
         """True if summed open tasks have row fingerprints too, which matters only for revisions."""
         self.snapshots = SnapshotStore()
@@ -65,6 +72,7 @@ class SimulatedTrainer:
         """Every version of the rows that was opened. A snapshot's source is an index into this
         list.
         """
+        self._variants: ModelVariants | None = None
         self._every_s = score_every_s
         self._runs: dict[bytes, AlgorithmRuns[JobOutput]] = {}
         self._scored: tuple[float, float] | None = None
@@ -169,8 +177,31 @@ class SimulatedTrainer:
             or self._sampled[1] is not weights
         ):
             self._scored = None
-            self._sampled = statistics, weights, self.score(statistics, weights, now)
+            score = self.score(statistics, weights, now)
+            if self.scorer.metric is not None or self.variant != "shared":
+                score = self._score_variant(statistics, weights)
+            self._sampled = statistics, weights, score
         return self._sampled[2]
+
+    def _score_variant(self, statistics: Arrays, weights: Arrays) -> float | None:
+        try:
+            model = fit(self.task, statistics, weights or None)
+        except NothingLearned:
+            return None
+        if self.rows is not None:
+            if self._variants is None or self._variants.train is not self.rows:
+                self._variants = ModelVariants(
+                    model, self.rows, partial(fit_local_model, self.task)
+                )
+            self._variants = self._variants.with_shared(model)
+            model = self._variants.get(self.variant)
+        return round(self.scorer.score(model, self.test), 9)
+
+    def score_alone(self) -> float | None:
+        """Return the local baseline in the scenario's metric."""
+        if self.scorer.metric is None or not self.rows:
+            return self.score_local_baseline()
+        return round(self.scorer.score(fit_local_model(self.task, self.rows), self.test), 9)
 
     def keep(self, share: float) -> None:
         """Truncate the local data to the leading fraction `share`, keeping at least one row."""

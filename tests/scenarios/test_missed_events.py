@@ -43,7 +43,7 @@ def simulate(**tables):
 def test_fault_after_the_last_exchange_is_missed(kind):
     fault = {"kind": kind, "at_s": 90, "peers": [1]}
     if kind in FAULT_VALUE_BOUNDS:
-        fault["value"] = 0.5
+        fault["value"] = max(FAULT_VALUE_BOUNDS[kind][0], 0.5)
     # A peer that has yet to join has no exchanges, so the shorter cell of a sweep stands in.
     if kind == "join":
         ending = {"stop": {"seconds": [10, 100]}}

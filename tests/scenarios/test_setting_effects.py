@@ -50,6 +50,7 @@ CHANGES = {
     "data": {
         "source": "wine",
         "target": "sepal width (cm)",
+        "drop": ["petal width (cm)"],
         "define": "one = 1",
         "where": "1 > 0",
         "partition": "features",
@@ -92,7 +93,7 @@ CHANGES = {
         "trace": "trace.csv",
         "until_s": 0.3,
     },
-    "attack": {"kind": "noise", "share": 0.5},
+    "attack": {"kind": "noise", "share": 0.5, "peers": [2], "at_s": 0.6},
     "upkeep": {
         "days": 2,
         "appends_every_days": 1,
@@ -116,6 +117,7 @@ CHANGES = {
         "bins": 8,
         "auto_tune": True,
         "horizon": 2,
+        "use": "local",
         "mixture": True,
         "privacy": "sums",
         "updates": "immediate",

@@ -1,0 +1,37 @@
+"""Finding the peers that a scenario names by index, by name or by site."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from peer.text.formatting import format_list
+
+from .cells import ScenarioError
+
+
+def name_peers(count: int) -> list[str]:
+    return [f"peer-{number:0{len(str(count - 1))}d}" for number in range(count)]
+
+
+def index_names(count: int, sites: Sequence[str]) -> dict[str, int]:
+    """Return the index of each peer by its name, and by that of its site or file."""
+    return {name: k for names in (name_peers(count), sites) for k, name in enumerate(names)}
+
+
+def find_peers(
+    references: Iterable[int | str], count: int, sites: Sequence[str], setting: str
+) -> tuple[int, ...]:
+    """Return the indices of the peers that a `setting` lists. Raise `ScenarioError` for an unknown
+    one.
+    """
+    names = index_names(count, sites)
+    indices = []
+    for reference in references:
+        index = names.get(reference, -1) if isinstance(reference, str) else reference
+        if not 0 <= index < count:
+            known = f" The sites are {format_list(sites)}." if sites else ""
+            raise ScenarioError(
+                f"{setting}: there is no peer {reference!r}; there are {count}, and the first is 0.{known}"
+            )
+        indices.append(index)
+    return tuple(indices)
