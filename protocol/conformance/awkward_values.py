@@ -67,8 +67,10 @@ CATEGORIES: Final = (*LABELS, None)
 LISTED: Final = LABELS[:-1]
 """The categories that a card lists. It lacks one that begins like a listed one."""
 
-NEW_LABELS: Final = ("9", "100", "pumps", "pum", "Zeder", "ｱ", "🌲")
-"""Labels that members propose. The last two have another order in UTF-16 than by code points."""
+NEW_LABELS: Final = ("9", "100", "-3", "-10", "2.5", "-0.5", "pumps", "pum", "Zeder", "ｱ", "🌲")
+"""Labels that members propose. The numbers have another order as text than by value, and the last
+two labels have another in UTF-16 than by code points.
+"""
 
 NAMES: Final = (
     "a",

@@ -27,7 +27,7 @@ from .targets import (
     set_time_zone,
 )
 from .transports import TcpConnector
-from .verdicts import Failed, Hung, Unclean
+from .verdicts import Failed, Hung, InvalidFrame, Unclean
 
 DAEMON_NAMES: Final = ("daemon-1", "daemon-2", "daemon-3")
 """With the target, three daemons leave a quorum when one device is switched off."""
@@ -78,6 +78,8 @@ def wait_until(check: Callable[[], object], what: str, patience_s: float = PATIE
     while True:
         try:
             check()
+        except InvalidFrame:
+            raise
         except (Failed, Hung, Unclean) as verdict:
             if time.monotonic() > deadline:
                 raise Hung(f"timed out waiting for {what}: {verdict}") from None

@@ -176,6 +176,7 @@ class ManagedRun:
             is_strict=self.is_strict,
             is_traced=self.is_traced,
             supervisor=supervisor,
+            is_required=lambda case: find_level(case) is not None,
         )
 
     def _connect(

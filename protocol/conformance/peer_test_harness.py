@@ -56,7 +56,7 @@ from ..capabilities import pack_capabilities, unpack_capabilities
 from .fixtures import Kit
 from .frame_trace import FrameTrace, TracedConnection
 from .specification_text import describe_close_code
-from .verdicts import Failed, Hung, Unclean, Unimplemented, WrongCode
+from .verdicts import Failed, Hung, InvalidFrame, Unclean, Unimplemented, WrongCode
 
 UNSOLICITED: Final = (
     DeviceHashes,
@@ -147,6 +147,8 @@ class Trial:
     """The seed of a generated history, and of the generated tables."""
     is_strict: bool = False
     """True if a violated SHOULD is a failure."""
+    is_required: bool = False
+    """True if a level requires the case, so that refusing its owner's actions is a failure."""
 
     def fresh_seed(self) -> str:
         """Return the seed of a table that no other case uses."""
@@ -304,7 +306,7 @@ class Wire:
                 ):
                     self.inbox.append(decode_message(frame.type, frame.payload))
         except (FrameError, WireError) as error:
-            raise Failed(f"the target sent an invalid frame: {error}") from None
+            raise InvalidFrame(f"the target sent an invalid frame: {error}") from None
 
     def expect_matching(
         self, wanted: Callable[[Message | Chunk], bool], what: str, timeout_s: float | None = None

@@ -236,10 +236,25 @@ def build_manifest(statistics: Arrays) -> Manifest:
     )
 
 
-def check_statistics(actual: Arrays, expected: Arrays, what: str, tolerance: float = 1e-9) -> None:
-    """Raise Failed, naming the first value that differs by more than rounding."""
+CANCELLATION_ERROR: Final = 1e-14
+"""The share of a sum that may remain after it is subtracted again, about 50 rounding errors."""
+
+
+def check_statistics(
+    actual: Arrays,
+    expected: Arrays,
+    what: str,
+    tolerance: float = 1e-9,
+    peaks: Arrays | None = None,
+) -> None:
+    """Raise Failed, naming the first value that differs by more than rounding.
+
+    `peaks` holds the largest magnitudes that each value has had. Their rounding errors remain if a
+    later update cancels them.
+    """
     for name, array in expected.items():
-        is_close = np.isclose(actual[name], array, rtol=tolerance, atol=tolerance)
+        residue = CANCELLATION_ERROR * peaks[name] if peaks else 0.0
+        is_close = np.isclose(actual[name], array, rtol=tolerance, atol=tolerance + residue)
         if not is_close.all():
             index = tuple(np.argwhere(~is_close)[0].tolist())
             raise Failed(

@@ -21,7 +21,7 @@ from .frame_trace import FrameTrace
 from .peer_test_harness import Connector, Trial
 from .supervision import Supervisor
 from .transports import TcpConnector, get_peer_certificate, make_tls_context
-from .verdicts import Behaviour, Ending, Hung, NotRecommended, Verdict
+from .verdicts import Behaviour, Ending, Hung, InvalidFrame, NotRecommended, Refused, Verdict
 
 TIMEOUT_S: Final = 2.0
 """Time allowed for one response, about 100 times the latency on a LAN."""
@@ -107,13 +107,14 @@ def run(
     wall: Callable[[], float] = time.time,
     is_traced: bool = False,
     supervisor: Supervisor | None = None,
+    is_required: Callable[[Case], bool] = lambda case: False,
 ) -> Iterator[CaseOutcome]:
     """Run cases and yield their outcomes. Slow cases run in background threads, and the rest run
     sequentially.
 
     If `is_strict` is True, violating a SHOULD is a failure. Before a large run, raises NotRun if a
     listening tested peer sends no HELLO. A case during which one of the `supervisor`'s peers
-    crashes is graded as an error.
+    crashes is graded as an error. In a case that `is_required`, refusing an owner's action fails.
     """
     supervisor = supervisor or Supervisor()
     cases = list(cases)
@@ -143,7 +144,8 @@ def run(
         )
 
     def run_one(case: Case) -> CaseOutcome:
-        return _run_supervised_case(case, trial(case.seed), supervisor)
+        prepared = replace(trial(case.seed), is_required=is_required(case))
+        return _run_supervised_case(case, prepared, supervisor)
 
     if sum(case.role is Role.LISTENER for case in cases) > MAX_UNCHECKED_CASES:
         _expect_greeting(trial(), supervisor)
@@ -241,7 +243,7 @@ def measure_load() -> float:
 
 def _is_timeout(error: BaseException | None) -> bool:
     """Return True if an error is a timeout, or was raised while one was handled."""
-    if error is None:
+    if error is None or isinstance(error, InvalidFrame):
         return False
     return isinstance(error, Hung | TimeoutError) or _is_timeout(error.__context__)
 
@@ -257,6 +259,8 @@ def _run_case(case: Case, trial: Trial) -> CaseOutcome:
         is_should = case.level is Level.SHOULD or isinstance(verdict, NotRecommended)
         is_lenient = is_should and not trial.is_strict and verdict.behaviour is Behaviour.FAILED
         behaviour = Behaviour.NON_STRICT if is_lenient else verdict.behaviour
+        if isinstance(verdict, Refused) and trial.is_required:
+            behaviour = Behaviour.FAILED
         ending = verdict.ending
         message = str(verdict)
         if _is_timeout(verdict) and (load := measure_load()) > MAX_LOAD_PER_CORE:

@@ -49,6 +49,10 @@ class Failed(Verdict):
     """The implementation under test violates the specification clause that the case checks."""
 
 
+class InvalidFrame(Failed):
+    """The tested peer sent bytes that are no valid message. Neither waiting nor load excuses it."""
+
+
 class NotRecommended(Failed):
     """The implementation under test violates only a SHOULD, in a case that also checks a MUST."""
 
@@ -59,6 +63,10 @@ class Unimplemented(Verdict):
     """
 
     behaviour = Behaviour.UNIMPLEMENTED
+
+
+class Refused(Unimplemented):
+    """The tested peer refuses an owner's action on a task that the kit has sent."""
 
 
 class SetupFailed(Verdict):

@@ -23,7 +23,7 @@ from ..pooled_fit import predict_pooled
 from ..reference_statistics import check_statistics, compute_result, encode_table
 from ..sample_tables import Table, format_table
 from ..targets import Target
-from ..verdicts import Failed, SetupFailed, Unimplemented
+from ..verdicts import Failed, Refused, SetupFailed, Unimplemented
 from .exchange_fixtures import fetch_arrays
 
 TOLERANCE: Final = 1e-6
@@ -88,7 +88,7 @@ class LiveTask:
         """Make a peer take part with these rows, in place of any earlier ones."""
         refusal = peer.owner("accept", self.name, format_table(table), "0")
         if refusal is not None and peer is self.target:
-            raise Unimplemented(refusal)
+            raise Refused(refusal)
         if refusal is not None:
             raise SetupFailed(refusal)
         self.tables[peer] = table

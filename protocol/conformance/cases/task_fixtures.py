@@ -23,7 +23,7 @@ from protocol.tensors import Arrays, Manifest, TensorSpec
 from ..fixtures import STATISTICS, PartSpec
 from ..peer_test_harness import Trial, Wire
 from ..sample_tables import Table, format_csv, format_table
-from ..verdicts import Unimplemented
+from ..verdicts import Refused, Unimplemented
 from .exchange_fixtures import READY_S, ScriptedExchange
 
 OWNER: Final = "owner"
@@ -35,7 +35,7 @@ def run_owner_action(t: Trial, *words: str) -> None:
     Unimplemented if it cannot be performed.
     """
     if (error := t.kit.owner(*words)) is not None:
-        raise Unimplemented(error)
+        raise Unimplemented(error) if words == ("restart",) else Refused(error)
 
 
 def make_manifest(**shapes: tuple[int, ...]) -> Manifest:

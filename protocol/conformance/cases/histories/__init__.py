@@ -14,6 +14,7 @@ from .averaging import AveragingModel
 from .carried_totals import CarriedTotalModel
 from .changing_files import GeneratedTaskModel
 from .cohorts import CohortModel
+from .consent import ConsentModel
 from .history import play_history
 from .membership import MembershipModel
 from .notices import NoticeModel
@@ -23,7 +24,7 @@ from .violations import ViolationModel
 # The clause of each history determines its level.
 for _clause, _subjects, _models in (
     ("3.3.9", "records, tasks, revocations and invalid input", (MembershipModel, ViolationModel)),
-    ("12.1.2", "exchanges, notices and amendments", (AveragingModel, NoticeModel)),
+    ("12.1.2", "exchanges, notices and amendments", (AveragingModel, NoticeModel, ConsentModel)),
     ("20.1.3", "cohorts and carried totals", (CarriedTotalModel, CohortModel)),
     ("7.5.4", "exchanges of weights and local updates", (TrainingModel,)),
 ):

@@ -21,7 +21,7 @@ from ...live_network import wait_until
 from ...peer_test_harness import Wire
 from ...reference_statistics import build_manifest, compute_statistics
 from ...sample_tables import Table
-from ...verdicts import Failed
+from ...verdicts import Failed, InvalidFrame
 from ..averaging_initiator import PATIENCE_S, AnsweredProposal
 from ..data_changes_and_leaving import check_not_contributing
 from ..dissemination import drain, receive_until
@@ -76,6 +76,8 @@ class AveragingModel(Model):
             step(self.random.choice(self._subjects))
             for subject in self._subjects:
                 subject.check(self.random.choice(self._initiators))
+        except InvalidFrame:
+            raise
         except Failed:
             # A peer may begin an epoch at any time, which voids the step (SPEC 5.1.5, 5.6.2).
             if not sum(subject.follow_own_epoch() for subject in self._subjects):

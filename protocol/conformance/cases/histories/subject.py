@@ -64,10 +64,13 @@ class Subject(Model):
             **compute_statistics(self.fixture.task, self.table),
             "starter": np.array(float(epoch.starter == self.kit.target.peer)),
         }
+        self._peaks = {name: np.abs(array) for name, array in self.state.items()}
         self.doubts: dict[bytes, tuple[bytes, Arrays]] = {}
 
     def add(self, delta: Arrays) -> None:
         self.state = {name: array + delta[name] for name, array in self.state.items()}
+        for name, array in self.state.items():
+            self._peaks[name] = np.maximum(self._peaks[name], np.abs(array))
 
     def settle(self, partner: bytes) -> Done | Aborted:
         """Decide an exchange in doubt, and return the message that tells the peer."""
@@ -101,7 +104,7 @@ class Subject(Model):
         self.trial.end()
         self.note("5.4.6", "the state is read")
         exchange = self.prepare(member, compute_statistics(self.fixture.task, self.table[:3]))
-        check_statistics(exchange.peek_state(), self.state, "the state")
+        check_statistics(exchange.peek_state(), self.state, "the state", peaks=self._peaks)
         self.note("5.5.2", "one member sends RESOLVE for each member's last exchange")
         for initiator, xid in self.applied.items():
             exchange.wire.send_messages(Resolve(xid, self.fixture.id))
