@@ -173,7 +173,7 @@ def test_advised_mapping_chooses_the_other_reading(make_file, name, meaning, exp
     source = make_file(format_table([999]), "new.csv")
     X, table = read_to_predict(TASK, source, add_conventions(owner, conventions, model))
     np.testing.assert_array_equal(X, [[expected]])
-    assert ["no input" in note for note in table.notes] == [True] * (meaning == "NA")
+    assert not table.notes
     # An entered row and a model file have only the conventions.
     X, _ = read_manual_row(TASK, {"x": 999}, mapping=add_conventions({}, conventions, model))
     np.testing.assert_array_equal(X, [[expected]])
