@@ -1,7 +1,7 @@
 """The owner's decisions by the name of the work, kept in step with the core.
 
 The core holds the decision and the terms of each id. This module copies them to the record of the
-name, which outlives the id. `peer/operations/acceptance.py` starts from that record.
+name, which outlives the id. `peer/operations/acceptance/` starts from that record.
 """
 
 from __future__ import annotations

@@ -5,7 +5,11 @@ from dataclasses import replace
 import pytest
 
 from peer.consent import consent_changes
+from peer.core.owner_commands import OwnerCommands
 from peer.core.secagg.session_terms import SessionTerms
+from peer.daemon.work_history import WorkHistory
+from peer.home.work_records import WorkRecord
+from peer.operations.acceptance import data_choice, planning
 from peer.operations.standing.requests import StudyRequest, TaskRequest
 from peer.schemas import grant_schemas
 
@@ -19,7 +23,29 @@ def test_daemons_do_what_the_model_of_consent_says(tmp_path):
 
 
 def forget_withheld_columns(monkeypatch):
-    monkeypatch.setattr(consent_changes, "find_withheld", lambda mapping, columns: {})
+    monkeypatch.setattr(data_choice, "find_withheld", lambda dataset, name: None)
+
+
+def forget_namesakes(monkeypatch):
+    find_record = WorkHistory.find_record
+
+    def find_own_record(history, work):
+        record = find_record(history, work)
+        return record if record.id in work.ids else WorkRecord()
+
+    monkeypatch.setattr(WorkHistory, "find_record", find_own_record)
+
+
+def let_fit_accept(monkeypatch):
+    monkeypatch.setattr(planning, "_check_library_call", lambda *arguments, may_accept: None)
+
+
+def let_standing_consent_return(monkeypatch):
+    monkeypatch.setattr(planning, "_check_standing_call", lambda *arguments: None)
+
+
+def rejoin_after_restore(monkeypatch):
+    monkeypatch.setattr(OwnerCommands, "leave_omitted", lambda *arguments: [])
 
 
 def drop_link_with_any_term(monkeypatch):
@@ -44,6 +70,10 @@ def ignore_terms_of_sessions(monkeypatch):
 
 FAULTS = (
     forget_withheld_columns,
+    forget_namesakes,
+    let_fit_accept,
+    let_standing_consent_return,
+    rejoin_after_restore,
     drop_link_with_any_term,
     keep_old_end_after_renewal,
     ignore_terms_of_sessions,
