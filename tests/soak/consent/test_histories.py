@@ -69,19 +69,20 @@ def ignore_terms_of_sessions(monkeypatch):
 
 
 FAULTS = (
-    forget_withheld_columns,
-    forget_namesakes,
-    let_fit_accept,
-    let_standing_consent_return,
-    rejoin_after_restore,
-    drop_link_with_any_term,
-    keep_old_end_after_renewal,
-    ignore_terms_of_sessions,
+    (forget_withheld_columns, 3),
+    (forget_namesakes, 1),
+    (let_fit_accept, 5),
+    (let_standing_consent_return, 3),
+    (rejoin_after_restore, 2),
+    (drop_link_with_any_term, 0),
+    (keep_old_end_after_renewal, 0),
+    (ignore_terms_of_sessions, 0),
 )
+"""Each fault, with a seed whose history reaches the faulty code."""
 
 
-@pytest.mark.parametrize("plant", FAULTS)
-def test_history_notices_a_planted_fault(tmp_path, monkeypatch, plant):
+@pytest.mark.parametrize(("plant", "seed"), FAULTS)
+def test_history_notices_a_planted_fault(tmp_path, monkeypatch, plant, seed):
     plant(monkeypatch)
-    with pytest.raises(AssertionError):
-        play_history(tmp_path, 0)
+    with pytest.raises((AssertionError, pytest.fail.Exception)):
+        play_history(tmp_path, seed)
