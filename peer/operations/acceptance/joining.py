@@ -182,7 +182,10 @@ def _find_extension(daemon: Daemon, plan: AcceptancePlan) -> Work:
     Raises ControlError if its author has revised it instead.
     """
     work = daemon.history.find_work(plan.work.id)
-    is_linked_later = set(work.ids) - {work.id.hex()} - set(plan.work.ids)
+    # Members' extensions are newer than the author's card, so only older ids reveal a revision.
+    newest_first = [work.ids[0], *work.ids[2:]]
+    older = newest_first[newest_first.index(work.original_id) + 1 :]
+    is_linked_later = set(older) - set(plan.work.ids)
     if work.is_accepted or (work.original_id == plan.work.original_id and not is_linked_later):
         return work
     command = f"chinwag task accept {work.id.hex()[:8]}"

@@ -113,9 +113,17 @@ class Journey:
             return predicted is not None and score(test[TARGET], predicted) >= MIN_SCORE
 
         self._expect("the author does not learn from the others", is_accurate)
-        if self._world.has_standing_consent and not self._world.tables[0].n_rare:
-            card = self._author.terminal.read(f"task show {TASK}").text
+        self._check_rare_label()
+
+    def _check_rare_label(self) -> None:
+        """Check that `--mine`, and nothing else here, adds a member's rare label to the card."""
+        world = self._world
+        card = self._author.terminal.read(f"task show {TASK}").text
+        has_rare_label = world.has_classes and any(table.n_rare for table in world.tables[1:])
+        if not world.is_mine:
             assert RARE_CLASS not in card, "a rare label has left its device"
+        elif world.has_standing_consent and has_rare_label:
+            assert RARE_CLASS in card, "a rare label cannot be learned"
 
     def append_rows(self, generator: np.random.Generator) -> None:
         """Append rows to each file, with the first blank of a column and a new category."""
