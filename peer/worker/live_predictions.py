@@ -78,6 +78,13 @@ class LivePrediction:
             predicted = predict_newest_row(self._served, reader, self._newest, self._tail.file)
         except (FullReadNeeded, DataError):
             return None
+        last = self._last
+        predicted = msgspec.structs.replace(
+            predicted,
+            imputed_margins=last.imputed_margins,
+            limits=last.limits,
+            missing_words=last.missing_words,
+        )
         return msgspec.json.encode(predicted)
 
     def _load_model(self, arrays: Arrays) -> ServedModel | None:

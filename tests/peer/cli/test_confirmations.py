@@ -31,7 +31,9 @@ def busy(daemon, sample):
 
 
 def has_posted(daemon):
-    return any(method == "POST" for method, _, _ in daemon.asked)
+    """Return True if the daemon was asked for a change. `/mapping` only computes a plan."""
+    posted = [path for method, path, _ in daemon.asked if method == "POST"]
+    return any(not path.endswith("/mapping") for path in posted)
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 import asyncio
 from functools import partial
 
+import msgspec
 import pytest
 
 from peer.core.events import TaskId, Train
@@ -54,5 +55,6 @@ def test_appended_row_is_predicted_without_the_trainer(tmp_path, monkeypatch, us
         file.write("20,3,\n4")
     result = asyncio.run(predictions.run(request)).result
     assert names == [UseModel, FollowLog]
-    assert result == asyncio.run(run_job(request)).result
+    expected = asyncio.run(run_job(request)).result
+    assert msgspec.json.encode(result) == msgspec.json.encode(expected)
     assert result.row.now.answer == pytest.approx(41.0, abs=0.2)
