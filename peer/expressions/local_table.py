@@ -41,16 +41,14 @@ class Frame:
     `where` is the filter that the rows have passed. Errors depend only on the schema, so a frame
     without rows can validate a query.
 
-    `revision` is the question's (SPEC 13.6). `withheld` marks the groups of the question that must
-    stay hidden although they are large enough, by variable, or under the key None for all
-    variables. `withholding_reasons` says why.
+    `withheld` marks the groups of the question that must stay hidden although they are large
+    enough, by variable, or under the key None for all variables. `withholding_reasons` says why.
     """
 
     schema: Mapping[str, StudyColumn]
     values: Mapping[str, Floats]
     labels: Mapping[str, Sequence[str]] = field(default_factory=dict)
     where: tuple[Comparison, ...] = ()
-    revision: int = 1
     withheld: Mapping[Variable | None, Mask] = field(default_factory=dict)
     withholding_reasons: tuple[str, ...] = ()
 
@@ -159,8 +157,6 @@ class Frame:
         return self.round_times(self.evaluate(variable))
 
     def round_times(self, times: Floats) -> Floats:
-        if self.revision < 3:
-            return times + 0.0
         return np.round(times, TIME_DECIMALS) + 0.0
 
     def evaluate_test(self, test: Comparison) -> Floats:

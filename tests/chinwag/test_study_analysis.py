@@ -7,8 +7,6 @@ import pandas as pd
 import pytest
 
 from chinwag import Study, StudyError
-from peer.analytics.queries.query_builder import build_question
-from peer.analytics.queries.request_schemas import QuestionRequest
 
 
 def make_people(n=600):
@@ -235,26 +233,6 @@ def test_identical_sites_have_a_variance_of_zero(family):
 def test_bad_analysis_gets_a_clear_error(ask, message):
     with pytest.raises(StudyError, match=message):
         ask(start())
-
-
-def test_members_of_an_earlier_release_get_only_questions_that_they_can_answer():
-    local = start()._backend
-
-    def plan(formula):
-        return build_question(
-            bytes(32),
-            local.card,
-            local.schema,
-            QuestionRequest(kind="glm", formula=formula),
-            [],
-            revisions={"oslo": 1},
-        )
-
-    question = plan("income ~ sex * log(age) + (days > 9)")
-    assert question.revision is None
-    assert len(local.answer(question).table) == 5
-    with pytest.raises(StudyError, match="newer Chinwag on oslo"):
-        plan("income ~ I(age / 10)")
 
 
 def test_report_is_self_contained_and_escapes_text(tmp_path):

@@ -7,26 +7,10 @@ import pytest
 from chinwag import Study, StudyError
 from peer.analytics.disclosure.report_rounding import round_answer
 from peer.analytics.display import format_csv, list_footnotes
-from peer.analytics.queries.query_builder import build_question
-from peer.analytics.queries.request_schemas import QuestionRequest
 
 
 def start(rows, **terms):
     return Study.local([rows.iloc[k::3] for k in range(3)], **terms)
-
-
-def ask_with_older_member(study, **fields):
-    local = study._backend
-    question = build_question(
-        bytes(32),
-        local.card,
-        local.schema,
-        QuestionRequest(**fields),
-        [],
-        local.sites,
-        {"oslo": 2, "bergen": 3},
-    )
-    return local.answer(question)
 
 
 # Survival
@@ -37,13 +21,8 @@ def make_one_year_trial():
     return pd.DataFrame({"days": np.minimum(deaths, 365), "died": (deaths <= 365).astype(int)})
 
 
-@pytest.mark.parametrize("has_older_member", [False, True])
-def test_nothing_is_estimated_after_the_end_of_follow_up(has_older_member):
-    study = start(make_one_year_trial())
-    if has_older_member:
-        answer = ask_with_older_member(study, kind="km", columns=["days", "died"], times=[180, 730])
-    else:
-        answer = study.km("days", "died", at=[180, 730]).answer
+def test_nothing_is_estimated_after_the_end_of_follow_up():
+    answer = start(make_one_year_trial()).km("days", "died", at=[180, 730]).answer
     assert answer.table[1][3:] == [None, None, None]
     assert "median" not in answer.statistics
     assert answer.plot.series[0].points[-1][0] <= 365
@@ -340,23 +319,3 @@ def test_expression_has_the_values_that_it_has_in_r(text, values):
     study.define(value=text)
     for value in values.dropna().unique():
         assert study.where(f"value == {value}").count().answer.rows == (values == value).sum()
-
-
-@pytest.mark.parametrize(
-    "fields",
-    [
-        {"columns": ["round(x, 1)"]},
-        {"columns": ["x"], "by": ["town %in% c(Alta)"]},
-        {"columns": ["x"], "where": ["town == code"]},
-    ],
-)
-def test_member_of_release_0_4_gets_only_questions_that_it_can_answer(fields):
-    study = Study.local(make_visits())
-    assert (
-        ask_with_older_member(
-            study, kind="glm", formula="y ~ x", cluster="number", where=["town %in% c(Alta, Molde)"]
-        ).rows
-        == 180
-    )
-    with pytest.raises(StudyError, match=r"newer Chinwag on oslo\."):
-        ask_with_older_member(study, kind="mean", **fields)

@@ -31,7 +31,10 @@ OTHER_TASKS = {
     "relay/stream_multiplexer.py": (2, "parts of one connection, whose failure closes it"),
     "web/routes/custom_models.py": (1, "one script's departure"),
     "web/server.py": (1, "a server's start and shutdown around its supervised loop"),
-    "operations/descriptions/study_file_reviews.py": (1, "one read, whose failure reaches the request"),
+    "operations/descriptions/study_file_reviews.py": (
+        1,
+        "one read, whose failure reaches the request",
+    ),
 }
 """The number of tasks that each module starts without `start_loop`, and why that is safe."""
 

@@ -53,7 +53,7 @@ class Selection(NamedTuple):
     """A query with the table on which it is evaluated, before its filter, and the rows that the
     filter selects.
 
-    From revision 3 on, an earlier query has the `release` that says what its answer has shown.
+    An earlier query has the `release` that says what its answer has shown.
     """
 
     query: Query
@@ -295,8 +295,6 @@ def _check_derived_values(current: Selection, cells: Ints, size: int) -> Iterato
 def _compare_with_earlier(current: Selection, earlier: Sequence[Selection]) -> Iterator[_Check]:
     if current.query.kind not in MODEL_KINDS:
         return _compare_summaries(current, earlier)
-    if current.frame.revision < 3:
-        return _compare_model_filters(current, earlier)
     return _compare_model(current, earlier)
 
 
@@ -428,24 +426,3 @@ def _compare_model(current: Selection, earlier: Sequence[Selection]) -> Iterator
                 by
             ) == set(other_by):
                 yield from _compare_cells(None, current, by, other, other_by, is_complete)
-
-
-def _compare_model_filters(current: Selection, earlier: Sequence[Selection]) -> Iterator[_Check]:
-    """Apply the groups of a model to the earlier filters on the same outcome, as revision 2 does,
-    whatever those answers have shown.
-    """
-    filters: dict[tuple[Comparison, ...], Selection] = {}
-    for other in _list_other_filters(current, earlier):
-        filters.setdefault(other.query.where, other)
-    if not filters:
-        return
-    is_complete = find_model_rows(current.frame, current.query)
-    groupings = [
-        replace(current.frame, where=current.query.where).group(by) for by in current.list_tables()
-    ]
-    for other in reversed(filters.values()):
-        differs = (current.rows ^ other.rows) & is_complete
-        for cells, groups in groupings:
-            yield _Check(
-                None, np.arange(len(groups)), count_cells(cells[differs], len(groups)), other
-            )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from protocol.studies.queries import Query, StudyColumn
@@ -31,7 +31,6 @@ def check_requests(
     requests: Sequence[QuestionRequest],
     asked: Sequence[Asked],
     sites: Sequence[Site],
-    revisions: Mapping[str, int],
     allowance: Allowance,
     binary: Collection[str] = (),
 ) -> list[str | None]:
@@ -44,7 +43,7 @@ def check_requests(
     errors: list[str | None] = []
     for request in requests:
         try:
-            question = build_question(study, card, schema, request, named, sites, revisions, binary)
+            question = build_question(study, card, schema, request, named, sites, binary)
         except StudyError as error:
             errors.append(get_error_message(error))
             continue

@@ -45,7 +45,6 @@ class Rehearsal:
             requests,
             asked,
             study.sites,
-            {},
             allowance,
             study.binary_columns,
         )

@@ -4,21 +4,20 @@ estimation of a query's noise.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
 
-from protocol.studies.queries import DATE_UNIT, MAX_COMPARISONS, MAX_LEVELS, Query, StudyColumn
+from protocol.studies.queries import DATE_UNIT, MAX_LEVELS, Query, StudyColumn
 from protocol.studies.study_definition import (
     LATEST_REVISION,
     MAX_DEVICES,
     MAX_EARLIER_FILTERS,
     MAX_SITES,
     EarlierAnswer,
-    Filter,
     Question,
     Site,
     StudyCard,
@@ -207,7 +206,6 @@ def build_question(
     request: QuestionRequest,
     asked: Sequence[Asked],
     sites: Sequence[Site] = (),
-    revisions: Mapping[str, int] | None = None,
     binary: Collection[str] = (),
 ) -> Question:
     """Parse and validate an analyst's request, and return the question to send to the devices, with
@@ -222,15 +220,10 @@ def build_question(
         them.
     sites : sequence of Site
         The cohort.
-    revisions : mapping of str to int, optional
-        The newest revision that each member is known to answer, by its name. By default, all answer
-        the latest.
     binary : collection of str
         The columns that have two values in the analyst's file.
     """
     has_site = bool(card.is_per_site and sites) and all(column.name != SITE for column in schema)
-    revisions = revisions or {}
-    revision = min(revisions.values(), default=LATEST_REVISION)
     answered = [earlier.query for earlier in asked]
     with convert_wire_errors("question"):
         columns = [*schema, describe_sites(sites)] if has_site else list(schema)
@@ -239,40 +232,25 @@ def build_question(
             Scope(columns, answered),
             schema,
             has_exact_times=card.has_exact_times,
-            revision=revision,
         )
         for column in find_third_codes(schema, binary, card.columns):
             query = resolve_third_code(query, column)
-        needed = _find_needed_revision(query, has_site)
-        if needed > revision:
-            outdated = ", ".join(
-                sorted(name for name, known in revisions.items() if known < needed)
-            )
-            raise StudyError(
-                f"This question needs a newer Chinwag on {outdated}. Update and start it there, then ask again."
-            )
-        if card.epsilon or revision == 1:
-            compared = {}
-        else:
-            compared = _list_compared(query, asked, Frame.without_rows(columns), revision)
+        compared = {} if card.epsilon else _list_compared(query, asked, Frame.without_rows(columns))
         names = query.column_names.union(*(earlier.column_names for earlier in compared))
         derivations = find_derivations({column.name: column for column in schema}, names)
         names |= {column.name for derivation in derivations for column in derivation.operands}
-        needs_sites = (has_site and SITE in names) or (card.is_per_site and revision >= 4)
-        has_filters = revision == 1 and not card.epsilon
-        filters = _list_earlier_filters(query, answered, has_site) if has_filters else ()
         question = Question(
             study,
             0,
             query,
             tuple(column for column in schema if column.name in names),
-            filters,
+            (),
             request.partial,
             _choose_share(card, query, request.spend),
-            revision=None if revision == 1 else revision,
+            revision=LATEST_REVISION,
             compared=tuple(earlier.encode() for earlier in compared) or None,
-            sites=tuple(sites) if needs_sites and sites else None,
-            releases=tuple(compared.values()) if compared and revision >= 3 else None,
+            sites=tuple(sites) if card.is_per_site and sites else None,
+            releases=tuple(compared.values()) or None,
         )
     check_question(card, question)
     if card.epsilon:  # Find a missing range now, before the first steps have spent anything.
@@ -291,18 +269,8 @@ def _choose_share(card: StudyCard, query: Query, requested: float | None) -> flo
     return min(count * QUESTION_SHARE, MODEL_SHARE)
 
 
-def _find_needed_revision(query: Query, has_site: bool) -> int:
-    if query.competing is not None:
-        return 4
-    if query.needs_revision_3:
-        return 3
-    if query.needs_revision_2 or (has_site and SITE in query.column_names):
-        return 2
-    return 1
-
-
 def _list_compared(
-    query: Query, asked: Sequence[Asked], frame: Frame, revision: int
+    query: Query, asked: Sequence[Asked], frame: Frame
 ) -> dict[Query, EarlierAnswer]:
     """Return the parts of the earlier queries from which this one could differ by a few rows,
     oldest first, with what they have shown.
@@ -326,8 +294,8 @@ def _list_compared(
             or (earlier.where in filters and not is_related)
         ):
             continue
-        selection = _reduce_query(earlier, is_related, revision)
-        if selection is None or (revision < 3 and selection.needs_revision_3):
+        selection = _reduce_query(earlier, is_related)
+        if selection is None:
             continue
         try:
             check_compared(frame, selection)
@@ -358,7 +326,7 @@ def _list_compared(
     }
 
 
-def _reduce_query(query: Query, is_related: bool, revision: int) -> Query | None:
+def _reduce_query(query: Query, is_related: bool) -> Query | None:
     """Return the part of a query that a comparison needs, or None if its rows depend on a
     propensity score.
     """
@@ -369,14 +337,12 @@ def _reduce_query(query: Query, is_related: bool, revision: int) -> Query | None
     if _uses_score(query, selection.used_names):
         return None
     if is_related:
-        selection = replace(selection, values=query.values)
-    if is_related and revision >= 3:
         terms = [
             term
             for term in query.terms
             if not _uses_score(query, [variable.column for variable in term.variables])
         ]
-        selection = replace(selection, terms=tuple(terms))
+        selection = replace(selection, values=query.values, terms=tuple(terms))
     return replace(
         selection,
         definitions=tuple(select_definitions(query.definitions or (), selection.used_names))
@@ -388,24 +354,6 @@ def _uses_score(query: Query, names: Iterable[str]) -> bool:
     return any(
         definition.model for definition in select_definitions(query.definitions or (), names)
     )
-
-
-def _list_earlier_filters(
-    query: Query, answered: Sequence[Query], has_site: bool
-) -> tuple[Filter, ...]:
-    """Return the filters with which a question of revision 1 is compared."""
-    plain = [
-        earlier
-        for earlier in reversed(answered)
-        if not earlier.definitions and not earlier.needs_revision_3
-    ]
-    readable = [earlier.where for earlier in plain if len(earlier.where) <= MAX_COMPARISONS]
-    if has_site:
-        readable = [where for where in readable if all(test.column != SITE for test in where)]
-    known = dict.fromkeys(where for where in readable if where and where != query.where)
-    filters = [Filter(where) for where in known if query.where][:MAX_EARLIER_FILTERS]
-    sizes = np.cumsum([len(earlier.encode()) for earlier in filters])
-    return tuple(filters[: np.searchsorted(sizes, MAX_FILTER_BYTES)])
 
 
 def _list_step_costs(card: StudyCard, question: Question, devices: int) -> list[float]:

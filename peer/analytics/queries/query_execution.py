@@ -22,7 +22,6 @@ from ..disclosure.differencing_guard import (
     MODEL_KINDS,
     Selection,
     check_filter,
-    describe_near_filter,
     withhold_exposed,
 )
 from ..disclosure.dp_queries import Allowance
@@ -182,18 +181,17 @@ def _answer_exactly(
 ) -> Algorithm[Answer]:
     query = question.query
     frame = yield from fit_scores(study_frame, query.definitions or (), suppressor)
-    if question.revision is not None:
-        current = Selection.of(query, frame)
-        compared = zip_longest(decode_compared(question), question.releases or ())
-        earlier = [
-            Selection.of(other, add_query_columns(study_frame, other), release)
-            for other, release in compared
-        ]
-        yield from check_filter(current, earlier, suppressor)
-        if query.kind == "flow":
-            return (yield from tabulate_flow(frame, query, suppressor))
-        frame = yield from withhold_exposed(current, earlier, suppressor)
-    rows, *missing = yield from _count_rows(question, frame, suppressor)
+    current = Selection.of(query, frame)
+    compared = zip_longest(decode_compared(question), question.releases or ())
+    earlier = [
+        Selection.of(other, add_query_columns(study_frame, other), release)
+        for other, release in compared
+    ]
+    yield from check_filter(current, earlier, suppressor)
+    if query.kind == "flow":
+        return (yield from tabulate_flow(frame, query, suppressor))
+    frame = yield from withhold_exposed(current, earlier, suppressor)
+    rows, *missing = yield from _count_rows(query, frame, suppressor)
     unfiltered = frame
     frame = frame.filter(query.where)
     if query.kind == "km":
@@ -218,41 +216,25 @@ def _answer_exactly(
         for v, n in zip(query.variables, missing, strict=True)
         if n
     }
-    if frame.revision >= 3:
-        answer.devices = devices
-        yield from account_for_rows(
-            answer, unfiltered, query, suppressor, is_per_site=card.is_per_site
-        )
-    if frame.revision >= 4:
-        answer.warnings += yield from check_scales(card, question, study_frame, peer)
+    answer.devices = devices
+    yield from account_for_rows(answer, unfiltered, query, suppressor, is_per_site=card.is_per_site)
+    answer.warnings += yield from check_scales(card, question, study_frame, peer)
     if query.kind in MODEL_KINDS:
         answer.warnings += describe_lost_rows(answer)
-        if frame.revision >= 4 and INCOMPLETE in answer.left_out:
+        if INCOMPLETE in answer.left_out:
             answer.warnings += yield from find_lost_sites(frame, question, peer, suppressor)
     return answer
 
 
-def _count_rows(question: Question, frame: Frame, suppressor: Suppressor) -> Algorithm[Ints]:
-    """Count the rows that match the filter, followed by those among them that lack each variable.
-
-    Revision 1 tests its filter in the same sums, against all rows and against the earlier filters.
-    """
-    query = question.query
-    selected = frame.match(query.where)
-    others = [] if question.revision else [(), *(earlier.where for earlier in question.earlier)]
-    differences = [int((selected ^ frame.match(where)).sum()) for where in others]
+def _count_rows(query: Query, frame: Frame, suppressor: Suppressor) -> Algorithm[Ints]:
+    """Count the rows that match the filter, and then those among them that lack each variable."""
     frame = frame.filter(query.where)
     counts = [len(frame), *(int(frame.is_missing(variable).sum()) for variable in query.variables)]
-    tested = [*counts, *differences]
     passes = yield from suppressor.test_threshold(
-        tested, allow_zero=[index > 0 for index in range(len(tested))]
+        counts, allow_zero=[index > 0 for index in range(len(counts))]
     )
     if not passes[0]:
         raise StudyError(f"Fewer than {suppressor.min_cell} rows match. Use a wider filter.")
-    if not passes[len(counts) :].all():
-        raise StudyError(
-            describe_near_filter(others[passes[len(counts) :].argmin()], suppressor.min_cell)
-        )
-    totals = yield from sum_counts(passes[: len(counts)] * counts)
-    totals[~passes[: len(counts)]] = SMALL
+    totals = yield from sum_counts(passes * counts)
+    totals[~passes] = SMALL
     return totals

@@ -60,9 +60,8 @@ def translate_request(
     columns: Sequence[StudyColumn],
     *,
     has_exact_times: bool,
-    revision: int,
 ) -> Query:
-    """Parse a request for devices that answer `revision`. Raises StudyError or WireError.
+    """Parse a request. Raises StudyError or WireError.
 
     `columns` are those of the study, which some questions use by default.
     """
@@ -71,11 +70,11 @@ def translate_request(
             "A derived variable or population needs a name, and no other question takes one."
         )
     if request.kind == "define":
-        query = _translate_definition(request, scope, columns, revision)
+        query = _translate_definition(request, scope, columns)
     elif request.kind == "flow":
         query = _translate_population(request, scope)
     else:
-        query = _translate_question(request, scope, columns, has_exact_times, revision)
+        query = _translate_question(request, scope, columns, has_exact_times)
     return scope.attach_definitions(query)
 
 
@@ -89,7 +88,7 @@ def _refuse_other_options(request: QuestionRequest, subject: str, *allowed: str)
 
 
 def _translate_definition(
-    request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn], revision: int
+    request: QuestionRequest, scope: Scope, columns: Sequence[StudyColumn]
 ) -> Query:
     assert request.name is not None
     scope.check_new_name(request.name)
@@ -99,9 +98,7 @@ def _translate_definition(
         regression = msgspec.structs.replace(
             request, kind="glm", formula=model[1], family="binomial"
         )
-        query = replace(
-            _translate_question(regression, scope, columns, False, revision), name=request.name
-        )
+        query = replace(_translate_question(regression, scope, columns, False), name=request.name)
         scope.add(define_score(query))
         return query
     _refuse_other_options(request, "the definition of a variable", "formula")
@@ -142,7 +139,6 @@ def _translate_question(
     scope: Scope,
     columns: Sequence[StudyColumn],
     has_exact_times: bool,
-    revision: int,
 ) -> Query:
     kind = request.kind
     where = sorted(_parse_filters(request.where, scope), key=repr)
@@ -209,11 +205,9 @@ def _translate_question(
         competing=competing,
     )
     if cluster is not None:
-        query = _add_identifier(query, "cluster", cluster, scope, columns, revision)
+        query = _add_identifier(query, "cluster", cluster, scope, columns)
     if formula.random_intercept is not None:
-        query = _add_identifier(
-            query, "random_intercept", formula.random_intercept, scope, columns, revision
-        )
+        query = _add_identifier(query, "random_intercept", formula.random_intercept, scope, columns)
     if request.recognizes_reference:
         query = _choose_references(query, scope)
     return query
@@ -225,7 +219,6 @@ def _add_identifier(
     identifier: Identifier,
     scope: Scope,
     columns: Sequence[StudyColumn],
-    revision: int,
 ) -> Query:
     """Return the query with the identifier of its clusters or random intercept, and with the
     decision whether its values span devices.
@@ -243,7 +236,7 @@ def _add_identifier(
         )
     if is_local is None and name != device:
         is_needed = column.levels is None and field == "random_intercept"
-        is_local = is_needed or (revision >= 3 and _is_numbered_locally(column))
+        is_local = is_needed or _is_numbered_locally(column)
     changes: dict[str, Any] = {
         field: name,
         "has_local_identifiers": is_local or None,

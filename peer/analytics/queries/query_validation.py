@@ -23,7 +23,7 @@ from protocol.studies.queries import (
     StudyColumn,
     Variable,
 )
-from protocol.studies.study_definition import Question, Site, StudyCard
+from protocol.studies.study_definition import LATEST_REVISION, Question, Site, StudyCard
 from protocol.wire import WireError, decode
 
 from ...expressions.date_functions import add_derived_columns
@@ -189,16 +189,11 @@ def build_study_frame(
             f"The categories of the numeric column {column.name} must be numbers."
         ) from None
     empty = Frame.without_rows([*card.columns, *question.columns])
-    frame = replace(
-        empty if rows is None else rows, schema=empty.schema, revision=question.revision or 1
-    )
+    frame = replace(empty if rows is None else rows, schema=empty.schema)
     if question.sites:
         frame = _add_site(card, frame, question.sites, peer)
     with convert_wire_errors("question"):
-        names = question.query.column_names | {
-            test.column for earlier in question.earlier for test in earlier.where
-        }
-        return add_derived_columns(frame, names)
+        return add_derived_columns(frame, question.query.column_names)
 
 
 def _add_site(card: StudyCard, frame: Frame, sites: tuple[Site, ...], peer: bytes) -> Frame:
@@ -228,7 +223,7 @@ def check_compared(frame: Frame, query: Query) -> None:
     without derived variables.
     """
     frame = add_query_columns(frame, query)
-    _check_columns(frame, query, (), checks_labels=False)
+    _check_columns(frame, query, checks_labels=False)
     for variable in query.by:
         frame.list_levels(variable)
     if query.kind in MODEL_KINDS:
@@ -242,17 +237,17 @@ def check_question(card: StudyCard, question: Question) -> int:
     Return the number of table cells or regression coefficients in its result.
     """
     query = question.query
+    if query.kind != "discover" and question.revision != LATEST_REVISION:
+        raise StudyError(
+            "This question was asked under earlier disclosure rules, which no longer apply. "
+            "Update Chinwag on every device of the study, and ask again."
+        )
     study_frame = build_study_frame(card, question)
     frame = add_query_columns(study_frame, query)
     if (card.epsilon is None) != (question.share is None):
         raise StudyError("Only the questions of a study with an epsilon spend a privacy budget.")
     for earlier in decode_compared(question):
         check_compared(study_frame, earlier)
-    _check_columns(
-        frame,
-        Query("count", (), (), (), ()),
-        [test for earlier in question.earlier for test in earlier.where],
-    )
     for definition in query.definitions or ():
         if definition.model is not None:
             _check_query(card, frame, replace(definition.decode_model(), name=definition.name))
@@ -263,7 +258,7 @@ def _check_query(card: StudyCard, frame: Frame, query: Query) -> int:
     _check_signature(query)
     _check_options(query)
     _check_study_terms(card, query)
-    _check_columns(frame, query, ())
+    _check_columns(frame, query)
     if query.competing is not None:
         _check_competing(frame, query.values[1], query.competing)
     frame = frame.filter(query.where)
@@ -356,9 +351,7 @@ def _check_study_terms(card: StudyCard, query: Query) -> None:
         )
 
 
-def _check_columns(
-    frame: Frame, query: Query, earlier: Iterable[Comparison], *, checks_labels: bool = True
-) -> None:
+def _check_columns(frame: Frame, query: Query, *, checks_labels: bool = True) -> None:
     variables = query.variables
     tests = [*query.where, *(variable.test for variable in variables if variable.test)]
     tests += [
@@ -369,15 +362,14 @@ def _check_columns(
     ]
     if query.competing is not None:
         tests.append(query.competing)
-    all_tests = [*tests, *earlier]
     for name in [
         *(variable.column for variable in variables),
-        *(test.column for test in all_tests),
+        *(test.column for test in tests),
         *query.identifiers,
     ]:
         if name not in frame.schema:
             raise StudyError(describe_unknown_column(name, list(frame.schema)))
-    all_tests = [test for test in all_tests if not test.tests_presence]
+    all_tests = [test for test in tests if not test.tests_presence]
     needs = [(test.column, bool(test.numbers)) for test in all_tests]
     for name, is_numeric in [
         *needs,

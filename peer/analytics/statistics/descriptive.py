@@ -260,10 +260,9 @@ def describe_variables(frame: Frame, query: Query, suppressor: Suppressor) -> Al
     answer = build_answer(
         method, ["variable", "level", *list_group_names(query)], DESCRIBE_COLUMNS, rows
     )
-    if frame.revision >= 3 and shown:
+    if shown:
         body = answer.table[len(groups) :]
-        if frame.revision >= 4:
-            answer.suppressed -= yield from _show_empty_groups(frame, query, body, suppressor)
+        answer.suppressed -= yield from _show_empty_groups(frame, query, body, suppressor)
         answer.sections.append(
             (yield from _count_missing(frame, query, body, sizes > 0, suppressor))
         )

@@ -75,15 +75,9 @@ def list_codings(
     term spans are merged where possible.
     """
     spanned: set[frozenset[Variable]] = {frozenset()} if has_intercept else set()
-    margins = {frozenset(), *(frozenset(term.variables) for term in terms)}
     result = []
     for term in terms:
         categorical = [variable for variable in term.variables if frame.is_categorical(variable)]
-        if frame.revision < 2:
-            members = frozenset(term.variables)
-            coding = {variable: members - {variable} not in margins for variable in categorical}
-            result.append([coding])
-            continue
         numeric = frozenset(term.variables).difference(categorical)
         subsets = [
             subset
@@ -260,11 +254,10 @@ def build_model_design(
         frame.select(is_used), query.terms, outcomes, suppressor, has_intercept=has_intercept
     )
     design = replace(design, weights=weights[is_used])
-    if frame.revision >= 2:
-        Z = np.column_stack([np.ones(len(design.Z)), design.Z]) if has_intercept else design.Z
-        yield from check_leverage(
-            Z, design.weights, [INTERCEPT] * has_intercept + design.names, suppressor
-        )
+    Z = np.column_stack([np.ones(len(design.Z)), design.Z]) if has_intercept else design.Z
+    yield from check_leverage(
+        Z, design.weights, [INTERCEPT] * has_intercept + design.names, suppressor
+    )
     return design
 
 
@@ -295,8 +288,7 @@ def build_design(
         )
     frame, notes = yield from add_basis_columns(frame, terms, suppressor)
     X = evaluate_columns(frame, [factors for columns in by_term for factors in columns.values()])
-    if frame.revision >= 2:
-        yield from check_column_pairs(X, names, suppressor)
+    yield from check_column_pairs(X, names, suppressor)
     _, mean, sd = yield from compute_moments(list(X.T), np.full(len(names), n))
     if not has_intercept:  # Centring would change such a model.
         sd = np.sqrt(mean * mean + sd * sd)

@@ -31,7 +31,7 @@ def add_event_counts(
     """Add the section with the events by category. `frame` holds the rows of the model, and
     `events` the number of events in each.
     """
-    if frame.revision < 4 or query.name is not None:
+    if query.name is not None:
         return
     is_rate = query.family == "poisson"
     blocks = _list_categories(frame, query)

@@ -120,20 +120,19 @@ class LifeTable(NamedTuple):
 
 
 def find_intervals(
-    samples: Sequence[FollowUp], bins: int, suppressor: Suppressor, *, has_own_grids: bool = False
+    samples: Sequence[FollowUp], bins: int, suppressor: Suppressor
 ) -> Algorithm[list[Floats]]:
     """Divide follow-up time into intervals that each hold enough events to be disclosed, and return
     the cut points for each group.
 
     `samples` holds each group's local survival data. The first group must include the rows of all
-    the others. `has_own_grids` resolves a group whose events all happen early, which the pooled
-    grid would put in a few bins.
+    the others. A group whose events all happen early gets its own grid, because the pooled one
+    would put them in a few bins.
     """
     times = [np.sort(sample.time[sample.event]) for sample in samples]
-    measured = times if has_own_grids else times[:1]
-    sizes = yield from sum_counts(list(map(len, measured)))
-    moments = yield from compute_moments(measured, sizes)
-    _, highs = yield from find_ranges(measured, moments, suppressor)
+    sizes = yield from sum_counts(list(map(len, times)))
+    moments = yield from compute_moments(times, sizes)
+    _, highs = yield from find_ranges(times, moments, suppressor)
     grids = [make_bin_edges(0.0, highs[0], bins)] * len(times)
     for group, high in enumerate(highs):
         if high < SHORT_RANGE * highs[0]:
@@ -234,16 +233,15 @@ def _split_by_group(totals: Ints, edges: Sequence[Floats]) -> list[Ints]:
     return np.split(totals, np.cumsum(list(map(len, edges)))[:-1], axis=1)
 
 
-def _count_departures(times: Floats, ends: Floats, spread: EventSpread | None) -> Floats:
+def _count_departures(times: Floats, ends: Floats, spread: EventSpread) -> Floats:
     """Return how much of each interval's risk, in steps of CENSORING_STEPS, the rows that leave at
     `times` miss in total.
     """
     intervals, missed = _locate(times, ends)
-    if spread is not None:
-        # A row is still at risk of the events in its own step, as it is of tied events in a
-        # Kaplan-Meier estimate.
-        distances = np.floor(POSITION_STEPS * missed) - 0.5 - spread.centres[intervals]
-        missed = np.clip(0.5 + distances / spread.widths[intervals], 0.0, 1.0)
+    # A row is still at risk of the events in its own step, as it is of tied events in a
+    # Kaplan-Meier estimate.
+    distances = np.floor(POSITION_STEPS * missed) - 0.5 - spread.centres[intervals]
+    missed = np.clip(0.5 + distances / spread.widths[intervals], 0.0, 1.0)
     return np.asarray(np.bincount(intervals, np.rint(CENSORING_STEPS * missed), len(ends)), float)
 
 
@@ -253,7 +251,7 @@ def _count_reaching(times: Floats, ends: Floats) -> Ints:
 
 
 def tabulate_intervals(
-    samples: Sequence[FollowUp], edges: Sequence[Floats], spreads: Sequence[EventSpread | None]
+    samples: Sequence[FollowUp], edges: Sequence[Floats], spreads: Sequence[EventSpread]
 ) -> Algorithm[list[LifeTable]]:
     """Build each group's actuarial life table for the intervals that end at its `edges`."""
     local = []

@@ -122,8 +122,6 @@ def list_cluster_notes(
             f"Rows with the same {name} are one cluster, even on different devices, unless they are fewer than {min_cell}. "
             f"If each device has its own, cluster by site:{name}."
         )
-    if frame.revision < 3:
-        notes.append(f"Rows without {name} are left out, and are not counted as missing.")
     if clusters < 20:
         notes.append(f"With only {clusters} clusters, the errors may be too small.")
     return notes

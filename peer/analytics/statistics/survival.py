@@ -20,7 +20,7 @@ from . import life_tables
 from .cumulative_incidence import add_competing_events, estimate_incidence
 from .descriptive import list_group_names, release_group_sizes
 from .design_matrix import find_model_rows
-from .life_tables import EventSpread, FollowUp, LifeTable
+from .life_tables import FollowUp, LifeTable
 from .order_statistics import make_bin_edges
 from .tail_probabilities import Z_95, compute_chi2_p
 
@@ -128,7 +128,7 @@ def estimate_survival(
         ]
         curves = tabulate_curves(method, query, shown, followed, is_exact=is_exact)
         answer = _tabulate_stated_times(curves, query, shown, tables, stated, is_exact, suppressor)
-        if is_exact and frame.revision >= 4:
+        if is_exact:
             assert answer.plot is not None
             _continue_curves(answer.plot, stated)
         undrawn = [
@@ -144,9 +144,8 @@ def estimate_survival(
         answer = tabulate_curves(method, query, shown, tables, is_exact=is_exact)
         if not is_exact:
             answer.withhold(_describe_late_events(shown, tables, sizes[sizes > 0]))
-    if frame.revision >= 3:
-        assert answer.plot is not None
-        yield from _add_numbers_at_risk(answer.plot, samples, is_exact, suppressor)
+    assert answer.plot is not None
+    yield from _add_numbers_at_risk(answer.plot, samples, is_exact, suppressor)
     if df := len(samples) - 1:
         answer.method += "; log-rank test" if is_exact else "; approximate log-rank test"
         if query.competing is not None:
@@ -174,16 +173,12 @@ def _tabulate_intervals(
     log-rank statistic.
     """
     bins = query.bins or DEFAULT_INTERVALS
-    common, *edges = yield from life_tables.find_intervals(
-        [pooled, *samples], bins, suppressor, has_own_grids=frame.revision >= 2
-    )
+    common, *edges = yield from life_tables.find_intervals([pooled, *samples], bins, suppressor)
     if query.times:
         edges = yield from life_tables.insert_times(
             samples, edges, frame.round_times(np.array(query.times)), suppressor
         )
-    spreads: Sequence[EventSpread | None] = [None] * len(samples)
-    if frame.revision >= 3:
-        spreads = yield from life_tables.measure_event_spread(samples, edges)
+    spreads = yield from life_tables.measure_event_spread(samples, edges)
     tables = yield from life_tables.tabulate_intervals(samples, edges, spreads)
     if len(samples) == 1:
         return tables, 0.0

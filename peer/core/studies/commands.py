@@ -168,9 +168,7 @@ def find_repeat(member: Member, question: Question) -> int | None:
         if earlier.columns != question.columns and not log.is_discovery(number):
             continue
         # A private answer is not worth its budget again.
-        is_corrected = question.query.kind in CORRECTED_KINDS and (earlier.revision or 1) < 3 <= (
-            question.revision or 1
-        )
+        is_corrected = question.query.kind in CORRECTED_KINDS and (earlier.revision or 1) < 3
         if entry.is_finished and is_corrected and not log.card.epsilon:
             continue
         if not entry.is_finished and earlier.is_partial == question.is_partial:

@@ -7,13 +7,14 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import Final
 
-from protocol.cards.task_record import PER_SITE
 from protocol.membership.identity import PeerId
 from protocol.messages import MAX_TASK_CARD_BYTES, Message
 from protocol.signed_envelopes import card_id, open_card
 from protocol.studies.circuits import PIECE_BYTES, Cells, StudyPiece
 from protocol.studies.messages import (
+    CIRCUIT_ID_PREFIX,
     STUDIES,
+    STUDIES_4,
     ColumnSpellings,
     StudyAnswer,
     StudyAsk,
@@ -23,7 +24,7 @@ from protocol.studies.messages import (
     StudyState,
 )
 from protocol.studies.star_sum import StudyKeys, StudySum
-from protocol.studies.study_definition import QUESTION, STUDY, Question, StudyCard
+from protocol.studies.study_definition import LATEST_REVISION, QUESTION, STUDY, Question, StudyCard
 from protocol.wire import WireError, decode
 
 from ...text.formatting import escape_unprintable
@@ -38,12 +39,6 @@ from .circuit_router import Channel, Circuit, CircuitRouter
 from .commands import COMMANDS, CommandRefused, replan_outdated
 from .jobs import AnswerQuestion, DeleteStudyRows, ReadStudyRows
 from .member import Member
-from .question_revisions import (
-    announce_revision,
-    get_readable_question,
-    get_revision,
-    note_capability,
-)
 from .star_sum_runner import StarSumRunner
 from .stored_state import NAMESPACE, TAKING_PART, StudyLog, StudyRecord
 
@@ -186,8 +181,7 @@ class Studies(Extension):
                 link, self.members[message.study].log.card
             ):
                 self.members[message.study].is_dirty = True
-                actions = note_capability(self.members[message.study].log, link, message)
-                return actions + self.analysts[message.study].on_report(link.peer, message)
+                return self.analysts[message.study].on_report(link.peer, message)
             case StudyState() if member := self._find_study(message.study, link):
                 if message.is_closed and not member.log.record.grant_name:
                     return self._forget(member.log)
@@ -357,7 +351,9 @@ class Studies(Extension):
     def _list_channels(self, log: StudyLog) -> dict[PeerId, Channel]:
         """Return the channel to each device that the analyst of a study can reach."""
         channels: Iterable[Channel] = (
-            self.router.list_site_circuits() if log.card.is_large else self.links.values()
+            self.router.list_site_circuits()
+            if log.card.is_large
+            else [link for link in self.links.values() if link.supports(STUDIES_4)]
         )
         return {channel.peer: channel for channel in channels if channel.peer is not None}
 
@@ -460,7 +456,10 @@ class Studies(Extension):
         if link is not None and self._is_new(
             log.analyst, log.id, StudyReport, report := member.make_report()
         ):
-            actions += self._post(link, announce_revision(report, link))
+            # A circuit has no HELLO, so its id tells whether the analyst can decode this field.
+            if isinstance(link, Circuit) and link.id.startswith(CIRCUIT_ID_PREFIX):
+                report = replace(report, revision=LATEST_REVISION)
+            actions += self._post(link, report)
         return actions
 
     def _lead(self, member: Member, analyst: Analyst, now: Seconds) -> list[Action]:
@@ -496,9 +495,6 @@ class Studies(Extension):
                 shown = state
             else:
                 shown = StudyState(log.id, state.is_closed, False, (), state.version)
-            if shown.unreadable is not None and get_revision(log, peer) < 3:
-                # An earlier release would close the connection on the unknown field.
-                shown = replace(shown, unreadable=None)
             if self._is_new(peer, log.id, StudyState, shown):
                 actions += self._post(link, shown)
             if is_enrolled and not log.record.is_closed:
@@ -512,8 +508,6 @@ class Studies(Extension):
         assert link.peer is not None
         log = member.log
         if not member.has_data or not log.record.spellings:
-            return []
-        if isinstance(link, Link) and not link.supports(PER_SITE):
             return []
         if not self._is_new(link.peer, log.id, StudySpellings, log.record.spellings):
             return []
@@ -555,7 +549,7 @@ class Studies(Extension):
         self._catch_up_at[peer] = now + CATCH_UP_S
         if is_answer:
             return self._send_answer(member, link, number, now)
-        return self._post(link, StudyAsk(get_readable_question(member, number, link)))
+        return self._post(link, StudyAsk(log.entries[number].signed))
 
     def _send_answer(
         self, member: Member, link: Channel, number: int, now: Seconds

@@ -96,14 +96,6 @@ class StudyRecord(msgspec.Struct):
     spellings: dict[str, list[str]] = {}
     binary_columns: list[str] = []
     """On the analyst's device, the columns that have two frequent values in its own file."""
-    upgraded: set[bytes] = set()
-    """The devices that advertised the capability `studies-2` when they last reported to this
-    analyst.
-    """
-    upgraded_to_3: set[bytes] = set()
-    """Those of them that also answer questions of revision 3."""
-    upgraded_to_4: set[bytes] = set()
-    """Those of them that also answer questions of revision 4."""
     uninformed: set[bytes] = set()
     """The devices that the analyst of a closed large study has yet to tell, and to which it
     therefore still opens circuits.

@@ -28,7 +28,6 @@ from ...core.events import Seconds
 from ...core.forwarding.missing_links import LinkDiagnosis
 from ...core.studies.analyst import Wait as QuestionWait
 from ...core.studies.coordinator import Studies
-from ...core.studies.question_revisions import get_revision
 from ...expressions.local_table import OTHER
 from ...expressions.query_text import format_query
 from ...home.config import UpdatePolicy
@@ -160,21 +159,10 @@ class StudyReporter:
         ]
         return sorted(sites, key=lambda site: site.name)
 
-    def list_revisions(self) -> dict[str, int]:
-        """Return the newest revision of questions that each other participant is known to answer,
-        by its name.
-        """
-        participants = {*self.log.cohort, *(self.analyst.enrolled if self.analyst else ())} - {
-            self._context.me
-        }
-        # Of two devices with the same name, the older must count.
-        newest_first = sorted(
-            participants, key=lambda peer: get_revision(self.log, peer), reverse=True
-        )
-        return {
-            self._context.view.name(PeerId(peer)): get_revision(self.log, peer)
-            for peer in newest_first
-        }
+    def list_participants(self) -> list[str]:
+        """Return the names of the other devices that take part."""
+        peers = {*self.log.cohort, *(self.analyst.enrolled if self.analyst else ())}
+        return sorted(self._context.view.name(PeerId(peer)) for peer in peers - {self._context.me})
 
     def list_asked(self) -> list[Asked]:
         """Return the questions that were not refused."""

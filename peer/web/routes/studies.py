@@ -17,9 +17,8 @@ from msgspec import UNSET, UnsetType
 from starlette.requests import Request
 from starlette.responses import Response
 
-from protocol.cards.task_record import PER_SITE
 from protocol.signed_envelopes import card_id, sign_card
-from protocol.studies.messages import STUDIES_3, STUDY_UNITS
+from protocol.studies.messages import STUDIES_4, STUDY_UNITS
 from protocol.studies.queries import StudyColumn
 from protocol.studies.study_definition import STUDY, Question, StudyCard
 from protocol.versions import parse_version
@@ -28,7 +27,6 @@ from protocol.wire import decode
 from ...analytics.display import format_csv
 from ...analytics.labels import Labels, label_plot
 from ...analytics.queries.query_results import Answer, is_drawable
-from ...analytics.queries.request_schemas import StudyOptions
 from ...consent.short_forms import build_study_form
 from ...consent.study_disclosures import derive_study_record
 from ...core.events import ExtensionCommand, Seconds
@@ -246,7 +244,7 @@ class StudyApi:
             terms = msgspec.structs.replace(
                 terms, updates=params.default_updates or read_default_updates(self._daemon)
             )
-        notes = self._list_policy_notes(terms)
+        notes = []
         if "/" in terms.name or any(
             m.log.card.name == terms.name and not m.log.record.is_closed
             for m in self._studies.members.values()
@@ -275,8 +273,7 @@ class StudyApi:
             not column.is_numeric and column.levels is None for column in card.columns
         ):
             notes.append(SPELLINGS_NOTE.format(min_cell=card.min_cell))
-        notes += self._list_plan_notes(terms)
-        notes += self._list_unit_check_notes(card)
+        notes += self._warn_of_outdated_members(card)
         notes += describe_size(card, 1 + len(self._studies.context.view.neighbours))
         view = self._studies.context.view
         analyst = view.name(identity.peer)
@@ -422,7 +419,6 @@ class StudyApi:
             params.question,
             study.list_asked(),
             study.list_sites(),
-            study.list_revisions(),
             log.record.binary_columns,
         )
         with _convert_study_errors():
@@ -460,7 +456,6 @@ class StudyApi:
         context = (
             study.list_asked(),
             study.list_sites(),
-            study.list_revisions(),
             allowance,
             log.record.binary_columns,
         )
@@ -575,7 +570,7 @@ class StudyApi:
         """
         summary = await self._reviews.describe(study)
         if summary.is_analyst and summary.state == "enrolling":
-            warnings = [*summary.warnings, *self._list_unit_check_notes(study.log.card)]
+            warnings = [*summary.warnings, *self._warn_of_outdated_members(study.log.card)]
             summary = msgspec.structs.replace(summary, warnings=warnings)
         if summary.source is None and summary.state != "closed":
             history = self._daemon.history
@@ -655,30 +650,26 @@ class StudyApi:
             Exit.SCHEMA,
         )
 
-    def _list_policy_notes(self, terms: StudyOptions) -> list[str]:
-        """Return a warning about the members that are left out, because they do not know the
-        study's update policy.
-        """
-        outdated = self._list_members_without(PER_SITE)
-        if terms.updates in (None, "batched") or not outdated:
-            return []
-        return [
-            f"Too old to take part: {', '.join(outdated)}. A study with {terms.updates} updates needs a newer Chinwag there."
-        ]
-
-    def _list_members_without(self, capability: str) -> list[str]:
-        members = [
-            member for member in self._daemon.status()["members"] if member.get("capabilities")
-        ]
+    def _list_outdated_members(self, card: StudyCard) -> list[str]:
+        """Return the names of the members that lack a capability which a study needs."""
+        needed = {STUDIES_4, STUDY_UNITS} if card.checks_units else {STUDIES_4}
         return sorted(
-            member["name"] for member in members if capability not in member["capabilities"]
+            member["name"]
+            for member in self._daemon.status()["members"]
+            if member.get("capabilities") and not needed.issubset(member["capabilities"])
         )
+
+    def _warn_of_outdated_members(self, card: StudyCard) -> list[str]:
+        outdated = self._list_outdated_members(card)
+        if not outdated:
+            return []
+        return [f"Too old to take part in this study: {', '.join(outdated)}. Update Chinwag there."]
 
     def _require_quantile_bins(self, study: StudyReporter) -> None:
         """Raise ControlError if a participant would refuse quantiles with a number of bins, which
         the others would have paid for by then.
         """
-        participants = study.list_revisions()
+        participants = study.list_participants()
         outdated = [
             member["name"]
             for member in self._daemon.status()["members"]
@@ -691,22 +682,6 @@ class StudyApi:
                 "update Chinwag there, or ask for a histogram with more bins",
                 Exit.REFUSED,
             )
-
-    def _list_unit_check_notes(self, card: StudyCard) -> list[str]:
-        """Return a warning about the members that cannot read a study which compares units."""
-        outdated = self._list_members_without(STUDY_UNITS) if card.checks_units else []
-        if not outdated:
-            return []
-        return [f"Too old to see this study: {', '.join(outdated)}. Update Chinwag there."]
-
-    def _list_plan_notes(self, terms: StudyOptions) -> list[str]:
-        """Return a warning about the members that cannot read a study with an attached plan."""
-        outdated = self._list_members_without(STUDIES_3)
-        if terms.plan is None or not outdated:
-            return []
-        return [
-            f"Too old to see a study that has a plan attached: {', '.join(outdated)}. Update Chinwag there."
-        ]
 
     async def _submit(self, study: StudyReporter, verb: str, **arguments: Any) -> None:
         await submit_command(

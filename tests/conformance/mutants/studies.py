@@ -5,7 +5,6 @@ from .mutant import Mutant
 COORDINATOR = "peer/core/studies/coordinator.py"
 ROUTER = "peer/core/studies/circuit_router.py"
 RELAY = "peer/core/studies/circuit_relay.py"
-REVISIONS = "peer/core/studies/question_revisions.py"
 CREDENTIALS = "protocol/studies/credentials.py"
 
 STUDY_MUTANTS = (
@@ -39,7 +38,7 @@ STUDY_MUTANTS = (
     ),
     Mutant(
         "revision-is-stated-anywhere",
-        REVISIONS,
+        COORDINATOR,
         "isinstance(link, Circuit) and link.id.startswith(CIRCUIT_ID_PREFIX)",
         "True",
         ("13.10.2",),

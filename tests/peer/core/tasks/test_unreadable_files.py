@@ -5,7 +5,6 @@ import pytest
 
 from peer.core import events as ev
 from peer.core.jobs import JobFailed, RowsOpened
-from peer.core.studies import question_revisions
 from peer.core.studies.coordinator import Studies
 from peer.core.studies.jobs import ReadStudyRows
 from peer.operations.descriptions.study_reports import StudyReporter
@@ -233,19 +232,3 @@ def test_refresh_of_a_study_names_a_site_on_every_device_until_its_file_can_be_r
     assert study.wait(refresh, 60).kind == "discover"
     assert study.wait(study.ask(kind="mean", columns=["u"])).table[0][1] == 90
     assert [describe_study(study, device)["unreadable"] for device in world.devices] == [[]] * 3
-
-
-def test_member_of_an_earlier_release_is_not_sent_the_unreadable_files(monkeypatch):
-    world = Consortium(3)
-    analyst, older, site = world.devices
-    monkeypatch.setattr(
-        question_revisions,
-        "find_revision",
-        lambda link, report: 2 if link.peer == older.peer else 3,
-    )
-    study = SimulatedStudy(world, updates="per-site")
-    study.accept(world.devices)
-    lock_study_file(site)
-    assert study.wait(study.start(), 5) is None
-    announced = [study.get_member(device).state.unreadable for device in (analyst, older, site)]
-    assert announced == [(site.peer,), None, (site.peer,)]
