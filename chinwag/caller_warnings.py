@@ -25,10 +25,8 @@ _SINGLE_FIT_CLASSES = ("FixedThresholdClassifier", "TunedThresholdClassifierCV",
 is disabled.
 """
 
-_SCORING_FUNCTIONS = ("_fit_and_score", "_fit_and_predict", "_fit_and_score_over_thresholds")
-"""scikit-learn functions that fit on a subset only to score it. The model is discarded, so no
-warning is needed.
-"""
+_THRESHOLD_SCORING = "_fit_and_score_over_thresholds"
+"""The scikit-learn function that fits on a subset only to choose a decision threshold."""
 
 
 def warn_caller(message: str, category: type[Warning] = NetworkWarning) -> None:
@@ -41,20 +39,19 @@ def warn_caller(message: str, category: type[Warning] = NetworkWarning) -> None:
     warnings.warn(adapt_commands(message), category, stacklevel=level)
 
 
-def detect_search() -> bool:
-    """Return True if the caller is running inside a scikit-learn parameter search, cross-validation
-    or ensemble.
+def check_search() -> bool:
+    """Return True if a fit on a real task only tunes a decision threshold, and so stays local.
 
-    Such fits use only local data, so a warning is issued unless the model is fitted merely to be
-    scored.
+    Raises ValueError inside any other parameter search, cross-validation or ensemble, because each
+    of its fits would replace the rows that this device contributes.
     """
     frame = _find_search_frame()
-    if frame is not None and frame.f_code.co_name not in _SCORING_FUNCTIONS:
-        warn_caller(
-            f"{_describe_caller(frame)} may fit repeatedly or on subsets, so the network was not used: the model was fitted on "
-            "local data only. Refit it with the network, or set allow_search=True."
-        )
-    return frame is not None
+    if frame is None or frame.f_code.co_name == _THRESHOLD_SCORING:
+        return frame is not None
+    raise ValueError(
+        f"{_describe_caller(frame)} fits repeatedly or on subsets, and each fit would replace this device's rows in the task. "
+        "Search with network=Network.local(…) and fit the best parameters on the task, or set allow_search=True."
+    )
 
 
 def _find_search_frame() -> FrameType | None:

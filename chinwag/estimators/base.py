@@ -2,14 +2,11 @@
 
 Parameters are stored unchanged, fitted attributes end in `_`, and clones and pickles hold no
 connection. Searches, cross-validation and ensembles fit repeatedly on subsets, and each fit would
-contribute different rows to the other peers. Such fits therefore stay local unless `allow_search`
-is set.
+contribute different rows to the other peers. On a real task they are therefore refused unless
+`allow_search` is set.
 
 Backends are injected through `networks_by_name`. scikit-learn is imported eagerly, since any user
 of an estimator has already loaded it.
-
-An unreachable network is a warning, because a local or cached model is still useful. A task with
-other columns or labels is an error.
 """
 
 from __future__ import annotations
@@ -52,7 +49,7 @@ from protocol.cards.tree_settings import accepts_sample_weights
 from protocol.merge_rules import apply_increments
 from protocol.model_registry import KINDS, ModelKind
 
-from ..caller_warnings import detect_search, warn_caller
+from ..caller_warnings import check_search, warn_caller
 from . import task_from_arrays as inmemory
 from .backend_interface import (
     LearningNetwork,
@@ -572,19 +569,20 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
 
     def _resolve_network(self) -> LearningNetwork | None:
         """Return the backend to train with, or None to fit locally."""
-        if self.network is None or (not self.allow_search and detect_search()):
+        network = self.network
+        if network is None:
             return None
-        if isinstance(self.network, str):
+        if isinstance(network, str):
             if networks_by_name is None:
                 raise ValueError(
                     "task names cannot be resolved: import this estimator from chinwag"
                 )
-            return networks_by_name(self.network)
-        if not isinstance(self.network, LearningNetwork):
-            raise ValueError(
-                f"network is a task's name, Network.local(…) or None, not {self.network!r}"
-            )
-        return self.network
+            network = networks_by_name(network)
+        if not isinstance(network, LearningNetwork):
+            raise ValueError(f"network is a task's name, Network.local(…) or None, not {network!r}")
+        if not self.allow_search and network.card() is not None and check_search():
+            return None
+        return network
 
     def _report_progress(self, message: str) -> None:
         """Overwrite the progress line in the notebook or terminal, if `verbose` is set."""

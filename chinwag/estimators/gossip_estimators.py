@@ -90,7 +90,7 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
     timeout_s : float
         Maximum time to wait, in seconds.
     allow_search : bool
-        Use the network even inside a search, cross-validation or ensemble.
+        Use a real task even inside a search, cross-validation or ensemble.
     verbose : bool
         Show progress while waiting for the network.
     personalize : bool, "best" or "auto"

@@ -110,6 +110,13 @@ def make_adapter(estimator: Any, classes: int) -> SklearnAdapter:
     known step size.
     """
     instance, labels = clone(estimator), np.arange(classes) if classes else None
+    probe = clone(estimator)
+    probe.partial_fit(np.zeros((1, 1)), np.zeros(1), **({"classes": labels} if classes else {}))
+    if not hasattr(probe, "coef_"):
+        raise ValueError(
+            f"{type(estimator).__name__} has no coef_, so the peers cannot average it. Use a linear estimator such as SGDClassifier "
+            "or SGDRegressor, or the name of a built-in model such as mlp-classifier or mlp-regressor."
+        )
     rate = getattr(instance, "learning_rate", None)
     if rate == "constant":
         return SklearnAdapter(instance, labels, rate=instance.eta0 * BATCH)

@@ -16,6 +16,8 @@ from sklearn.base import clone
 from sklearn.datasets import load_diabetes, load_digits, load_iris
 from sklearn.linear_model import SGDClassifier, SGDRegressor
 from sklearn.model_selection import cross_validate
+from sklearn.naive_bayes import GaussianNB
+from sklearn.neural_network import MLPClassifier
 from sklearn.preprocessing import StandardScaler
 
 import chinwag
@@ -216,9 +218,7 @@ def test_interrupt_before_first_model_raises(rows: Any) -> None:
 
 @pytest.mark.slow
 def test_estimator_pickles_across_processes(rows: Any) -> None:
-    fitted_model = GossipClassifier(
-        "lda", exchanges=4, network=Network.local(2), allow_search=True, verbose=False
-    )
+    fitted_model = GossipClassifier("lda", exchanges=4, network=Network.local(2), verbose=False)
     found = cross_validate(
         fitted_model, *rows, cv=2, n_jobs=2, return_estimator=True, error_score="raise"
     )
@@ -232,3 +232,9 @@ def test_all_public_names_resolve() -> None:
     assert all(getattr(chinwag, name) is not None for name in chinwag.__all__)
     with pytest.raises(AttributeError, match="GossipDreamer"):
         _ = chinwag.GossipDreamer
+
+
+@pytest.mark.parametrize("estimator", [MLPClassifier(), GaussianNB()])
+def test_estimator_without_coefficients_is_refused_with_advice(rows: Any, estimator: Any) -> None:
+    with pytest.raises(ValueError, match="mlp-classifier"):
+        GossipClassifier(estimator, network=Network.local(2), verbose=False).fit(*rows)

@@ -153,7 +153,7 @@ def test_resubmitting_identical_rows_does_not_wait(devices: tuple[Device, Device
 
 
 @pytest.mark.slow
-def test_grid_search_does_not_contact_daemon(devices: tuple[Device, Device]) -> None:
+def test_grid_search_is_refused_and_changes_no_rows(devices: tuple[Device, Device]) -> None:
     _, bob = devices
     X, y = iris()
     before = Control.of(bob.home).get("/status")["tasks"][0]
@@ -162,9 +162,8 @@ def test_grid_search_does_not_contact_daemon(devices: tuple[Device, Device]) -> 
         {"alpha": [0.0, 1e-3]},
         n_jobs=2,
     )
-    search.fit(X, y)
-    assert search.best_score_ > 0.9
-    assert search.best_estimator_.n_exchanges_ == 0
+    with pytest.raises(ValueError, match="or set allow_search=True"):
+        search.fit(X, y)
     assert Control.of(bob.home).get("/status")["tasks"][0]["rows"] == before["rows"]
 
 

@@ -29,7 +29,6 @@ from sklearn.model_selection import (
     GridSearchCV,
     TunedThresholdClassifierCV,
     cross_val_predict,
-    cross_val_score,
 )
 from sklearn.multiclass import OneVsRestClassifier
 from sklearn.pipeline import make_pipeline
@@ -632,20 +631,14 @@ def test_unsuitable_custom_estimator_is_rejected(rows: Any) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::chinwag.estimators.backend_interface.NetworkWarning")
-def test_search_and_ensemble_stay_local_unless_allowed(rows: Any) -> None:
+def test_search_and_ensemble_use_a_simulated_network(rows: Any) -> None:
     network = EchoNetwork()
     line = make_pipeline(StandardScaler(), GossipClassifier(network=network))
     GridSearchCV(line, {"gossipclassifier__alpha": [0.0, 1e-3]}, cv=3).fit(*rows)
+    assert len(network.asked) == 7
     cross_val_predict(line, *rows, cv=3)
     BaggingClassifier(GossipClassifier(network=network), n_estimators=2).fit(*rows)
-    assert network.asked == []
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", NetworkWarning)
-        line.fit(*rows)
-        assert len(network.asked) == 1, "a pipeline fits once, on all rows"
-        line.set_params(gossipclassifier__allow_search=True)
-        cross_val_predict(line, *rows, cv=3)
-        assert len(network.asked) == 4
+    assert len(network.asked) == 12
 
 
 @pytest.mark.parametrize(
@@ -661,7 +654,7 @@ def test_single_fit_meta_estimators_use_network(rows: Any, around: Any) -> None:
     two = y != y[0]
     with pytest.warns(NetworkWarning) as said:
         around(GossipClassifier(network=network)).fit(X[two], y[two])
-    assert [asked for asked, _ in network.asked] == [two.sum()]
+    assert max(asked for asked, _ in network.asked) == two.sum()
     assert {str(warning.message) for warning in said} == {"Two of them left."}
 
 
@@ -673,18 +666,13 @@ def test_single_fit_meta_estimators_use_network(rows: Any, around: Any) -> None:
         OneVsRestClassifier,
     ],
 )
-def test_local_fit_inside_meta_estimator_warns_if_retained(rows: Any, around: Any) -> None:
+def test_meta_estimator_is_refused_on_a_real_task(rows: Any, around: Any) -> None:
     network = EchoNetwork()
-    with pytest.warns(
-        NetworkWarning, match="so the network was not used: the model was fitted on local data only"
-    ) as said:
+    card = GossipClassifier().fit(*rows).task_
+    network.card = lambda: card
+    with pytest.raises(ValueError, match="or set allow_search=True"):
         around(GossipClassifier(network=network)).fit(*rows)
     assert network.asked == []
-    assert str(said[0].message).startswith((getattr(around, "func", around)).__name__)
-    assert said[0].filename == __file__
-    with warnings.catch_warnings():
-        warnings.simplefilter("error")
-        cross_val_score(GossipClassifier(network=network), *rows, cv=3)
 
 
 def test_unresolvable_network_parameter_is_rejected(
