@@ -78,7 +78,8 @@ def allow(
     no_end : bool
         Whether the consent lasts until it is revoked.
     use : {"shared", "personalized", "local", "best", "auto"}, optional
-        The model that this device serves for the accepted tasks. By default, it is the shared one.
+        The model that this device serves for the accepted tasks. By default, it is auto, or the
+        shared one for a task with noise.
     home : path, optional
         The home folder of the daemon.
 

@@ -130,7 +130,7 @@ class DaemonProcess:
         if action == "accept":
             task, source, share = write_accept_args(str(self.home.path), *arguments)
             path = f"/tasks/{task}/accept"
-            body = {"source": source, "holdout": float(share)}
+            body = {"source": source, "holdout": float(share), "use": "shared"}
         try:
             Control.of(self.home.path).post(path, body, READY_S)
         except ControlError as error:
@@ -243,7 +243,7 @@ def make_target_home(folder: Path, path: Path, **changes: Any) -> Home:
     """
     home = Home(path)
     settings: dict[str, Any] = SETTINGS | {"discovery": ("mdns", "static")} | changes
-    rows = TaskTable(source=str(folder / "rows.csv"), holdout=0.0)
+    rows = TaskTable(source=str(folder / "rows.csv"), holdout=0.0, use="shared")
     save_config(home, Config(peer=PeerTable(**settings), tasks={TASK_NAME: rows}))
     save_identity(home, _load_identity(folder))
     card = (folder / "task.card").read_bytes()

@@ -218,11 +218,11 @@ def load_served_model(home: Path, name: str | None, use: str | None = None) -> S
 
     shared = _load_shared_result(home, name, use)
     task = shared.task
-    serving: dict[str, Any] = shared.table.serving | {"use": use or shared.table.use}
+    serving: dict[str, Any] = shared.table.serving | {"use": use or shared.table.variant}
     if use in (None, "shared") and Serving(**serving).is_plain(task):
         return _add_conventions(home, shared, _fit_shared(home, shared))
     # An explicit "shared" also rules out the variant that replaces a cluster's model.
-    if use not in (None, shared.table.use) or (use == "shared" and task.clusters):
+    if use not in (None, shared.table.variant) or (use == "shared" and task.clusters):
         computed = _compute_variant(home, _fit_shared(home, shared), serving)
         return _add_conventions(home, shared, computed)
     served, index = obtain_served_model(home, shared.to_served_task())
@@ -430,7 +430,7 @@ def _load_shared_result(home: Path, name: str | None, use: str | None) -> _Share
         task = switch_to_mixture(task)
     total = _find_total(saved, task_id, task, result)
     shared = _SharedResult(task_id, task, saved, table, result, statistics, weights, total)
-    return shared if (use or table.use) == "shared" else _add_newer_classes(shared)
+    return shared if (use or table.variant) == "shared" else _add_newer_classes(shared)
 
 
 def _find_total(saved: Saved, task_id: TaskId, task: Task, result: KeepResult) -> Total | None:

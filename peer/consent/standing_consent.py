@@ -131,7 +131,8 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     else, its later columns are covered too.
     `open_tasks` allows tasks without secure aggregation, such as all tasks between two devices.
     `later_columns` covers every column that the dataset gains, and so also patterns of names.
-    `use` is the model that this device serves for a newly accepted task; null means the shared one.
+    `use` is the model that this device serves for a newly accepted task. Null means the usual
+    default if `serves_auto`, and in a grant stored without that field the shared model.
     """
 
     device: str
@@ -150,6 +151,7 @@ class StandingTerms(msgspec.Struct, frozen=True, kw_only=True):
     open_tasks: bool = False
     later_columns: bool = False
     use: Variant | None = None
+    serves_auto: bool = False
 
     def has_ended(self, now: float) -> bool:
         """Return True if the end date has passed at the Unix time `now`."""

@@ -129,7 +129,7 @@ class BrokerConnections:
                 self._node.membership.identity.peer.hex(),
                 self._sources.config.peer.name,
                 self._submit,
-                self._jobs.ask_model,
+                partial(self._jobs.ask_model, is_published=True),
                 self._state,
                 self._source,
                 self._jobs.forecasts.peek,

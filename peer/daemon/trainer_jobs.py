@@ -22,9 +22,11 @@ from ..core.events import (
 from ..core.jobs import Job, JobFailed, LoadRows, R_co, RowsOpened
 from ..core.model_jobs import (
     CompareVariants,
+    ExportModel,
     FilePredicted,
     ModelQuery,
     PredictNewest,
+    PredictRow,
     RowPredicted,
     Serving,
     UseModel,
@@ -243,17 +245,29 @@ class TrainerJobs:
             await self.read_appended_rows()
         return cast("RowsOpened | JobFailed", result.result)
 
-    async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | JobFailed | None:
-        """Answer a query with a task's current model, or return None if there is no model yet."""
+    async def ask_model(
+        self, task: TaskId, query: ModelQuery[R_co], *, is_published: bool = False
+    ) -> R_co | JobFailed | None:
+        """Answer a query with a task's current model, or return None if there is no model yet.
+
+        An export, and the published answer to a row that others chose, can reveal the rows behind a
+        model. They come from the shared one, unless the owner has chosen another by name.
+        """
         needs_rows = isinstance(query, CompareVariants | ReviewModel)
         newest = task
         if not needs_rows:
             task = self._find_served_task(task)
-        index = None if needs_rows else await self.served.refresh(task)
+        table = self._sources.table(task, self.find_name(task))
+        is_outgoing = isinstance(query, ExportModel) or (
+            is_published and isinstance(query, PredictRow)
+        )
+        is_replaced = is_outgoing and table.is_variant_private
+        index = None if needs_rows or is_replaced else await self.served.refresh(task)
         arrays = self._get_served_arrays(task)
         if arrays is None:
             return None
-        serving = Serving(**self._sources.table(task, self.find_name(task)).serving)
+        choice = self._sources.table(task, self.find_name(task)).serving
+        serving = Serving(**(choice | {"use": "shared"} if is_replaced else choice))
         job = UseModel(self._node.card(task), serving, query, is_stored=index is not None)
         request = Train(task, job, arrays)
         if isinstance(query, PredictNewest):

@@ -272,6 +272,7 @@ class DemoNetwork:
                 source=str(self.folder / f"{peer.name}.csv"),
                 test=str(self.folder / "test.csv"),
                 holdout=0.0,
+                use="shared",
             )
             save_config(home, Config(peer=table, tasks={TASK: rows}))
             save_identity(home, identity)

@@ -182,8 +182,12 @@ class TaskTable(toml.Table, frozen=True):
         str | None, Meta(description="column that weights the training rows of boosted trees")
     ] = None
     use: Annotated[
-        Literal["shared", "personalized", "local", "best", "auto"],
-        Meta(description="model that this device serves"),
+        Literal["shared", "personalized", "local", "best", "auto"] | None,
+        Meta(description="model that this device serves and exports"),
+    ] = None
+    default_use: Annotated[
+        Literal["shared", "auto"],
+        Meta(description="model that this device serves if use is not set"),
     ] = "shared"
     serves_mixture: Annotated[
         bool, Meta(description="whether a forecast task of version 0.5 serves the mixture here")
@@ -204,11 +208,27 @@ class TaskTable(toml.Table, frozen=True):
     ] = None
 
     @property
+    def variant(self) -> str:
+        """The model that this device serves."""
+        return self.use or self.default_use
+
+    @property
+    def is_variant_private(self) -> bool:
+        """True if this device serves a model of its own rows that its owner has not chosen by name.
+        Exports, and answers to other people's rows, then come from the shared model.
+        """
+        return self.use is None and self.default_use != "shared"
+
+    @property
     def serving(self) -> dict[str, Any]:
         """The prediction settings of the task: which model to use, its class weighting and its
         decision threshold, with the threshold's class if there is one.
         """
-        serving = {"use": self.use, "class_weight": self.class_weight, "threshold": self.threshold}
+        serving = {
+            "use": self.variant,
+            "class_weight": self.class_weight,
+            "threshold": self.threshold,
+        }
         return serving if self.positive is None else serving | {"positive": self.positive}
 
 

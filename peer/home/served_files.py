@@ -47,7 +47,8 @@ class RowsVersion(msgspec.Struct, frozen=True):
     @classmethod
     def observe(cls, table: TaskTable) -> RowsVersion:
         """Return the present version of the rows that `table` names, without reading them."""
-        reading = msgspec.structs.replace(table, positive=None, **TaskTable().serving)
+        defaults = TaskTable().serving | {"use": None, "default_use": "shared", "positive": None}
+        reading = msgspec.structs.replace(table, **defaults)
         digest = hashlib.sha256(msgspec.json.encode(reading, order="sorted")).hexdigest()
         stamp = stat_source(table.source) if table.source else None
         test_stamp = stat_source(table.test) if table.test else None

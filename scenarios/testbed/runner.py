@@ -388,7 +388,7 @@ class _Testbed:
         if k in self._never_woken:
             return
         if self.world.peers[k].rows is not None:
-            client.post(f"/tasks/{self.task}/accept", {}, READ_TIMEOUT_S)
+            client.post(f"/tasks/{self.task}/accept", {"use": "shared"}, READ_TIMEOUT_S)
         self._joined.add(k)
         if self.world.peers[k].joins_at > 0 or k in list_initial_sleepers(self.world):
             self._join_times.setdefault(k, round(self._now(), 3))

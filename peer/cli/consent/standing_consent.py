@@ -30,7 +30,6 @@ from ...text.errors import ControlError
 from ...text.formatting import escape_unprintable
 from ..root_command import Command, yes_option
 from ..tasks.display import require_consent
-from ..tasks.local_choices import BEST_MODEL_NOTE
 from .deadline_option import DeadlineOption
 
 if TYPE_CHECKING:
@@ -40,7 +39,7 @@ if TYPE_CHECKING:
 use_option = click.option(
     "--use",
     type=click.Choice(VARIANTS),
-    help="Model that this device serves for the tasks accepted this way (default: auto at a prompt, otherwise shared).",
+    help="Model that this device serves for the tasks accepted this way (default: auto, or shared for a task with noise).",
 )
 
 
@@ -153,7 +152,6 @@ def allow(
     if until is not None:
         limits = limits._replace(until=until.timestamp())
 
-    limits = propose_best_model(out, limits, is_sure=is_sure)
     control = Control.of(out.home)
     draft = allow_device(control, device, limits, is_dry_run=True)
     if is_dry_run:
@@ -187,16 +185,6 @@ def _offer_to_leave(
         return
     control.post(f"/{work.collection}/{work.id}/leave")
     out.print_info(f"Left {work.name}.")
-
-
-def propose_best_model(out: CommandOutput, limits: GrantLimits, *, is_sure: bool) -> GrantLimits:
-    """Return the limits with the auto model as the served one, if the owner is at a prompt and has
-    not chosen another. The default of scripts stays the shared model.
-    """
-    if limits.use is not None or is_sure or not out.is_terminal:
-        return limits
-    out.print_info(BEST_MODEL_NOTE)
-    return limits._replace(use="auto")
 
 
 @click.command(cls=Command, short_help="Revoke a device's standing consent.")
@@ -268,7 +256,7 @@ def offer_standing_consent(out: CommandOutput, request_id: str, *, is_sure: bool
         f"Accept similar requests from {name} in future without asking?", default=False
     ):
         return
-    body: dict[str, Any] = {"like": request_id, "use": "auto"}
+    body: dict[str, Any] = {"like": request_id}
     if terms.updates is not None and not terms.trees:
         body["trees"] = click.confirm(
             "Also boosted trees and k-means, which often reveal single rows?", default=False

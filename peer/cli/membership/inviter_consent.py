@@ -16,7 +16,7 @@ from ...client.standing_grants import GrantLimits, allow_device
 from ...local_api.api_client import Control
 from ...terminal.output import CommandOutput
 from ...text.errors import ControlError, Exit
-from ..consent.standing_consent import print_draft, propose_best_model
+from ..consent.standing_consent import print_draft
 from ..tasks.display import require_consent
 
 if TYPE_CHECKING:
@@ -89,7 +89,6 @@ def allow_inviter(
 
     with out.busy("connecting …"):
         wait_for_name(control, inviter)
-    limits = propose_best_model(out, limits, is_sure=is_sure)
     limits = limits._replace(no_end=True, open_tasks=is_mine, later_columns=is_mine)
     draft = allow_device(control, inviter, limits, is_dry_run=True)
     if draft.feed_topics:

@@ -101,14 +101,14 @@ def use_model(task: str, **choices: Any) -> None:
         return
     table = ServingChoice(**choices).apply(before, description)
     lines = [f"{out.strong(card.name)}: this device serves {describe_serving(table.serving)}."]
-    if card.clusters and table.use == "shared":
+    if card.clusters and table.variant == "shared":
         lines.append(
             "While no cluster fits this device, a model of its own rows takes its place, except with predict --use shared."
         )
     served = None
     has_model = find_published_result(saved, task_id, card) is not None
     if has_model and table.serving != TaskTable().serving:
-        stored = load_stored_model(out.home, task, table.use)
+        stored = load_stored_model(out.home, task, table.variant)
         servers = open_model_servers(out.home, stored, table.serving)
         abouts = {
             shared.task.target.name: server.select(shared, serving).about
@@ -128,7 +128,7 @@ def use_model(task: str, **choices: Any) -> None:
         {
             "task": card.name,
             **table.serving,
-            "served": served if table.use in ("best", "auto") else table.use,
+            "served": served if table.variant in ("best", "auto") else table.variant,
         },
         *lines,
     )
@@ -202,9 +202,10 @@ def export(
     is_replaced: bool,
     column: str | None,
 ) -> None:
-    """Export the served model of TASK to FILE.
+    """Export the model of TASK to FILE.
 
-    A model card is written next to it, as JSON and as HTML.
+    That is the shared model, unless you have chosen another by name. A model card is written next
+    to it, as JSON and as HTML.
 
     \b
     safetensors  the parameters; load them with chinwag predict --model FILE
@@ -249,9 +250,15 @@ def export(
             f"-o FILE.{form}",
             Exit.USAGE,
         )
-    stored = select_target_model(
-        load_served_model(out.home, task, resolve_variant(use, personalized)), column
-    )
+    variant = resolve_variant(use, personalized)
+    task_id, definition, saved = load_saved_task(out.home, task, for_model=True)
+    table = open_data_sources(out.home, saved).table(task_id, definition.name)
+    if variant is None and table.is_variant_private:
+        variant = "shared"
+        out.note(
+            "This device serves the auto model, which can reveal its rows. The file holds the shared model, unless you add --use auto."
+        )
+    stored = select_target_model(load_served_model(out.home, task, variant), column)
     card = _build_model_card(stored, out.home)
     content = serialize_model(stored.model, form, card, stored.conventions)
     files = {target: content}

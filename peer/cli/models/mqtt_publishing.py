@@ -137,6 +137,8 @@ def publish(
             f"Publishing the forecast of {before.name}, and whether the latest reading is unusual, to {where}. Anyone with access to "
             "the broker can read them, and a forecast reveals the recent readings."
         )
+    if listen and not is_forecast:
+        message += " The answers come from the shared model, unless you have chosen another with chinwag model use."
     out.print_result({"task": before.name, "publish": publisher}, message)
     out.note(
         "The discovery messages for Home Assistant need write access to homeassistant/#. If no "

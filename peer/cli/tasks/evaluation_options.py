@@ -27,7 +27,7 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     },
     "--use": {
         "type": click.Choice(VARIANTS),
-        "help": "Model that this device serves, as in `chinwag model use` (default: shared).",
+        "help": "Model that this device serves, as in `chinwag model use` (default: auto, or shared with --epsilon).",
     },
     "--class-weight": {
         "type": click.Choice(("balanced", "none")),

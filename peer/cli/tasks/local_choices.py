@@ -18,8 +18,6 @@ if TYPE_CHECKING:
 
 SPLIT_FIELDS: Final = frozenset({"test", "holdout", "split_by", "split_time"})
 
-BEST_MODEL_NOTE: Final = "Predictions use the best model (--use auto)."
-
 
 def add_local_choices(
     out: CommandOutput,
@@ -33,14 +31,6 @@ def add_local_choices(
     explain their effects.
     """
     is_prompted = out.is_terminal and not chosen.is_sure
-    if (
-        is_prompted
-        and card.target
-        and card.decision != OwnerDecision.ACCEPTED
-        and "use" not in fields
-    ):
-        fields["use"] = "auto"
-        out.print_info(BEST_MODEL_NOTE)
     is_joining = card.decision in (None, OwnerDecision.OFFERED) and not is_dry_run
     # A validated task trains on all rows, unless the owner chooses a split.
     if is_prompted and is_joining and not _is_validated(out, card, chosen):

@@ -98,6 +98,13 @@ def plan_table(daemon: Daemon, plan: AcceptancePlan, request: AcceptanceOnTerms)
         table = msgspec.structs.replace(table, holdout=0.0)
     if work.decision == "offered":
         table = daemon.sources.adopt_dataset_split(daemon.datasets.complete_split(table))
+    # The auto model reads the rows without noise, so a task with noise never gets it unasked.
+    is_new = not work.is_accepted and plan.earlier.id not in work.ids
+    if is_new or (work.task.epsilon and not work.is_accepted):
+        is_adaptable = work.task.has_target and work.task.forecast is None and not work.task.epsilon
+        is_wanted = plan.standing is None or plan.standing.statement.terms.serves_auto
+        default = "auto" if is_adaptable and is_wanted else "shared"
+        table = msgspec.structs.replace(table, default_use=default)
     return table
 
 

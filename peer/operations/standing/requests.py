@@ -159,8 +159,11 @@ class TaskRequest(OwnerRequest):
 
     def build_acceptance(self, terms: StandingTerms, source: str) -> AcceptanceOnTerms:
         # An earlier choice for a task of this name takes precedence.
-        is_new = not self.daemon.sources.has_table(TaskId(self.id), self.card.name)
-        use = terms.use if is_new and self.card.has_target else None
+        history = self.daemon.history
+        work = history.find_work(self.id)
+        is_new = history.find_record(work).id not in work.ids
+        has_chosen = self.daemon.sources.table(TaskId(self.id), self.card.name).use is not None
+        use = terms.use if is_new and not has_chosen and self.card.has_target else None
         return AcceptanceOnTerms(source=source, use=use)
 
     async def check_values(self, plan: AcceptancePlan) -> AcceptancePlan:

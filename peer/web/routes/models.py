@@ -168,8 +168,8 @@ def routes(daemon: Daemon) -> list[Route]:
         return StoredState(await daemon.served_models.refresh(task) is not None)
 
     async def export(request: Request, query: ExportFormat) -> Response:
-        """Download the served model. A personalized or local model is fitted to this device's rows
-        and may reveal them.
+        """Download the shared model, or the one that the owner has chosen by name. Any other than
+        the shared one is fitted to this device's rows and may reveal them.
         """
         count = _describe_count(daemon, request)
         with TemporaryDirectory(prefix="chinwag-") as folder:

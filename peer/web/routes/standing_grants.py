@@ -271,6 +271,7 @@ class StandingGrantApi:
             open_tasks=params.open_tasks,
             later_columns=params.later_columns,
             use=params.use,
+            serves_auto=True,
             **given,
         )
         self._check_terms(terms)

@@ -40,7 +40,7 @@ function renderTerms({ card, class_choices: classes, source, total, notes }, onB
 			throw new Error("There is already a task with this name. Choose another.");
 		const id = await publish(await plan.getCard());
 		isRetry = true;
-		await accept(id, { source, use: "auto" });
+		await accept(id, { source });
 		await refresh(); // Otherwise Home would first show the new task as a request.
 		form = null;
 		location.hash = "#/";

@@ -27,7 +27,7 @@ async function waitForName(id) {
 
 async function allowInviter(inviter) {
 	await waitForName(inviter);
-	await post("/standing-grants", { device: inviter, until: null, open_tasks: true, later_columns: true, use: "auto" });
+	await post("/standing-grants", { device: inviter, until: null, open_tasks: true, later_columns: true });
 }
 
 /** Record the answer. A device that was invited and has data also gives its inviter standing consent. */

@@ -112,14 +112,16 @@ async function loadPreview(card, choices) {
 }
 
 /** Accept the task with the values that the owner has ticked. */
-async function allow(card, { proposal, useBest = true }, map) {
+async function allow(card, { proposal, useBest }, map) {
 	const fields = { ...acceptanceFields.get(card.original_id), source: getDataset(card).source, map };
 	checkCluster(card.cluster_names, fields);
 	if (proposal) {
 		const { classes, categories } = proposal.isWanted ? proposal : { classes: [], categories: {} };
 		fields.proposal = { classes: [...classes, ...proposal.named], categories };
 	}
-	const { id } = await accept(card.id, { ...fields, ...(card.target && useBest && { use: "auto" }) });
+	// Only a change of the default is a choice, which then applies to exports too.
+	if (useBest === Boolean(card.epsilon)) fields.use = useBest ? "auto" : "shared";
+	const { id } = await accept(card.id, fields);
 	await offerStandingConsent(id, card.author_name);
 }
 
@@ -146,7 +148,7 @@ function renderTaskChoices(card, result) {
 	const cluster = renderClusterChoice(`cluster-${card.id}`, card.cluster_names, fields);
 	const useBest = "Predict with the model that works best here: shared, personalized or local, with local trees if they help. This sends nothing more.";
 	const advanced = [
-		card.target && renderCheckbox(useBest, result.useBest ?? true, (isChosen) => (result.useBest = isChosen)),
+		card.target && renderCheckbox(useBest, result.useBest ?? !card.epsilon, (isChosen) => (result.useBest = isChosen)),
 		!card.cluster_names && cluster,
 		takesWeights(card) && !result.error && unread.length > 0 && renderWeightChoice(`weight-${card.id}`, unread, fields),
 		card.optional_columns && renderCheckbox(`Also share rare columns. ${RARE_COLUMNS_RISK}`, fields.share_rare_columns, (isShared) => (fields.share_rare_columns = isShared)),
