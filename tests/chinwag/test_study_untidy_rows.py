@@ -315,7 +315,8 @@ def test_expression_has_the_values_that_it_has_in_r(text, values):
     columns["seen"] = ["2021-03-01", "2021-03-01", "2022-03-01", "2022-01-12"]
     rows = pd.DataFrame(columns).loc[np.repeat(range(4), [6, 12, 24, 48])]
     values = pd.Series(values, dtype=float).loc[rows.index]
-    study = start(rows)
+    # So many equal dates, far from the others, could be a placeholder.
+    study = start(rows, mappings={k: {"born:2021-01-13": "2021-01-13"} for k in (1, 2, 3)})
     study.define(value=text)
     for value in values.dropna().unique():
         assert study.where(f"value == {value}").count().answer.rows == (values == value).sum()
