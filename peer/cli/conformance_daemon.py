@@ -26,6 +26,7 @@ from protocol.membership.identity import Identity
 from protocol.signed_envelopes import card_id
 
 from ..client import subprocesses
+from ..client.literal_acceptance import accept_literally
 from ..client.models import load_stored_model
 from ..core.events import TaskId
 from ..core.persisted_records import KeepTask
@@ -66,9 +67,8 @@ class DaemonProcess:
     ) -> None:
         self.home = home
         self._waits_for_rows = waits_for_rows
-        self.host = (
-            HOST  # A daemon listens on all loopback addresses, so it needs no setting for this.
-        )
+        # A daemon listens on all loopback addresses, so it needs no setting for this one.
+        self.host = HOST
         self.port = 0
         # The user's own defaults must not change the cards that the daemon makes.
         self._environment = {
@@ -125,14 +125,14 @@ class DaemonProcess:
             self.kill()
             self.start()
             return None
-        path = f"/tasks/{arguments[0]}/leave"
-        body: dict[str, Any] = {"erase": action == "erase"}
-        if action == "accept":
-            task, source, share = write_accept_args(str(self.home.path), *arguments)
-            path = f"/tasks/{task}/accept"
-            body = {"source": source, "holdout": float(share), "use": "shared"}
         try:
-            Control.of(self.home.path).post(path, body, READY_S)
+            control = Control.of(self.home.path)
+            if action == "accept":
+                task, source, share = write_accept_args(str(self.home.path), *arguments)
+                body = {"source": source, "holdout": float(share), "use": "shared"}
+                accept_literally(control.post, task, body, READY_S)
+            else:
+                control.post(f"/tasks/{arguments[0]}/leave", {"erase": action == "erase"}, READY_S)
         except ControlError as error:
             if error.exit in (Exit.NOT_RUNNING, Exit.TIMEOUT):
                 raise SetupFailed(error.sentence) from None

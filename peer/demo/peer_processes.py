@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from ..client import routes, subprocesses
+from ..client.literal_acceptance import accept_literally
 from ..local_api.api_client import LAUNCH_ID_VARIABLE, READ_TIMEOUT_S, Control
 from ..schemas.task_headline import describe_state
 from ..text.errors import ControlError, Exit
@@ -331,7 +332,7 @@ class DemoNetwork:
                         Exit.TIMEOUT,
                     )
                 time.sleep(0.1)
-            routes.ACCEPT_TASK.call(control, task, body={}, timeout_s=READ_TIMEOUT_S)
+            accept_literally(control.post, task, {}, READ_TIMEOUT_S)
 
         with ThreadPoolExecutor(len(controls)) as pool:
             for waiting in [pool.submit(accept, control) for control in controls]:

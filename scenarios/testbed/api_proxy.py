@@ -2,7 +2,7 @@
 
 `python -m scenarios.testbed.api_proxy HOME` runs inside that namespace. It reads one JSON request
 per line from stdin, as [method, path, body, timeout_s], and writes one response per line to stdout,
-as {"answer": …} or {"error", "next", "exit"}. It exits when stdin closes.
+as {"answer": …} or {"error", "next", "exit", "details"}. It exits when stdin closes.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Any
 from peer.client import subprocesses
 from peer.local_api.api_client import CALL_TIMEOUT_S, Control
 from peer.text.errors import ControlError, Exit
+from peer.text.user_messages import describe_message, restore_message
 
 from .devices import ProcessHost
 
@@ -62,7 +63,8 @@ class DeviceControl:
             raise ControlError("The API proxy process exited unexpectedly.", None, Exit.FAILED)
         response = json.loads(line)
         if "error" in response:
-            raise ControlError(response["error"], response["next"], response["exit"])
+            sentence = restore_message(response["error"], response["details"])
+            raise ControlError(sentence, response["next"], response["exit"])
         answer: dict[str, Any] = response["answer"]
         return answer
 
@@ -79,6 +81,7 @@ def _serve_requests(home: Path) -> None:
                 response = {"answer": control.post(path, body, timeout_s)}
         except ControlError as error:
             response = {"error": error.sentence, "next": error.next, "exit": error.exit}
+            response["details"] = describe_message(error.sentence)
         print(json.dumps(response), flush=True)
 
 

@@ -26,6 +26,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from peer.client import subprocesses
+from peer.client.literal_acceptance import accept_literally
 from peer.drafting.task_request import NewColumn
 from peer.home.config import Config, Home, PeerTable, TaskTable, save_config, save_identity
 from peer.learning.differential_privacy.feature_scaling import list_declared_ranges
@@ -388,7 +389,7 @@ class _Testbed:
         if k in self._never_woken:
             return
         if self.world.peers[k].rows is not None:
-            client.post(f"/tasks/{self.task}/accept", {"use": "shared"}, READ_TIMEOUT_S)
+            accept_literally(client.post, self.task, {"use": "shared"}, READ_TIMEOUT_S)
         self._joined.add(k)
         if self.world.peers[k].joins_at > 0 or k in list_initial_sleepers(self.world):
             self._join_times.setdefault(k, round(self._now(), 3))
