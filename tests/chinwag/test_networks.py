@@ -154,7 +154,7 @@ def test_timeout_warns(rows: Any) -> None:
     with pytest.warns(NetworkWarning, match="not done after 0.5 virtual seconds"):
         fitted_model = GossipClassifier("lda", timeout_s=0.5, network=Network.local(8)).fit(*rows)
     assert fitted_model.score(*rows) > 0.5
-    with pytest.warns(NetworkWarning, match="fitted on local data only"):
+    with pytest.raises(NetworkUnavailable, match="before they had a model"):
         GossipClassifier("logistic", timeout_s=0.1, network=Network.local(8)).fit(*rows)
 
 

@@ -196,7 +196,7 @@ def test_sql_feed_that_was_added_offline_runs_in_the_daemon_until_its_dataset_is
     control.post("/datasets/stays/remove", timeout_s=120)
     control.post("/reload")
     assert control.get("/status")["feeds"] == []
-    assert sorted(path.name for path in state.parent.iterdir()) == ["state.json", "stays.csv"]
+    assert not state.parent.exists()
 
 
 @pytest.mark.slow

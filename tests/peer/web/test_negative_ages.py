@@ -33,8 +33,10 @@ def test_only_the_owner_is_warned_until_the_ages_are_mended(capsys):
         terms = ["--columns", "born,admitted,dose", "--updates", "per-site", "--yes"]
         run(0, "study", "new", "hips", "--data", str(sources[0]), *terms)
         _wait_until(lambda: all(control.get("/studies")["studies"] for control in controls))
-        for index in (1, 2):
-            run(index, "study", "accept", "hips", "--data", str(sources[index]), "--yes")
+        # Both owners give the wrong answer to the doubts about their files.
+        late = [f"--map=born:2025-03-{day}=2025-03-{day}" for day in (14, 17, 20)]
+        for index, answers in ((1, late), (2, ["--map=born: latest year=2068"])):
+            run(index, "study", "accept", "hips", "--data", str(sources[index]), *answers, "--yes")
         run(0, "study", "start")
         run(0, "ask", "mean", "days(admitted, born)")
         assert [list_warnings(index) for index in range(3)] == [[], [], []]

@@ -10,7 +10,7 @@ from .test_datasets import METER, run_with_daemon
 
 @pytest.mark.slow
 def test_old_member_never_changes_the_chosen_policy(tmp_path, monkeypatch):
-    monkeypatch.setattr(StudyApi, "_list_members_without", lambda api, capability: ["old-pi"])
+    monkeypatch.setattr(StudyApi, "_list_outdated_members", lambda api, card: ["old-pi"])
     source = tmp_path / "meter.csv"
     source.write_text(METER)
 
@@ -24,11 +24,11 @@ def test_old_member_never_changes_the_chosen_policy(tmp_path, monkeypatch):
             study = control.post("/studies", body, 60)
             return study["updates"], any("old-pi" in note for note in study["notes"])
 
-        assert propose() == ("batched", False)
+        assert propose() == ("batched", True)
         assert propose(updates="per-site") == ("per-site", True)
         assert propose(default="immediate") == ("immediate", True)
         control.post("/default-updates", {"updates": "per-site"})
         assert propose() == ("per-site", True)
-        assert propose(updates="batched") == ("batched", False)
+        assert propose(updates="batched") == ("batched", True)
 
     run_with_daemon(tmp_path, act, RowsTable(source=str(source)))
