@@ -22,7 +22,7 @@ client      the operations that the commands and the Python API share
 cli         the commands
 demo        a demonstration with several peers on one computer
 
-Importing `protocol.moved` keeps the module paths of earlier releases working.
+Importing `protocol.moved` lets the pickles of earlier releases load.
 """
 
 import protocol

@@ -1,9 +1,7 @@
-"""Forwarding of the import paths of released versions: `import peer.config` finds
-`peer.home.config`.
+"""Forwarding of the module paths that pickled estimators of earlier releases name.
 
-Scripts import these paths and pickled estimators contain them. They are listed in moved.toml, which
-is read only after a regular import has failed. The finder lives in the lowest layer so that every
-package can install it.
+They are listed in moved.toml, which is read only after a regular import has failed. The finder
+lives in the lowest layer so that every package can install it.
 """
 
 from __future__ import annotations
@@ -30,32 +28,13 @@ def load_moves() -> dict[str, dict[str, str]]:
     return tomllib.loads((files(__package__) / "moved.toml").read_text("utf-8"))
 
 
-def _locate(former: str, name: str) -> tuple[ModuleType, str]:
-    """Return the current module and name of an attribute of the module `former`."""
+def _look_up(former: str, name: str) -> Any:
+    """Return what an attribute of the module `former` has become."""
     moves = load_moves()
     current = moves["modules"][former]
     path = moves["attributes"].get(f"{former}.{name}", f"{current}.{name}")
     location, _, current_name = path.rpartition(".")
-    return import_module(location), current_name
-
-
-def _list_public_names(former: str) -> list[str]:
-    """Return the names that `from former import *` provides."""
-    moves = load_moves()
-    names = list(vars(import_module(moves["modules"][former])))
-    for path in moves["attributes"]:
-        module, _, name = path.rpartition(".")
-        if module == former:
-            names.append(name)
-    return [name for name in names if not name.startswith("_")]
-
-
-def _look_up(former: str, name: str) -> Any:
-    if name == "__all__":
-        return _list_public_names(former)
-    if f"{former}.{name}" in load_moves()["modules"]:
-        return import_module(f"{former}.{name}")
-    return getattr(*_locate(former, name))
+    return getattr(import_module(location), current_name)
 
 
 def forward_former_module(package: str) -> Callable[[str], Any]:
@@ -63,10 +42,9 @@ def forward_former_module(package: str) -> Callable[[str], Any]:
 
     def forward(name: str) -> Any:
         # Python asks for a submodule before importing it, and `inspect` probes every module for
-        # special names.
-        # Neither may import the former module, which can be slow or can depend on the module that
-        # asks.
-        is_special = name.startswith("__") and name != "__all__"
+        # special names. Neither may import the former module, which can be slow or can depend on
+        # the module that asks.
+        is_special = name.startswith("__")
         if is_special or PathFinder.find_spec(f"{package}.{name}", sys.modules[package].__path__):
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
         return _look_up(package, name)
@@ -75,26 +53,14 @@ def forward_former_module(package: str) -> Callable[[str], Any]:
 
 
 class _FormerModule(ModuleType):
-    """A proxy that reads and changes the attributes of a moved module, so that patching the old
-    path keeps its effect.
-    """
+    """A proxy that reads the attributes of a moved module."""
 
     def __getattr__(self, name: str) -> Any:
         return _look_up(self.__name__, name)
 
-    def __setattr__(self, name: str, value: Any) -> None:
-        if name.startswith("__") or isinstance(value, _FormerModule):
-            super().__setattr__(name, value)
-            return
-        setattr(*_locate(self.__name__, name), value)
-
-    def __delattr__(self, name: str) -> None:
-        delattr(*_locate(self.__name__, name))
-
 
 class _ForwardingFinder:
-    """An import hook that keeps the old paths of moved modules working, through proxies that
-    forward attribute lookups.
+    """An import hook that finds the old paths of moved modules, as proxies.
 
     It does not inherit from `importlib.abc`, whose import would add 15 ms to every command.
     """

@@ -7,9 +7,7 @@ also works while sharing is paused. The daemon continues it with a `LiveForecast
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
 from dataclasses import asdict
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -17,12 +15,11 @@ from numpy.typing import NDArray
 
 from protocol.tensors import Arrays
 
-from ..home.uploads import is_upload
 from ..learning.forecasting.outlook import count_needed_periods
 from ..learning.models.forecast import get_settings
 from ..tabular.new_task_request import propose_card
 from ..tabular.profiling.dataset_profile import profile_source
-from ..tabular.series.forecast_proposal import ForecastChoices, build_proposal
+from ..tabular.series.forecast_proposal import build_proposal
 from ..tabular.series.readings import order_log, parse_log, resample_for_task
 from ..tabular.series.recent_readings import RecentReadings
 from ..tabular.series.series_selection import find_selection
@@ -87,20 +84,3 @@ def propose_forecast(job: ProposeForecast, home: str) -> ForecastProposed:
         notes=list(proposal.fields.notes),
         questions=[asdict(question) for question in proposal.questions],
     )
-
-
-def run_job(
-    name: str, task: bytes, settings: Mapping[str, Any], arrays: Arrays
-) -> tuple[Arrays, Mapping[str, Any]]:
-    """Run a forecast job by the name that it had up to release 0.6, for `protocol/moved.toml`."""
-    home = settings.get("home")
-    source = settings["source"]
-    if name == "forecasts.propose":
-        proposal = ProposeForecast(source, ForecastChoices(**settings["choices"]))
-        return {}, propose_forecast(proposal, settings["home"]).to_json()
-    is_copy = home is not None and is_upload(Path(home), source)
-    job = ComputeForecast(
-        settings["card"], source, settings["map"], bool(settings.get("serves_mixture")), is_copy
-    )
-    outputs, result = compute_forecast(job, arrays, home)
-    return outputs, msgspec.structs.asdict(result)

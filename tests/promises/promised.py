@@ -63,14 +63,6 @@ chinwag.Run.records()
 chinwag.Run.folder
 chinwag.Run.results
 
-peer.learning.adapters.Adapter.arrays()
-peer.learning.adapters.Adapter.put(arrays)
-peer.learning.adapters.Adapter.step(X, y, rate)
-peer.learning.adapters.Adapter.is_corrected(name)
-peer.learning.adapters.SklearnAdapter(estimator, classes=None, *, rate=0.3, steps=40)
-peer.learning.adapters.TorchAdapter(module, loss, *, rate=0.1, steps=40)
-peer.learning.adapters.Together(peers, parts, seed=0)
-peer.learning.adapters.Together.run(exchanges)
 
 scenarios.lan.LanError
 scenarios.lan.Lan(hosts)
@@ -86,11 +78,6 @@ scenarios.lan.Host.lossy(percent)
 scenarios.lan.Host.move_to(address)
 scenarios.lan.Host.heal()
 
-scenarios.crowd.moments(task, shares, starter=0)
-scenarios.crowd.average(task, own, rounds, watched)
-scenarios.meetings.View(count, size, seed=0)
-scenarios.meetings.Conditions(lost=0.0, away=0.0, away_rounds=10.0, epochs=())
-scenarios.meetings.meetings(count, partners, rounds, seed, conditions=None)
 
 chinwag.GossipClassifier(model=None, *, alpha=None, settings=None, network=None, exchanges=None, timeout_s=60.0, allow_search=False, verbose=True, personalize=False, clusters=None, epsilon=None, ranges=None, class_weights=None, threshold=None)
 chinwag.GossipClassifier.export(path, *, target=None)

@@ -12,7 +12,6 @@ from functools import reduce
 from importlib import import_module
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import click
 import msgspec
@@ -212,27 +211,12 @@ def _listed(value: Any) -> Any:
     return list(value) if isinstance(value, tuple) else value
 
 
-def test_star_import_from_a_moved_module_provides_old_names():
-    names = {}
-    exec("from peer.web.told import *", names)
-    assert names["Told"] is names["ResponseModel"]
-
-
-def test_patching_a_moved_module_changes_the_current_one():
-    current = import_module("peer.home.config")
-    original = current.save_identity
-    with mock.patch("peer.config.save_identity") as replacement:
-        assert current.save_identity is replacement
-    assert current.save_identity is original
-
-
 @pytest.mark.slow
 def test_package_with_a_former_modules_name_imports_that_module_only_on_demand():
     code = """
 import sys
 from chinwag.estimators import backend_interface
 assert "sklearn" not in sys.modules
-from chinwag.studies import Study
-from protocol.cards import open_card, tasks
+from chinwag.estimators import GossipClassifier
 """
     subprocess.run([sys.executable, "-c", code], check=True)

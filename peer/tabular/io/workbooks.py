@@ -28,7 +28,6 @@ from .binary_sheet_size import (
 from .conversion_to_csv import ConvertedText, check_column_count, encode_rows, format_value
 from .excel_percent import PercentCells, find_percent_cells, find_sheet_path
 from .sheet_size import MAX_EMPTY_ROWS, STRAY_REMEDY, check_ods_sheets, check_xlsx_sheet
-from .source_spec import Source
 
 if TYPE_CHECKING:
     from python_calamine import CalamineSheet, CalamineWorkbook
@@ -235,11 +234,3 @@ def _convert_cell(value: Any, *, is_percent: bool) -> Any:
 def _holds_table(text: bytes) -> bool:
     rows: Iterable[bytes] = text.splitlines()
     return sum(len(re.findall(rb"[^\t]+", row)) > 1 for row in rows) > 1
-
-
-def split_sheet_source(source: str | Path) -> tuple[Path, str | None]:
-    """Return the path and the sheet of a source. Only the import paths of released versions lead
-    here (see protocol/moved.toml).
-    """
-    parsed = Source.parse(source)
-    return parsed.path, parsed.part
