@@ -179,7 +179,8 @@ def devices(
         device.wait_until_up()
     for device in others:
         device.chinwag("join", first.chinwag("invite", "--json").json["link"])
-    test = ("--test", str(trial[0]), "--yes")
+    # The tests compare the shared model with a pooled fit.
+    test = ("--test", str(trial[0]), "--use", "shared", "--yes")
     first.chinwag("task", "new", "pumps", "--model", "lda", "--privacy", "open", *test)
     first.chinwag("task", "new", "pumps-sums", "--model", "logistic", "--alpha", "0.001", *test)
     for device in others:
@@ -215,7 +216,7 @@ def test_suggested_command_fixes_column_mismatch(
     )
     for task in TASKS:
         accepted = third.chinwag(
-            "task", "accept", task, "--test", str(file), "--yes", "--json"
+            "task", "accept", task, "--test", str(file), "--use", "shared", "--yes", "--json"
         ).json
         assert accepted["report"]["train_rows"] == 90
 

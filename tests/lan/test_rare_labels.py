@@ -9,15 +9,17 @@ from .test_task_lifecycle import wait_for_task, write_site
 
 FIT_WITH_REMARK = """
 import json, sys, warnings, numpy as np, pandas as pd
-from chinwag import GossipClassifier, Network
+from chinwag import GossipClassifier, Network, accept
 frame = pd.read_csv(sys.argv[2])
 frame.loc[3, "outcome"] = "ask-the-ward"
 X, y = frame.drop(columns="outcome"), frame.outcome
 model = GossipClassifier(network=Network.task("risk", sys.argv[1]), verbose=False)
 with warnings.catch_warnings(record=True) as caught:
     warnings.simplefilter("always")
+    weights = np.arange(1.0, len(y) + 1)
+    accept("risk", X, y, sample_weight=weights, home=sys.argv[1])
     for _ in range(2):
-        model.fit(X, y, sample_weight=np.arange(1.0, len(y) + 1))
+        model.fit(X, y, sample_weight=weights)
 print(json.dumps([list(model.classes_), [str(each.message) for each in caught]]))
 """
 
