@@ -66,7 +66,7 @@ class ScenarioFile:
     graphs: Mapping[str, Graph] = field(default_factory=dict)
     functions: Functions = field(default_factory=dict)
     release: Release | None = None
-    """The release whose defaults and rules for expectations apply, or None if it is not stated."""
+    """The release whose defaults apply, or None if it is not stated."""
     baselines: tuple[BaselineName, ...] | None = None
     metric: str | None = None
     within: float = DEFAULT_WITHIN
@@ -121,8 +121,8 @@ class Cell:
         return all(self.get_setting(key) == value for key, value in expectation.when.items())
 
     @property
-    def has_strict_tests(self) -> bool:
-        """True if the scenario's release rejects a test that could not have failed."""
+    def refuses_vacuous_bounds(self) -> bool:
+        """True if a bound that cannot be violated is an error, and False if it draws a warning."""
         return (self.release or UNSTATED_RELEASE) >= STRICT_TESTS_RELEASE
 
     @property

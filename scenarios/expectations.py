@@ -12,9 +12,6 @@ Measures are taken at the end of the run, at time `at_s`, or when each peer has 
 or those `present` (online) at that time. An expectation whose moment never came does not hold.
 
 A peer without a model scores 0. An offline peer is scored with its persisted model.
-
-A scenario is judged by the rules of its release. If today's rules decide otherwise, the result
-records their verdict too, which causes a warning.
 """
 
 from __future__ import annotations
@@ -28,15 +25,12 @@ from typing import Final
 import msgspec
 
 from .peer_names import find_peers
-from .release_defaults import UNSTATED_RELEASE, Release
 from .results import (
     HOLDS,
     NOT_OBSERVED,
     OFFLINE_FAULTS,
     CellResult,
-    CurrentVerdict,
     Sample,
-    is_failure,
     is_online,
 )
 from .scenario import Cell, assign_peer_roles
@@ -46,14 +40,6 @@ from .targets import NEVER, find_arrival, meets_target
 
 AGREEMENT_TOLERANCE: Final = 0.005
 """A peer counts as agreeing if its score is at most this far below the pooled baseline."""
-
-MOMENTS_RELEASE: Final[Release] = (0, 11, 0)
-"""The first release in which an expectation fails if its moment never came."""
-
-NAMED_PEERS_RELEASE: Final[Release] = (0, 12, 0)
-"""The first release in which the measures cover the peers that an expectation names. Its rules are
-the current ones.
-"""
 
 PEER_SCORES: Final = frozenset({"mean", "worst", "median"})
 
@@ -67,25 +53,14 @@ class NotMeasurable(Exception):
 def add_verdicts(
     cell: Cell, result: CellResult, measurements: PeerMeasurements | None
 ) -> CellResult:
-    """Return the result with the verdicts of the cell's release, and those that differ today."""
+    """Return the result with the verdicts on the cell's expectations."""
     findings = check(cell, result, measurements)
-    current = findings
-    if _get_release(cell) < NAMED_PEERS_RELEASE:
-        current_cell = dataclasses.replace(cell, release=NAMED_PEERS_RELEASE)
-        current = check(current_cell, result, measurements)
-    differing = {
-        name: CurrentVerdict(verdict, is_release_stated=cell.release is not None)
-        for name, verdict in current.items()
-        if is_failure(verdict) != is_failure(findings[name])
-    }
     seed_values = {
         description: _measure(expectation, cell, result, measurements or PeerMeasurements())
         for description, expectation in _describe_expectations(cell).items()
         if findings[description] == DEFERRED
     }
-    return msgspec.structs.replace(
-        result, findings=findings, current_verdicts=differing, seed_values=seed_values
-    )
+    return msgspec.structs.replace(result, findings=findings, seed_values=seed_values)
 
 
 def check(
@@ -138,17 +113,13 @@ def _describe_expectations(cell: Cell) -> dict[str, Expectation]:
     return described
 
 
-def _get_release(cell: Cell) -> Release:
-    return cell.release or UNSTATED_RELEASE
-
-
 def _measure(
     expectation: Expectation, cell: Cell, result: CellResult, measurements: PeerMeasurements
 ) -> float:
     """Return the quantity that an expectation bounds. Raise `NotMeasurable` if there is none."""
     samples = select_samples(expectation, cell, result)
     reason = _explain_missed_moment(expectation, samples, result)
-    if reason and (_get_release(cell) >= MOMENTS_RELEASE or not samples):
+    if reason:
         raise NotMeasurable(reason)
     if absent := [name for name in expectation.baselines if name not in result.baselines]:
         raise NotMeasurable(f"This cell has no {absent[0]} baseline.")
@@ -164,12 +135,7 @@ def _measure(
             if result.constant_score is None:
                 raise NotMeasurable("This cell has no score of a constant answer.")
             return result.constant_score
-        if _get_release(cell) >= NAMED_PEERS_RELEASE:
-            return _measure_named_peers(measure, samples, expectation, result, measurements)
-        if _get_release(cell) < MOMENTS_RELEASE and measure in ("devices", "rows"):
-            # These shares ignored `after_exchanges`.
-            return compute_measure(measure, list(result.samples), expectation, result)
-        return compute_measure(measure, samples, expectation, result)
+        return _measure_named_peers(measure, samples, expectation, result, measurements)
 
     value = compute(expectation.measure)
     if expectation.minus is not None:
@@ -335,11 +301,7 @@ def select_samples(expectation: Expectation, cell: Cell, result: CellResult) -> 
     samples = [latest[peer] for peer in sorted(latest)]
     if expectation.peers != "present":
         return samples
-    faults = result.faults
-    if _get_release(cell) < MOMENTS_RELEASE:
-        # A peer counted as offline for good after an immediate restart.
-        faults = tuple(f | {"kind": "stop"} if f["kind"] == "restart" else f for f in faults)
-    return [sample for sample in samples if is_online(sample[1], sample[0], faults)]
+    return [sample for sample in samples if is_online(sample[1], sample[0], result.faults)]
 
 
 def compute_measure(

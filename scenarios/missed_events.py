@@ -54,12 +54,10 @@ UPKEEP_EVENTS: Final = {
 def add_missed_events(cell: Cell, world: World, outcome: Outcome, result: CellResult) -> CellResult:
     """Return the result with the events that did not happen, and the faults that fail its test."""
     missed = find_missed_events(cell, world, outcome, result)
-    idle = {}
-    if cell.has_strict_tests:
-        # A fault has acted even if the run did not last until its end.
-        ends = set(_list_ends_after(cell, world, _find_end(outcome)))
-        idle = {name: reason for name, reason in missed.items() if name not in ends}
-        idle |= find_faults_without_effect(cell, result)
+    # A fault has acted even if the run did not last until its end.
+    ends = set(_list_ends_after(cell, world, _find_end(outcome)))
+    idle = {name: reason for name, reason in missed.items() if name not in ends}
+    idle |= find_faults_without_effect(cell, result)
     return msgspec.structs.replace(result, missed_events=missed, idle_faults=idle)
 
 

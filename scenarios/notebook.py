@@ -26,6 +26,7 @@ from typing import Any
 
 import tomlkit
 
+from peer import __version__
 from peer.client.file_replacement import replace_files
 from peer.home.atomic_files import make_folder
 from peer.terminal.output import CommandOutput, GlobalOptions
@@ -58,7 +59,7 @@ class Scenario:
     Both may also be pandas or polars frames, which a run saves in its folder. `metric` selects the
     score, and `within` the target's distance from the pooled one.
     `baselines` selects the baselines, and may be empty. `release` names the version of Chinwag
-    whose defaults and rules apply. To read a scenario file, use `Scenario.load`.
+    whose defaults apply, by default this one. To read a scenario file, use `Scenario.load`.
 
     Invalid settings raise `ScenarioError`, and settings without effect cause a `UserWarning`.
     """
@@ -71,7 +72,7 @@ class Scenario:
         folder: str | Path = ".",
         *,
         baselines: Sequence[str] | None = None,
-        release: str | None = None,
+        release: str = __version__,
         metric: str | None = None,
         within: float | None = None,
         **tables: Any,
@@ -92,7 +93,7 @@ class Scenario:
             "within": within,
         }
         base = Path(folder).absolute()
-        converter = _TableConverter(base, parse_version(str(release)))
+        converter = _TableConverter(base, parse_version(release))
         text = tomlkit.dumps(converter.convert({"scenario": head, **tables}))
         self._frames = converter.frames
         self._scenario = scenario.parse(
@@ -187,8 +188,7 @@ class Run:
     def assert_passed(self) -> None:
         """Assert that every expectation holds and no invariant was violated.
 
-        If the scenario names release 0.13 or later, each declared fault and attack must also have
-        acted. A scenario that names no `release` is judged by the rules of release 0.12.
+        Each declared fault and attack must also have acted.
 
         Raises
         ------
@@ -259,9 +259,7 @@ class Run:
 
 def _list_unmet_checks(result: CellResult) -> list[str]:
     findings = dict(result.findings)
-    for name, current in result.current_verdicts.items():
-        if not current.is_release_stated:
-            findings[name] = current.verdict
+    findings |= {name: current.verdict for name, current in result.current_verdicts.items()}
     unmet = [(name, verdict) for name, verdict in findings.items() if verdict != HOLDS]
     unmet += [(name, verdict) for name, verdict in result.verdicts.items() if is_failure(verdict)]
     unmet += [(name, f"It never acted: {reason}.") for name, reason in result.idle_faults.items()]

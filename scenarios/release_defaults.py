@@ -19,9 +19,7 @@ UNSTATED_RELEASE: Final[Release] = (0, 6, 0)
 """The release of a file that names none. It is the last one that did not write the setting."""
 
 STRICT_TESTS_RELEASE: Final[Release] = (0, 13, 0)
-"""The first release that refuses bounds which cannot be violated, and in which `assert_passed`
-fails for a fault or an attack that never acted.
-"""
+"""The first release that refuses bounds which cannot be violated. Earlier files must still load."""
 
 NATURAL_ORDER_RELEASE: Final[Release] = (0, 14, 0)
 """The first release in which sites, files and named nodes become peers in natural order."""

@@ -16,10 +16,9 @@ from dataclasses import dataclass
 from statistics import NormalDist, fmean, median, stdev
 from typing import Any, Final, NotRequired, TypedDict
 
-from peer import __version__
 from peer.text.formatting import plural
 
-from .results import HOLDS, CellResult, Results
+from .results import CellResult, Results
 from .targets import NEVER, Arrival, find_arrival, meets_target
 
 CONFIDENCE: Final = 0.95
@@ -301,18 +300,7 @@ def list_notes(lines: Sequence[ComparedCell]) -> list[str]:
 
 
 def describe_misses(runs: Sequence[CellResult]) -> Iterator[str]:
-    """Yield a warning for each expectation that today's rules decide differently, each event that a
-    run missed, and each cell with missed deadlines.
-    """
-    for name in dict.fromkeys(name for run in runs for name in run.current_verdicts):
-        first = next(run for run in runs if name in run.current_verdicts)
-        verdict = first.current_verdicts[name].verdict
-        outcome = "holds." if verdict == HOLDS else f"fails: {verdict}"
-        yield (
-            f'The expectation "{name}" keeps the verdict of an earlier release. By the current rules, '
-            f"in the cell {first.cell} with seed {first.seed}, it {outcome} "
-            f'To apply them, set release = "{__version__}" under [scenario], or pass it to Scenario().'
-        )
+    """Yield a warning for each event that a run missed, and each cell with missed deadlines."""
     for event in dict.fromkeys(event for run in runs for event in run.missed_events):
         affected = [run for run in runs if event in run.missed_events]
         first = affected[0]

@@ -213,11 +213,9 @@ class CellResult(msgspec.Struct, frozen=True):
     constant_score: float | None = None
     """The score of always giving the same answer, if it is known."""
     current_verdicts: dict[str, CurrentVerdict] = {}
-    """The expectations in `findings` that today's rules would decide the other way."""
+    """In a run that an earlier release stored, the verdicts that replace those in `findings`."""
     idle_faults: dict[str, str] = {}
-    """The reason for each declared fault or attack that never acted, keyed by its name. It is
-    recorded only if the scenario's release fails a test for it.
-    """
+    """The reason for each declared fault or attack that never acted, keyed by its name."""
     sites: tuple[str, ...] = ()
     """The site or file of each peer, if the partition gives each one."""
     within: float = DEFAULT_WITHIN

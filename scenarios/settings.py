@@ -406,6 +406,11 @@ class Protocol(Table, frozen=True):
         """Return the settings that are options of a task."""
         names = ("size", "bins", "auto_tune")
         settings = {name: getattr(self, name) for name in names if getattr(self, name)}
+        # A scenario states these itself, so that the planner's defaults do not change a file.
+        if "auto_tune" in KINDS[self.model].settings:
+            settings["auto_tune"] = self.auto_tune
+        if KINDS[self.model].is_boosted and self.bins is None:
+            settings["auto_bins"] = False
         return TaskOptions(
             model=self.model,
             settings=normalize_settings(settings),

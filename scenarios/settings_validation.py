@@ -155,7 +155,9 @@ def reject_ineffective_settings(cells: Sequence[Cell]) -> None:
         _check_growth(cell)
         _check_upkeep(cell)
     _check_expected_baselines(cells[0])
-    if cells[0].has_strict_tests and (message := next(describe_vacuous_expectations(cells), None)):
+    if cells[0].refuses_vacuous_bounds and (
+        message := next(describe_vacuous_expectations(cells), None)
+    ):
         raise SettingError(("[finding]",), None, message)
     with_late = [cell for cell in cells if cell.peers.late]
     if with_late and all(cell.peers.late_at_s >= cell.stop.seconds for cell in with_late):

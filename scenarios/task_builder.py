@@ -66,9 +66,12 @@ def build_card(cell: Cell, schema: Task, world: World) -> Task:
         raise ScenarioError(f"[protocol] {error}") from None
     # The builder may reorder the features or drop constant ones, but the rows are already encoded.
     built = {column.name: column for column in task.columns}
-    task = replace_task(
-        task, columns=tuple(built.get(column.name, column) for column in schema.columns)
+    # All rows are known too, so only the columns that have blanks need to allow them.
+    columns = tuple(
+        replace(built.get(column.name, column), is_gappy=column.is_gappy)
+        for column in schema.columns
     )
+    task = replace_task(task, columns=columns)
     return _apply_absence_setting(cell, task, world)
 
 

@@ -129,15 +129,16 @@ class DataSources:
             task | {"serving": table.serving} for task, table in zip(statuses, own, strict=True)
         ]
 
+    def list_tables(self, source: str | None) -> list[TaskTable]:
+        """Return the data settings of all tasks that read a file."""
+        tables = self.config.tasks.values()
+        return [table for table in tables if (table.source or self.config.rows.source) == source]
+
     def adopt_dataset_split(self, table: TaskTable) -> TaskTable:
         """Return a copy of a task's data settings that uses the same train/test split as the other
         tasks on the same file.
         """
-        siblings = [
-            other
-            for other in self.config.tasks.values()
-            if (other.source or self.config.rows.source) == table.source
-        ]
+        siblings = self.list_tables(table.source)
         example = next(
             (other for other in (table, *reversed(siblings)) if other.split_by or other.split_time),
             table,

@@ -108,7 +108,7 @@ def build_task(
             request = _set_observed_bounds(request, bounds)
         request, range_warnings = _set_target_range(request, options)
         task = _validate(request, now)
-        if options.is_interactive and network.is_mine and _is_evaluation_free(task):
+        if network.is_mine and _is_evaluation_free(task):
             request = replace(request, is_evaluated=True)
             task = _validate(request, now)
     except (WireError, StudyError, msgspec.ValidationError) as error:
@@ -209,7 +209,7 @@ def _set_columns(request: NewTask, options: TaskOptions) -> NewTask:
     has_gaps = options.has_gaps
     if has_gaps is False:
         request = replace(request, optional_columns=False)  # See `Task.refuses_gaps`.
-    elif options.is_interactive and _are_gaps_cheap(request, columns):
+    elif _are_gaps_cheap(request, columns):
         has_gaps = True
     if has_gaps is not None:
         # An indicator of a category has no missing values, because they form a category of their

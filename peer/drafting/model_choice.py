@@ -33,6 +33,9 @@ NEURAL_NETWORKS: Final = {
 }
 """The default models of narrow and wide tables, and the neural network that can replace each."""
 
+AUTO_MODEL: Final = "auto"
+"""The name of a model that stands for the preselected answer."""
+
 QUESTION: Final = "Which model should the devices share?"
 
 LINEAR_PRICE: Final = "A linear model reveals least, and is updated while devices sleep."
@@ -79,12 +82,14 @@ def draft_network(
     options: TaskOptions,
     network: NetworkView,
     build: Callable[[NewTask, TaskOptions], Draft],
+    *,
+    allows_gossip: bool,
 ) -> NetworkDraft | None:
     """Draft the alternative to a linear task, or return None if the author's options leave none.
 
-    The owner of all devices has agreed that they see each other's values, so the question offers a
-    network that is trained by gossip, unless an option or a default asks for secure aggregation. An
-    author who sees no question gets masks.
+    The owner of all devices has agreed that they see each other's values. If that owner
+    `allows_gossip`, by answering a question that names its price, the network is trained by gossip,
+    unless an option or a default asks for secure aggregation.
     """
     model = find_neural_network(linear)
     if model is None or linear.alpha != KINDS[linear.model].alpha or options.alpha is not None:
@@ -92,7 +97,7 @@ def draft_network(
     schema = msgspec.structs.replace(schema, model=model, alpha=None)
     candidates = [options]
     has_no_choice = options.privacy is None and network.default_privacy is None
-    if options.is_interactive and network.is_mine and has_no_choice:
+    if allows_gossip and network.is_mine and has_no_choice:
         candidates.insert(0, replace(options, privacy="open"))
     for candidate in candidates:
         with suppress(DraftError):

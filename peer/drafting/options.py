@@ -52,11 +52,6 @@ class TaskOptions:
     or an implied value applies.
     """
 
-    is_interactive: bool = False
-    """True if the author reviews the task at a prompt or on the page. Newer defaults then apply,
-    which would change a script's results.
-    """
-
     # The model.
     model: str | None = None
     alpha: float | None = None
@@ -89,6 +84,8 @@ class TaskOptions:
     min_peers: int | None = None
     expected: tuple[str, ...] | None = None
     """The ids of the devices that the first model waits for."""
+    waits_for_offline: bool = True
+    """Whether `expected` includes offline devices by default."""
     wait_for_absent: int | None = None
     """The seconds for which an update waits for contributors that are offline."""
     min_version: str | None = None

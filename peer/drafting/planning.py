@@ -14,7 +14,6 @@ from protocol.cards.compatible_revisions import DEFAULT_NEEDS
 from protocol.cards.task_record import DEFAULT_COLLUDERS, MAX_EXPECTED, PER_SITE
 from protocol.cards.task_requirements import (
     ADAPTIVE_CLIPPING,
-    AUTO_BINS,
     AUTO_TUNE,
     DERIVED_COLUMNS,
     DIFFERENTIAL_PRIVACY,
@@ -23,7 +22,6 @@ from protocol.cards.task_requirements import (
     SINGLE_CLASS,
     STORED_STATISTICS,
     SUBMODELS,
-    TAIL_BINS,
 )
 from protocol.model_registry import KINDS
 from protocol.secagg.attendance import ABSENT_DEVICES, DEFAULT_WAIT_FOR_ABSENT_S
@@ -181,8 +179,7 @@ def _plan_open_task(
     request: NewTask, options: TaskOptions, propose: bool | None, members: Sequence[Member]
 ) -> TaskPlan:
     older = [member for member in members if not member.is_current]
-    is_proposed_by_default = propose is None and options.is_interactive and not older
-    if not (propose or is_proposed_by_default):
+    if propose is False or (propose is None and older):
         request = drop_single_categories(request)
     request = replace(
         request,
@@ -273,21 +270,33 @@ def _plan_secure_task(
     if request.epsilon is not None:
         request, clipping_warnings = _choose_clipping(request, current)
         warnings += clipping_warnings
-    if options.is_interactive:
-        request = _propose_auto_bins(request, current)
+    request = _choose_bins(request)
     able = _list_able_members(request, current)
     if options.expected is not None:
         request = replace(request, expected=tuple(sorted({network.id, *options.expected})))
     elif options.min_peers is None:
-        online = [member.id for member in able if member.is_online]
-        request = replace(
-            request, expected=tuple(sorted({network.id, *online[: MAX_EXPECTED - 1]}))
-        )
+        awaited = _list_awaited_members(request, options, able)
+        request = replace(request, expected=tuple(sorted({network.id, *awaited})))
     if not request.is_extensible:
         request = drop_single_categories(request)
     warnings += _warn_of_missing_members(request, members, able)
     warnings += _warn_of_earlier_cohorts(request, network)
     return TaskPlan(request, tuple(warnings))
+
+
+def _list_awaited_members(
+    request: NewTask, options: TaskOptions, members: Sequence[Member]
+) -> list[str]:
+    """Return the ids of the members that the first model waits for by default.
+
+    Offline members are included if joining later would cost them something, unless a card cannot
+    name them all.
+    """
+    is_late_join_costly = request.updates == "batched" or request.epsilon is not None
+    if is_late_join_costly and options.waits_for_offline and len(members) < MAX_EXPECTED:
+        return [member.id for member in members]
+    online = [member.id for member in members if member.is_online]
+    return online[: MAX_EXPECTED - 1]
 
 
 def _drop_impossible_clusters(request: NewTask, devices: int) -> tuple[NewTask, list[str]]:
@@ -361,15 +370,15 @@ def _choose_clipping(request: NewTask, members: Sequence[Member]) -> tuple[NewTa
 def _choose_tuning(
     request: NewTask, options: TaskOptions, members: Sequence[Member]
 ) -> tuple[NewTask, list[str]]:
-    """Tune a neural network automatically if the author asks for it, or reviews the task and has
-    left its penalty alone. Beside a member that is too old, keep the fixed settings, and warn.
+    """Tune a neural network automatically if the author asks for it, or has left its penalty
+    alone. Beside a member that is too old, keep the fixed settings, and warn.
     """
     kind = KINDS[request.model]
     settings = request.settings or NewSettings()
     is_wanted = settings.auto_tune
     if is_wanted is None:
         has_defaults = request.alpha in (None, kind.alpha) and request.epsilon is None
-        is_wanted = options.is_interactive and has_defaults and "auto_tune" in kind.settings
+        is_wanted = has_defaults and "auto_tune" in kind.settings
     warnings = warn_of_fixed_settings(members) if is_wanted else []
     settings = replace(settings, auto_tune=True if is_wanted and not warnings else None)
     if settings.auto_tune and options.has_sample_weights:
@@ -389,24 +398,17 @@ def warn_of_fixed_settings(members: Sequence[Member]) -> list[str]:
     ]
 
 
-def _propose_auto_bins(request: NewTask, members: Sequence[Member]) -> NewTask:
+def _choose_bins(request: NewTask) -> NewTask:
     """Let boosted trees choose their number of bins and refine the tails, unless the author has
-    chosen the bins or a member could then not take part.
+    chosen the bins.
     """
     settings = request.settings or NewSettings()
-    if (
-        not KINDS[request.model].is_boosted
-        or request.epsilon is not None
-        or settings.bins is not None
-    ):
-        return request
-    if settings.auto_bins is not None or not all(
-        AUTO_BINS in member.capabilities for member in members
-    ):
-        return request
-    if settings.refine_tails is None and all(member.supports(TAIL_BINS) for member in members):
-        settings = replace(settings, refine_tails=True)
-    return replace(request, settings=replace(settings, auto_bins=True))
+    has_choice = settings.bins is not None or settings.auto_bins is not None
+    if KINDS[request.model].is_boosted and request.epsilon is None and not has_choice:
+        settings = replace(settings, auto_bins=True, refine_tails=True)
+    # A card has one encoding of each default, so it omits a switch that is off.
+    settings = replace(settings, auto_bins=settings.auto_bins or None)
+    return replace(request, settings=None if settings == NewSettings() else settings)
 
 
 def _plan_task_without_policy(

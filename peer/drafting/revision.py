@@ -83,11 +83,11 @@ class Revision(RequestModel, frozen=True):
             changes["optional_columns"] = task.optional_columns or None  # See `Task.refuses_gaps`.
         if self.model is not None and self.model != task.model:
             changes["alpha"] = KINDS[self.model].alpha
-            changes["settings"] = None
             if not may_store_statistics(
                 self.model, task.protocol, has_submodels=task.has_submodels
             ):
                 changes["stores_statistics"] = None
+            changes["settings"] = self._choose_settings(task)
         if self.auto_tune is not None:
             settings = changes.get("settings", task.settings) or Settings()
             settings = replace(settings, auto_tune=self.auto_tune or None)
@@ -118,6 +118,18 @@ class Revision(RequestModel, frozen=True):
             amends=None,
             cluster=None,
         )
+
+    def _choose_settings(self, task: Task) -> Settings | None:
+        """Return the hyperparameters that a new task would get for the requested model."""
+        assert self.model is not None
+        kind = KINDS[self.model]
+        if task.epsilon is not None:
+            return None
+        if kind.is_boosted:
+            return Settings(auto_bins=True, refine_tails=True)
+        if "auto_tune" in kind.settings and self.alpha in (None, kind.alpha):
+            return Settings(auto_tune=True)
+        return None
 
     def _check_rules(self, task: Task) -> None:
         """Raise OutOfBounds if a change does not go with the task's other options, or would have no

@@ -26,7 +26,7 @@ from ..text.cell_text import MISSING, find_similar_name
 from ..text.user_messages import add_hint
 from .dates.date_formats import detect_date_format
 from .io.fast_numbers import factorize
-from .io.table import Table
+from .io.table import Table, read_table
 from .io.tokenizer import Block
 from .mapping.column_mapping import resolve_task_mapping
 
@@ -243,6 +243,21 @@ def read_groups(table: Table, is_kept: NDArray[np.bool_], by: str, row_hashes: H
 
 def find_time_axis(table: Table, target: str) -> str | None:
     """Return the column by which the leading rows of a table are ordered in time, or None."""
+    return _suggest_for_leading_rows(table, target).get("split_time")
+
+
+def find_time_split(source: str, target: str) -> str | None:
+    """Return the time axis of a file, unless its rows also form groups."""
+    try:
+        suggested = _suggest_for_leading_rows(read_table(source), target)
+    except DataError:
+        return None  # Reading the rows reports this, together with its remedy.
+    if "split_by" in suggested:
+        return None
+    return suggested.get("split_time")
+
+
+def _suggest_for_leading_rows(table: Table, target: str) -> dict[str, str]:
     reader = SplitColumnReader(table, table.names[:1], None, None)
     n_rows = 0
     for block in table.blocks():
@@ -251,8 +266,8 @@ def find_time_axis(table: Table, target: str) -> str | None:
         if n_rows >= SAMPLE_ROWS:
             break
     if not n_rows:
-        return None
-    return reader.finish(np.ones(n_rows, bool)).suggest_split(target).get("split_time")
+        return {}
+    return reader.finish(np.ones(n_rows, bool)).suggest_split(target)
 
 
 def find_subject_column(table: Table, target: str) -> str | None:

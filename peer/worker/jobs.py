@@ -72,6 +72,7 @@ from ..learning.variants.unsent_statistics import Total
 from ..tabular.io.file_validation import source_label, source_version
 from ..tabular.io.growing_file_reader import ProgressCallback
 from ..tabular.loader import check_skipped_labels
+from ..tabular.train_test_split_keys import find_time_split
 from ..text.user_messages import UserMessage
 from .algorithm_steps import advance_algorithm, return_arrays
 from .carried_trees import carry_trees
@@ -90,6 +91,8 @@ from .prediction import RowPredictor
 from .remembered_headers import restore_header
 from .requests import (
     ExamineFile,
+    FileExamined,
+    FindTimeSplit,
     JobOutput,
     ModelRenewed,
     OpenRows,
@@ -318,6 +321,8 @@ class JobRunner:
                 return {}, profile_file(job, self._home, self._on_progress)
             case ExamineFile():
                 return {}, examine_file(job.task, job.source, job.mapping, with_gain=job.with_gain)
+            case FindTimeSplit():
+                return {}, FileExamined(find_time_split(job.source, job.target))
             case PreviewRows():
                 return {}, preview_rows(job, self._home, self._on_progress)
         assert self._home is not None, "this job needs a home folder"

@@ -178,6 +178,13 @@ class ExamineFile(Job[FileExamined], frozen=True):
     with_gain: bool
 
 
+class FindTimeSplit(Job[FileExamined], frozen=True):
+    """Find the column by whose latest rows a file should be tested, if it is a log."""
+
+    source: str
+    target: str
+
+
 class CategoriesProposed(JobResult, frozen=True):
     """The fields of a `peer.tabular.mapping.category_proposals.Proposal`, and a preview of the rows
     once it is adopted.

@@ -61,7 +61,7 @@ def run_upkeep_cell(cell: Cell, seed: int, on: str) -> tuple[CellResult, PeerMea
         samples=tuple(recorder.samples),
         coverage=tuple(recorder.coverage),
         missed_events=missed,
-        idle_faults=missed if cell.has_strict_tests else {},
+        idle_faults=missed,
         constant_score=0.0,
     )
     return result, recorder.measurements

@@ -84,9 +84,11 @@ def draft_cards(n_features, classes):
     view = NetworkView("0" * 64, "a", members, is_mine=True)
     columns = tuple(NewColumn(f"x{k}", False) for k in range(n_features))
     schema = NewTask("pumps", columns, "lda" if classes else "ridge", NewTarget("y", classes))
-    options = TaskOptions(is_interactive=True)
+    options = TaskOptions()
     build = partial(build_task, network=view, now=int(START))
-    neural = draft_network(build(schema, options).task, schema, options, view, build)
+    neural = draft_network(
+        build(schema, options).task, schema, options, view, build, allows_gossip=True
+    )
     linear = build(schema, replace(options, privacy="open"))
     return replace(linear.task, name="linear"), neural.draft.task
 

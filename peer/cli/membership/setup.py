@@ -5,7 +5,6 @@ step.
 from __future__ import annotations
 
 import os
-import shlex
 import time
 from typing import TYPE_CHECKING, Any, Final
 
@@ -224,7 +223,7 @@ def setup(
         result["grant"] = unwrap_response(grant)
         lines.append(format_grant(grant))
     if result.get("has_joined") and name is None:
-        lines += _distinguish_name(out, control, result, is_mine=is_mine, is_prompted=is_prompted)
+        lines += _distinguish_name(out, control, result, is_prompted=is_prompted)
     if not is_service and is_prompted:
         is_service = wants_start_at_boot(out)
     if not is_service and not starts_at_boot(out):
@@ -274,24 +273,13 @@ def setup(
 
 
 def _distinguish_name(
-    out: CommandOutput,
-    control: Control,
-    result: dict[str, Any],
-    *,
-    is_mine: bool,
-    is_prompted: bool,
+    out: CommandOutput, control: Control, result: dict[str, Any], *, is_prompted: bool
 ) -> list[str]:
-    """Rename a new member whose host name is taken, and return the lines that say so.
-
-    A script without --mine keeps the name, on which it may rely, and gets a warning.
-    """
+    """Rename a new member whose host name is taken, and return the lines that say so."""
     suggestion = suggest_distinct_name(control)
     if suggestion is None:
         return []
     warn_of_departures(out, control)
-    if not is_mine and not is_prompted:
-        command = shlex.join(["chinwag", "setup", "--name", suggestion])
-        return [f"{out.bad('warning')}: Another device has this one's name. Run: {command}"]
     result["name"] = rename_device(out, control, suggestion, asks=is_prompted)
     return [f"This device is called {out.strong(result['name'])}."]
 

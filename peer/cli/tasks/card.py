@@ -4,6 +4,7 @@ reads before publishing it.
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -44,7 +45,7 @@ from .column_question import ask_for_columns
 from .draft_doubts import settle_draft
 from .evaluation_options import get_evaluation_fields
 from .forecast_options import check_forecast_options, infer_forecast_schema
-from .model_question import ask_for_network
+from .model_question import choose_network, prepare_question
 from .rare_classes import settle_rare_classes
 from .schema import (
     TableSchema,
@@ -57,7 +58,7 @@ from .schema import (
     parse_ranges,
     split_values,
 )
-from .tree_options import advise_finer_bins, check_own_tree_limits
+from .tree_options import check_own_tree_limits
 
 if TYPE_CHECKING:
     from ...schemas.responses import Task as TaskSummary
@@ -96,9 +97,7 @@ def draft_card(
     """
     check_forecast_options(chosen)
     with _convert_draft_errors(out):
-        options = replace(
-            _read_options(chosen), is_interactive=out.is_terminal and not chosen.is_sure
-        )
+        options = _read_options(chosen)
         apply_rules(options, FLAGS)  # Report contradictions before a large file is read.
     chosen = add_saved_choices(out, source, chosen)
     forecast = None
@@ -157,17 +156,17 @@ def draft_card(
         # The answers can change the columns, their ranges and the step of a forecast.
         meanings = tuple((table.mapping | answers).items())
         return draft_card(out, control, name, source, replace(chosen, meanings=meanings))
-    if options.is_interactive and options.model is None:
-        neural = draft_network(draft.task, proposed, options, network, build)
-        if neural is not None and ask_for_network(
-            out, draft.task, neural.draft.task, source, table.mapping, is_mine=network.is_mine
-        ):
-            proposed = neural.schema
-            options = neural.options
-            draft = neural.draft
-    if options.is_interactive and (
-        kept := ask_for_columns(out, draft.task, table, options, network)
-    ):
+    can_ask = out.is_terminal and not chosen.is_sure and not chosen.is_dry_run
+    if options.model is None:
+        asks = can_ask and not chosen.is_auto_model
+        neural = draft_network(draft.task, proposed, options, network, build, allows_gossip=asks)
+        if neural is not None:
+            question = prepare_question(draft.task, neural.draft.task, source, table, network)
+            if choose_network(out, question, asks=asks, is_auto=chosen.is_auto_model):
+                proposed = neural.schema
+                options = neural.options
+                draft = neural.draft
+    if can_ask and (kept := ask_for_columns(out, draft.task, table, options, network)):
         kinds = (*chosen.kinds, *((column, CATEGORY) for column in kept))
         table = infer_schema(out, source, replace(chosen, kinds=kinds))
         with _convert_draft_errors(out):
@@ -175,15 +174,12 @@ def draft_card(
             columns = msgspec.convert(widened["columns"], tuple[NewColumn, ...])
             proposed = msgspec.structs.replace(proposed, columns=columns)
             draft = build(proposed, options)
-    if options.is_interactive and _ask_to_wait(out, draft.task, options, network):
-        options = replace(
-            options, expected=tuple(member.id for member in network.members if member.is_current)
-        )
+    if can_ask and not _confirm_wait(out, draft, options, network):
+        options = replace(options, waits_for_offline=False)
         with _convert_draft_errors(out):
             draft = build(proposed, options)
 
     check_own_tree_limits(out, draft.task)
-    warnings += advise_finer_bins(out, draft.task, source, table.mapping, table.profile.rows)
     request = draft.request.to_json()
     if draft.task.epsilon is not None:
         from ...learning.differential_privacy.error_forecast import (
@@ -193,11 +189,10 @@ def draft_card(
         from .budget_warning import warn_of_budget
 
         warnings += warn_of_budget(out.home, source, draft.task.epsilon)
-        if shortage := describe_row_shortage(draft.task, table.profile.rows):
-            if options.is_interactive:
-                raise ControlError(shortage, "add --range COLUMN=LOW:HIGH", Exit.USAGE)
-            # The other devices may have more rows, and such scripts must keep working.
-            warnings.append(shortage)
+        shortage = describe_row_shortage(draft.task, table.profile.rows)
+        if shortage and not chosen.allows_few_rows:
+            remedy = "add --range COLUMN=LOW:HIGH, or --allow-few-rows if the others have more rows"
+            raise ControlError(shortage, remedy, Exit.USAGE)
         out.print_info(*describe_expected_error(draft.task, table.profile.rows))
     out.print_info(*_describe_unused_columns(draft.task, table))
     summary: dict[str, Any] = describe(bytes(32), draft.task) | {"author": "", "created": None}
@@ -354,24 +349,14 @@ def _find_device(network: NetworkView, reference: str) -> str:
     return matches[0]
 
 
-def _ask_to_wait(
-    out: CommandOutput, task: Task, options: TaskOptions, network: NetworkView
+def _confirm_wait(
+    out: CommandOutput, draft: Draft, options: TaskOptions, network: NetworkView
 ) -> bool:
-    """Ask whether the first model should wait for the members that are offline, if there are any
-    and the options leave that open.
-    """
-    if (
-        task.updates is None
-        or task.wake_deadline < task.start_deadline
-        or options.expected is not None
-        or options.min_peers is not None
-    ):
-        return False  # Under the other policies, a device can join later at no cost.
-    offline = [
-        member.name for member in network.members if member.is_current and not member.is_online
-    ]
-    if not offline:
-        return False
+    """Return False if the first model would wait for offline members, and the author objects."""
+    awaited = [member for member in network.members if member.id in (draft.request.expected or ())]
+    offline = [member.name for member in awaited if not member.is_online]
+    if not offline or options.expected is not None:
+        return True
     out.print_info(f"Offline now: {join_names(offline)}.")
     return click.confirm("Should the first model wait for them, for up to 24 hours?", default=True)
 
@@ -387,15 +372,8 @@ def _describe_unused_columns(task: Task, table: TableSchema) -> list[str]:
     unused = [column for column in table.profile.columns if column.name not in used]
     if not task.has_target or not unused:
         return []
-    notes = [
-        f"Not used: {', '.join(column.name for column in unused)}. `chinwag data check` gives the reasons."
-    ]
-    single = [column.name for column in unused if column.has_single_category]
-    if single and task.is_extensible is not False and (task.uses_ledger or task.privacy == "open"):
-        notes.append(
-            f"Add --propose to keep {', '.join(single)}, to which other devices can add categories."
-        )
-    return notes
+    names = ", ".join(column.name for column in unused)
+    return [f"Not used: {names}. `chinwag data check` gives the reasons."]
 
 
 def _describe_privacy(draft: Draft, network: NetworkView) -> list[str]:
@@ -416,7 +394,7 @@ def _describe_privacy(draft: Draft, network: NetworkView) -> list[str]:
     if expected:
         sentences.append(
             f"Learning needs {task.thresholds.min_peers} devices, and waits for an answer from {join_names(expected)} for 24 hours or "
-            "until you run chinwag task start."
+            f"until you run {shlex.join(['chinwag', 'task', 'start', task.name])}."
         )
         if task.wake_deadline < task.start_deadline:
             sentences.append(

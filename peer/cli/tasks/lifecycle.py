@@ -181,7 +181,6 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
     are asked again. For changes that have no option here, such as new columns, close the task and
     create it again under the same name.
     """
-    from ...drafting.model_choice import NEURAL_NETWORKS
     from .schema import group_values, split_values
 
     out = get_output()
@@ -191,10 +190,6 @@ def revise(name: str, is_sure: bool, **changes: Any) -> None:
         "classes": split_values(changes["classes"]),
         "categories": group_values(changes["categories"]),
     }
-    is_new_network = changes["model"] in NEURAL_NETWORKS.values() and changes["model"] != card.model
-    has_defaults = changes["auto_tune"] is None and changes["alpha"] is None and not card.epsilon
-    if is_new_network and has_defaults and out.is_terminal and not is_sure:
-        changes["auto_tune"] = True
     for field in ("privacy", "auto_tune", "has_gaps"):
         if changes[field] is None:
             del changes[field]  # The daemon of an earlier release rejects the field.

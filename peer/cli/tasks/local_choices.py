@@ -74,12 +74,11 @@ def describe_cluster_choice(card: Task, cluster: str) -> list[str]:
 
 
 def offer_time_split(out: CommandOutput, card: Task, fields: dict[str, Any]) -> None:
-    """Ask whether to split by time, and add the answer to the request `fields` that accepts a task.
-
-    Only the first task on a file asks, because a later one must keep that file's test rows. Random
-    test rows of a time series resemble their neighbours, and can give a score that later rows never
-    reach.
+    """Ask whether a log is split by time, as it is by default. If not, add random test rows to the
+    request `fields` that accepts a task.
     """
+    from ...home.config import DEFAULT_HOLDOUT
+    from ...tabular.train_test_split_keys import find_time_split
 
     if not card.target or card.epsilon:
         return
@@ -88,32 +87,9 @@ def offer_time_split(out: CommandOutput, card: Task, fields: dict[str, Any]) -> 
     used_sources = [table.source or config.rows.source for table in config.tasks.values()]
     if source is None or source in used_sources or not SPLIT_FIELDS.isdisjoint(fields):
         return
-    column = _find_time_axis(source, card.target)
+    column = find_time_split(source, card.target)
     if column is None:
         return
     out.print_info(f"The rows form a time series in {column}, so random test rows flatter a model.")
-    if click.confirm("Test on the latest rows instead?", default=True, err=True):
-        fields["split_time"] = column
-
-
-def _find_time_axis(source: str, target: str) -> str | None:
-    """Return the column by which a table is ordered in time, unless its rows also form groups."""
-    import numpy as np
-
-    from ...learning.errors import DataError
-    from ...tabular.io.table import read_table
-    from ...tabular.train_test_split_keys import read_split_columns
-    from ..datasets.profile_cache import is_large
-
-    if is_large(source):
-        return None  # The advice after the acceptance covers it without reading it twice.
-    try:
-        table = read_table(source)
-        n_rows = sum(len(block.lines) for block in table.blocks())
-        columns = read_split_columns(table, np.ones(n_rows, bool), table.names[:1], None, None)
-    except DataError:
-        return None  # The acceptance reports this with its remedy.
-    suggested = columns.suggest_split(target)
-    if "split_by" in suggested:
-        return None
-    return suggested.get("split_time")
+    if not click.confirm("Test on the latest rows instead?", default=True, err=True):
+        fields["holdout"] = DEFAULT_HOLDOUT

@@ -99,7 +99,10 @@ def new(name: str, **values: Any) -> None:
     from .option_records import NewOptions
 
     out = get_output()
-    chosen = NewOptions(**values)
+    is_auto_model = values["model"] == "auto"
+    if is_auto_model:
+        values["model"] = None
+    chosen = NewOptions(**values, is_auto_model=is_auto_model)
     if chosen.join_on or chosen.partners:
         create_vertical_task(out, name, chosen)
     else:

@@ -81,6 +81,7 @@ class NewOptions(JoinOptions):
 
     # Model
     model: str | None
+    is_auto_model: bool
     alpha: float | None
     components: int | None
     size: int | None
@@ -115,6 +116,7 @@ class NewOptions(JoinOptions):
     privacy: str | None
     updates: str | None
     epsilon: float | None
+    allows_few_rows: bool
     colluders: int | None
     protocol: str | None
 

@@ -124,15 +124,15 @@ COLUMN_OPTIONS: Final = (
 auto_tune_option = click.option(
     "--auto-tune/--no-auto-tune",
     default=None,
-    help="Let a neural network's penalty and training follow the pooled rows (default: only at a prompt).",
+    help="Let a neural network's penalty and training follow the pooled rows (default: on, unless --alpha or --epsilon is given).",
 )
 
 MODEL_OPTIONS: Final = (
     click.option(
         "--model",
-        type=ModelParam(),
+        type=ModelParam("auto"),
         metavar="MODEL",
-        help="One of the models listed below (default: lda or ridge; a prompt also offers a neural network).",
+        help="One of the models listed below, or auto for a neural network if the file favours one (default: lda or ridge).",
     ),
     click.option(
         "--alpha",
@@ -221,6 +221,12 @@ PRIVACY_OPTIONS: Final = (
         help="Train once with differential privacy; smaller is more private. Declare --class and --category; --range saves budget.",
     ),
     click.option(
+        "--allow-few-rows",
+        "allows_few_rows",
+        is_flag=True,
+        help="With --epsilon: create the task although this file's size suggests too few rows in all.",
+    ),
+    click.option(
         "--colluders",
         type=POSITIVE,
         help="Number of colluding devices that secure aggregation protects against (default: 1).",
@@ -239,7 +245,7 @@ SITE_OPTIONS: Final = (
         "--expect",
         metavar="DEVICE",
         multiple=True,
-        help="Device that the first model waits for (default: all that are online).",
+        help="Device that the first model waits for (default: all members under batched, and otherwise those that are online).",
     ),
     click.option(
         "--min-peers",

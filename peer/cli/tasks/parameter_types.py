@@ -39,11 +39,12 @@ class ModelParam(click.Choice):  # type: ignore[type-arg]  # generic only in cli
     mistake.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, extra: str | None = None) -> None:
         super().__init__(MODELS)
+        self._extra = extra
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        if value in MODELS:
+        if value in MODELS or value == self._extra:
             return str(value)
         if value in KINDS and KINDS[value].package is not None:
             return str(value)

@@ -101,8 +101,8 @@ def infer_schema(out: CommandOutput, source: str, chosen: NewOptions) -> TableSc
     _leave_out_withheld(out, withheld, needed)
     chosen = replace(chosen, drop=(*chosen.drop, *leaking, *withheld))
     dropped = _list_dropped_columns(chosen)
-    # At a prompt, a column of many values changes neither the model nor the allowance for blanks.
-    uncounted = profile.list_many_valued() if out.is_terminal and not chosen.is_sure else ()
+    # A column of many values changes neither the model nor the allowance for blanks.
+    uncounted = profile.list_many_valued()
     fields = _derive_fields(
         profile,
         target,
@@ -275,7 +275,6 @@ def _derive_fields(
     min_classes: int,
     uncounted: Sequence[str] = (),
 ) -> CardFields:
-    is_boosted = model is not None and KINDS[model].is_boosted
     return derive_card_fields(
         profile,
         model,
@@ -285,9 +284,7 @@ def _derive_fields(
         more_classes=classes,
         min_classes=min_classes,
         more_texts=group_values(chosen.texts),
-        # Planning removes them unless the card is extensible. Scripts keep their columns unless
-        # they pass --propose.
-        keep_single_categories=bool(chosen.propose) or not chosen.is_sure or is_boosted,
+        keep_single_categories=True,  # Planning removes them unless the card is extensible.
         parts=group_values(chosen.parts),
         is_noisy=chosen.epsilon is not None,
         uncounted=uncounted,

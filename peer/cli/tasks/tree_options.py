@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from protocol.model_registry import KINDS
@@ -37,35 +36,6 @@ def check_own_tree_limits(out: CommandOutput, task: Task) -> None:
         raise ControlError(
             "These trees are finer than this device's own limits allow.", remedy, Exit.USAGE
         )
-
-
-def advise_finer_bins(
-    out: CommandOutput, task: Task, source: str, mapping: Mapping[str, str], n_rows: int
-) -> list[str]:
-    """Return a note if a new task's trees need more bins for a rare class in the author's file."""
-    if task.model != "boosted-classifier" or task.epsilon is not None or task.setting("bins", None):
-        return []
-    if task.setting("refine_tails", False):
-        return []
-
-    from ...learning.errors import DataError
-    from ...learning.trees.binning import LONG_TABLE_ROWS
-    from ...learning.trees.extreme_classes import find_extreme_class
-    from ...tabular.loader import read_rows
-
-    if n_rows >= LONG_TABLE_ROWS:
-        return []  # Reading a long table again would delay the command.
-    try:
-        found = find_extreme_class(read_rows(task, source, mapping))
-    except DataError:
-        return []  # Accepting the task reports the problem, together with its remedy.
-    if found is None:
-        return []
-    command = out.settings.extend_command("--bins", "tails")
-    return [
-        f"The rows of {task.target.classes[found.label]} lie at one end of {task.columns[found.column].name}, "
-        f"where the default bins may mix them with other rows. Finer bins send more, but can isolate them: {command}"
-    ]
 
 
 def recommend_trees(task: Task, table: TaskTable) -> str | None:

@@ -20,7 +20,7 @@ from ...schemas.grant_schemas import AcceptanceOnTerms
 from ...text.errors import ControlError, Exit
 from ...text.reading_doubt import collect_proofs, list_doubts
 from ...text.user_messages import join_messages
-from ...worker.requests import CategoriesProposed, ProposeCategories
+from ...worker.requests import CategoriesProposed, FileExamined, FindTimeSplit, ProposeCategories
 from ..commands import find_summary, send_notice, submit_command
 from .doubts import require_settled, select_open_doubts
 from .planning import AcceptancePlan, plan_consent, refuse
@@ -128,6 +128,8 @@ async def _join_built_in_task(
     work = plan.work
     _check_split(plan, request)
     planned = plan_table(daemon, plan, request)
+    if time_axis := await _find_default_time_split(daemon, plan, request, planned):
+        planned = msgspec.structs.replace(planned, split_time=time_axis)
     table = request.apply(planned, find_summary(daemon, work.id))
     if plan.standing is not None and (table.test or table.sample_weight):
         raise refuse("this device has a test file or row weights for a task of this name")
@@ -156,6 +158,9 @@ async def _join_built_in_task(
         raise refuse(
             "it has several targets and your rows are only partly labelled, so it can reveal single rows"
         )
+    if time_axis:
+        note = f"The rows form a time series in {time_axis}, so the latest ones are the test rows."
+        report = msgspec.structs.replace(report, notes=[*report.notes, note])
     summary = find_summary(daemon, work.id)
     ignored = report.ignored_columns
     is_author = summary["author"] == daemon.identity.peer.hex()
@@ -181,6 +186,27 @@ async def _join_built_in_task(
         await submit_command(daemon, SetGrant(work.id, grant))
     await submit_command(daemon, RowsChanged(work.id))
     return report
+
+
+async def _find_default_time_split(
+    daemon: Daemon, plan: AcceptancePlan, request: AcceptanceOnTerms, table: TaskTable
+) -> str | None:
+    """Return the column by whose latest rows a newly accepted task is tested, if its file is a log.
+
+    Random test rows of a log resemble their neighbours, and can give a score that later rows never
+    reach. Only the first task on a file chooses, because a later one must keep the same test rows.
+    """
+    task = plan.work.task
+    assert task is not None
+    if not task.has_target or task.epsilon or task.forecast or plan.work.decision != "offered":
+        return None
+    source = plan.require_source()
+    has_choice = request.split_by or request.split_time is not None or has_chosen_split(table)
+    if has_choice or daemon.sources.list_tables(source) or is_frame(daemon.home.path, source):
+        return None
+    target = table.map.get(task.target.name, task.target.name)
+    found: FileExamined = await daemon.read_file(FindTimeSplit(source, target))
+    return found.time_axis
 
 
 def _find_extension(daemon: Daemon, plan: AcceptancePlan) -> Work:

@@ -48,13 +48,15 @@ if TYPE_CHECKING:
 
 class NoiseRequest(RequestModel, frozen=True):
     """The differential privacy settings of a new task: epsilon, and the class labels, categories
-    and numeric ranges that are public.
+    and numeric ranges that are public. `allows_few_rows` accepts a task that would probably fail if
+    the other devices had as few rows as this one.
     """
 
     epsilon: float
     classes: list[str] = msgspec.field(default_factory=list)
     categories: dict[str, list[str]] = msgspec.field(default_factory=dict)
     ranges: dict[str, tuple[float, float]] = msgspec.field(default_factory=dict)
+    allows_few_rows: bool = False
 
 
 class PlanRequest(RequestModel, frozen=True):
@@ -62,9 +64,9 @@ class PlanRequest(RequestModel, frozen=True):
 
     `expected` holds the ids of the members to wait for. `clusters` takes the values of --clusters,
     and `extra_targets` names further columns of the default data file to predict. `noise` turns on
-    differential privacy. `is_interactive` applies the defaults for an author who reviews the
-    result, such as automatic bins. `shared_model` keeps the card's linear model, replaces it by a
-    neural network, or takes the answer that is preselected for the default data file.
+    differential privacy. `shared_model` keeps the card's linear model, replaces it by a neural
+    network, or takes the answer that is preselected for the default data file. With
+    `allows_gossip`, that network is an open task if one person owns all devices.
     """
 
     card: NewTask
@@ -77,7 +79,7 @@ class PlanRequest(RequestModel, frozen=True):
     optional_columns: bool = False
     noise: NoiseRequest | None = None
     wait_for_absent: int | None = None
-    is_interactive: bool = False
+    allows_gossip: bool = False
     shared_model: Literal["linear", "network", "preselected"] | None = None
 
 
@@ -179,7 +181,7 @@ def routes(daemon: Daemon) -> list[Route]:
             update_policies=describe_update_policies(task.quorum),
             recommendation=recommendation,
             question=question,
-            forecast=await _forecast(daemon, task, is_interactive=params.is_interactive),
+            forecast=await _forecast(daemon, task, params.noise),
         )
 
     async def define(request: Request, params: DefinitionsRequest) -> Mapping[str, Any]:
@@ -205,7 +207,6 @@ async def _build_draft(
     with the question about its model. Raises DraftError or ConfigError.
     """
     options = TaskOptions(
-        is_interactive=params.is_interactive,
         wait_for_absent=params.wait_for_absent,
         privacy=params.privacy,
         updates=params.updates,
@@ -242,7 +243,9 @@ async def _build_draft(
     linear = build(params.card, options)
     neural = None
     if params.shared_model is not None:
-        neural = draft_network(linear.task, params.card, options, network, build)
+        neural = draft_network(
+            linear.task, params.card, options, network, build, allows_gossip=params.allows_gossip
+        )
     if neural is None:
         if params.shared_model == "network":
             raise DraftError(
@@ -273,12 +276,12 @@ async def _describe_target(daemon: Daemon, name: str) -> NewTarget:
     return msgspec.convert(profile["card"]["target"], NewTarget)
 
 
-async def _forecast(daemon: Daemon, task: Task, *, is_interactive: bool) -> NoiseForecast | None:
+async def _forecast(daemon: Daemon, task: Task, noise: NoiseRequest | None) -> NoiseForecast | None:
     """Estimate a task's error from differential privacy noise, and check that the privacy budget
     covers the task.
 
     Return None if the task is not differentially private or this device has no default data file.
-    Raises ControlError if an interactive author's task has too few rows to work.
+    Raises ControlError if the task has too few rows to work.
     """
     from ...learning.differential_privacy.error_forecast import describe_row_shortage
 
@@ -286,7 +289,8 @@ async def _forecast(daemon: Daemon, task: Task, *, is_interactive: bool) -> Nois
         return None
     if profile["dataset"] is None:
         profile = await daemon.data_file.profile_with_target(profile["target"])
-    if is_interactive and (shortage := describe_row_shortage(task, profile["rows"])):
+    shortage = describe_row_shortage(task, profile["rows"])
+    if shortage and not (noise and noise.allows_few_rows):
         raise ControlError(shortage, None, Exit.SCHEMA)
     return forecast_noise(
         task,

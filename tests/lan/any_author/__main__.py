@@ -53,7 +53,7 @@ class Journey:
             card["model"] = self._world.model
             shared_model = None
         plan = self._author.post(
-            "/tasks/plan", card=card, is_interactive=True, shared_model=shared_model
+            "/tasks/plan", card=card, allows_gossip=True, shared_model=shared_model
         )
         created = self._author.post("/tasks", **plan["card"])
         self._author.post(f"/tasks/{created['id']}/accept")

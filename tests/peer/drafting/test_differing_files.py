@@ -60,14 +60,13 @@ def draft(source, model="lda", capabilities=ABILITIES, **options):
     return build_task(schema, chosen, make_network(capabilities), now=1).task
 
 
-@pytest.mark.parametrize("is_interactive", [False, True])
 @pytest.mark.parametrize("model", GOSSIP_CLASSIFIERS)
-def test_blank_costs_at_most_its_row(save, model, is_interactive):
+def test_blank_costs_at_most_its_row(save, model):
     frame = make_frame(WIDE)
-    task = draft(save(frame), model, is_interactive=is_interactive)
+    task = draft(save(frame), model)
     frame.loc[7, "x5"] = np.nan
     rows = read_rows(task, save(frame), {})
-    is_allowed = is_interactive and (KINDS[model].is_trained or model.endswith("-nb"))
+    is_allowed = KINDS[model].is_trained or model.endswith("-nb")
     expected = frame if is_allowed else frame.dropna()
     assert rows.positions.tolist() == expected.index.tolist()
     np.testing.assert_array_equal(rows.X, expected.drop(columns="state"))
@@ -101,7 +100,7 @@ def test_empty_column_names_the_revision_that_admits_it(save, model, option):
 @pytest.mark.parametrize("width", [3, WIDE])
 def test_explicit_ban_refuses_a_blank(save, width, extra_targets):
     frame = make_frame(width, alarm=["on", "off"])
-    task = draft(save(frame), has_gaps=False, is_interactive=True, extra_targets=extra_targets)
+    task = draft(save(frame), has_gaps=False, extra_targets=extra_targets)
     frame.loc[7, "x1"] = np.nan
     with pytest.raises(DataError, match="Line 9"):
         read_rows(task, save(frame), {})
@@ -111,10 +110,9 @@ def test_explicit_ban_refuses_a_blank(save, width, extra_targets):
 @pytest.mark.parametrize(
     ("options", "is_kept"),
     [
-        ({}, False),
+        ({}, True),
         ({"propose": True}, True),
-        ({"is_interactive": True}, True),
-        ({"is_interactive": True, "propose": False}, False),
+        ({"propose": False}, False),
     ],
 )
 def test_constant_column_is_kept_or_reported(save, options, is_kept):

@@ -1,7 +1,5 @@
 """Tests of the default privacy mode in networks with more devices than fit one cohort."""
 
-import pytest
-
 from peer.drafting.network_view import Member, NetworkView
 from peer.drafting.options import TaskOptions
 from peer.drafting.planning import plan_task
@@ -17,9 +15,8 @@ def plan(model, *, older=(), **options):
     return plan_task(NewTask("risk", (NewColumn("age"),), model), TaskOptions(**options), network)
 
 
-@pytest.mark.parametrize("is_interactive", [False, True])
-def test_iterative_model_is_secure_over_groups(is_interactive):
-    request = plan("logistic", is_interactive=is_interactive).request
+def test_iterative_model_is_secure_over_groups():
+    request = plan("logistic").request
     assert request.privacy == "sums"
     assert request.wait_for_absent is not None
     assert plan("logistic", privacy="open").request.privacy == "open"

@@ -33,11 +33,13 @@ def make_network(capabilities=ABILITIES, **fields):
     return NetworkView("00" * 32, "unit 0", members, **fields)
 
 
-def draft(network, **options):
-    options = TaskOptions(is_interactive=True, **options)
+def draft(network, allows_gossip=True, **options):
+    options = TaskOptions(**options)
     build = partial(build_task, network=network, now=1)
     schema = make_schema()
-    found = draft_network(build(schema, options).task, schema, options, network, build)
+    found = draft_network(
+        build(schema, options).task, schema, options, network, build, allows_gossip=allows_gossip
+    )
     return found and found.draft.task
 
 
@@ -46,6 +48,7 @@ def draft(network, **options):
     [
         ({}, {}, "sums"),
         ({"is_mine": True, "default_updates": "immediate"}, {}, "open"),
+        ({"is_mine": True}, {"allows_gossip": False}, "sums"),
         ({"is_mine": True}, {"privacy": "sums"}, "sums"),
         ({"is_mine": True}, {"updates": "batched"}, "sums"),
         ({"is_mine": True, "default_privacy": "sums"}, {}, "sums"),
@@ -82,15 +85,14 @@ def test_preselected_answer(is_mine, time_axis, gain, preselected):
 @pytest.mark.parametrize(
     ("options", "is_tuned"),
     [
-        ({}, False),
+        ({}, True),
         ({"settings": {"auto_tune": True}}, True),
-        ({"is_interactive": True}, True),
-        ({"is_interactive": True, "alpha": 0.1}, False),
-        ({"is_interactive": True, "epsilon": 1.0}, False),
-        ({"is_interactive": True, "settings": {"auto_tune": False}}, False),
+        ({"alpha": 0.1}, False),
+        ({"epsilon": 1.0}, False),
+        ({"settings": {"auto_tune": False}}, False),
     ],
 )
-def test_scripts_are_tuned_only_on_request(options, is_tuned):
+def test_network_is_tuned_unless_an_option_rules_it_out(options, is_tuned):
     task = build_task(make_schema("mlp-regressor"), TaskOptions(**options), make_network(), 1).task
     assert task.is_auto_tuned == is_tuned == (task.settings is not None)
 
@@ -105,7 +107,7 @@ def test_released_member_keeps_the_fixed_settings_and_the_author_is_told():
 
 
 def test_author_is_told_that_sample_weights_count_as_rows():
-    options = TaskOptions(is_interactive=True, has_sample_weights=True)
+    options = TaskOptions(has_sample_weights=True)
     [warning] = build_task(make_schema("mlp-regressor"), options, make_network(), 1).warnings
     assert "weights" in warning
 
@@ -137,19 +139,16 @@ def test_wide_table_is_not_promised_updates_while_devices_sleep():
 
 
 @pytest.mark.parametrize(
-    ("model", "privacy", "is_mine", "is_interactive", "is_evaluated"),
+    ("model", "privacy", "is_mine", "is_evaluated"),
     [
-        ("mlp-regressor", "open", True, True, True),
-        ("mlp-regressor", "sums", True, True, True),
-        ("ridge", "open", True, True, True),
-        ("ridge", "sums", True, True, False),
-        ("mlp-regressor", "open", False, True, False),
-        ("mlp-regressor", "open", True, False, False),
+        ("mlp-regressor", "open", True, True),
+        ("mlp-regressor", "sums", True, True),
+        ("ridge", "open", True, True),
+        ("ridge", "sums", True, False),
+        ("mlp-regressor", "open", False, False),
     ],
 )
-def test_own_devices_share_scores_at_the_prompt(
-    model, privacy, is_mine, is_interactive, is_evaluated
-):
-    options = TaskOptions(is_interactive=is_interactive, privacy=privacy)
+def test_own_devices_share_scores(model, privacy, is_mine, is_evaluated):
+    options = TaskOptions(privacy=privacy)
     result = build_task(make_schema(model), options, make_network(is_mine=is_mine), now=1)
     assert bool(result.task.is_evaluated) == result.request.is_evaluated == is_evaluated

@@ -74,13 +74,9 @@ def test_refusal_names_both_options_that_the_author_gave():
         apply_rules(TaskOptions(is_robust=True, updates="batched"), FLAGS)
 
 
-def test_automatic_bins_are_proposed_only_to_an_author_who_reviews_the_task():
-    assert build("boosted-classifier").task.settings is None
-    assert "auto-bins" in build("boosted-classifier", is_interactive=True).task.needs
-    assert (
-        "auto-bins"
-        not in build("boosted-classifier", is_interactive=True, settings={"bins": 16}).task.needs
-    )
+def test_bins_are_automatic_unless_the_author_counts_them():
+    assert "auto-bins" in build("boosted-classifier").task.needs
+    assert "auto-bins" not in build("boosted-classifier", settings={"bins": 16}).task.needs
 
 
 @pytest.mark.parametrize(
@@ -88,12 +84,10 @@ def test_automatic_bins_are_proposed_only_to_an_author_who_reviews_the_task():
     [
         ({"settings": normalize_settings({"bins": "tails"})}, True),
         ({"settings": normalize_settings({"bins": "auto"})}, False),
-        ({"settings": normalize_settings({"bins": "auto"}), "is_interactive": True}, False),
-        ({"is_interactive": True}, True),
-        ({"is_interactive": True, "capabilities": tuple(set(ABILITIES) - {TAIL_BINS})}, False),
+        ({}, True),
     ],
 )
-def test_tails_are_refined_on_request_or_proposed_if_all_members_can(options, is_refined):
+def test_tails_are_refined_unless_the_author_chooses_other_bins(options, is_refined):
     task = build("boosted-regressor", **options).task
     assert task.settings.auto_bins
     assert bool(task.settings.refine_tails) == (TAIL_BINS in task.needs) == is_refined

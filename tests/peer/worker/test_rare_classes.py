@@ -11,7 +11,6 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.export.formats import load, serialize_model
 from peer.learning.metrics import Predictions
 from peer.learning.threshold_table import tabulate_thresholds
-from peer.learning.trees.extreme_classes import find_extreme_class
 from peer.learning.variants.model_selection import ModelVariants
 from peer.reports.metric_display import list_advice
 from peer.schemas.requests import ServingChoice
@@ -174,16 +173,3 @@ def test_whole_weights_act_like_repeated_rows(make_task, model, use):
         ModelVariants(fit(rows), rows, fit).get(use).score(test) for rows in (repeated, counted)
     )
     assert by_counts == pytest.approx(by_rows, abs=0.03)
-
-
-@pytest.mark.parametrize(
-    ("share", "shifts", "expected"),
-    [
-        (0.012, (7.0,), (1, 0)),
-        (0.012, (-7.0,), (1, 0)),
-        (0.012, (1.0,), None),
-        (0.1, (7.0,), None),
-    ],
-)
-def test_finer_bins_are_advised_only_where_they_isolate_a_class(share, shifts, expected):
-    assert find_extreme_class(draw(3000, share, 0, shifts)) == expected

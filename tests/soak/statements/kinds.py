@@ -75,7 +75,7 @@ PATH_OPTIONS = {
 """The options that choose a code path, with their values."""
 
 OTHER_OPTIONS = (
-    "is_interactive model alpha settings is_evaluated is_validated encoding has_gaps propose ranges "
+    "waits_for_offline model alpha settings is_evaluated is_validated encoding has_gaps propose ranges "
     "classes categories updates colluders about min_rows max_rows min_peers expected "
     "wait_for_absent min_version ends optional_columns has_sample_weights is_split_by_time "
     "is_reshaped is_personalized balances_predictions"

@@ -28,14 +28,7 @@ export function createTaskPlan(getRequest, dataset, onPlan) {
 	let shown = null,
 		isConfirmed = false,
 		requests = 0;
-	async function load() {
-		const request = { ...getRequest(), is_interactive: true, ...(choices.privacy === "open" ? { privacy: "open" } : choices) },
-			plan = await post("/tasks/plan", request);
-		if (!plan.card.updates || choices.expected) return plan;
-		// Wait for sleeping devices too, unless the author unticks them. That default must not rule out gossip for the other model.
-		const waiting = await post("/tasks/plan", { ...request, expected: listCandidates(plan).map((member) => member.id) });
-		return { ...waiting, question: plan.question };
-	}
+	const load = () => post("/tasks/plan", { ...getRequest(), allows_gossip: true, ...(choices.privacy === "open" ? { privacy: "open" } : choices) });
 	const choose = (change) => {
 		Object.assign(choices, change);
 		return update();
