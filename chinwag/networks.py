@@ -37,6 +37,7 @@ from chinwag.estimators.gossip_estimators import (
 from peer.core.privacy_budgets import DEFAULT_CAP
 from peer.drafting.options import TaskOptions, UpdatePolicy
 from peer.drafting.rules import apply_rules
+from peer.home.config import DEFAULT_HOLDOUT
 from peer.learning.encoded_dataset import Rows
 from peer.learning.models.base import CohortInfo
 from peer.learning.multi_model_tasks.device_partition import DevicePartition
@@ -105,7 +106,7 @@ class Network:
         alpha: float = 0.1,
         seed: int = 0,
         site: str | None = None,
-        holdout: float = 0.2,
+        holdout: float = DEFAULT_HOLDOUT,
         updates: UpdatePolicy | None = None,
     ) -> LocalNetwork:
         """Simulate peers in this process and partition the rows passed to `fit` across them (see
@@ -114,9 +115,9 @@ class Network:
         `alpha` is the concentration of the dirichlet and quantity partitions; 0.1 gives severe
         skew. The same seed gives the same run.
 
-        If `site` names a column of the data frame, each of its values becomes one peer instead.
-        Every site holds out the fraction `holdout` of its rows, and the estimator's `site_scores_`
-        reports its scores on them.
+        If `site` names a column of the data frame, or `fit` gets `groups`, each of those values
+        becomes one peer instead. Every site holds out the fraction `holdout` of its rows, and the
+        estimator's `site_scores_` reports its scores on them.
 
         With `updates` ("per-site", "batched" or "immediate"), the peers use secure aggregation
         under that update policy. Otherwise they use it only where the model or another parameter
@@ -126,7 +127,7 @@ class Network:
             raise ValueError(
                 f"updates is None or one of {', '.join(UPDATE_POLICIES)}, not {updates!r}"
             )
-        if site is not None:
+        if site is not None or holdout != DEFAULT_HOLDOUT:
             return SiteNetwork(peers, partition, alpha, seed, site, holdout, updates=updates)
         return LocalNetwork(peers, partition, alpha, seed, updates=updates)
 
@@ -188,6 +189,11 @@ class LocalNetwork:
             PeerPlan(f"peer {k}", part) for k, part in enumerate(self._partition_rows(rows))
         )
         return self._simulate(task, plans, rows, criteria, on_progress)
+
+    def divide_by_site(self) -> SiteNetwork:
+        """Return a backend with these settings and one peer per site."""
+        settings = (self.peers, self.partition, self.alpha, self.seed)
+        return SiteNetwork(*settings, None, DEFAULT_HOLDOUT, updates=self.updates)
 
     def select_own_rows(self, rows: Rows) -> Rows:
         """Return the partition of `rows` that goes to the first simulated peer, which represents
@@ -316,10 +322,13 @@ class LocalNetwork:
 
 @dataclass(frozen=True, slots=True)
 class SiteNetwork(LocalNetwork):
-    """A backend with one simulated peer per value of the column `site`."""
+    """A backend with one simulated peer per value of the column `site`, or of `fit`'s `groups`."""
 
-    site: str
+    site: str | None
     holdout: float
+
+    def divide_by_site(self) -> SiteNetwork:
+        return self
 
     def learn_by_site(
         self,
@@ -340,7 +349,8 @@ class SiteNetwork(LocalNetwork):
 
     def _partition_rows(self, rows: Rows) -> list[Rows]:
         raise ValueError(
-            f"site={self.site!r} needs fit with a built-in model and a data frame that has this column"
+            "simulated sites need fit with a built-in model, and with groups= or a data frame that "
+            f"has the column site={self.site!r}"
         )
 
 

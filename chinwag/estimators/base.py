@@ -24,6 +24,7 @@ from sklearn.utils import estimator_html_repr
 from sklearn.utils.validation import check_is_fitted, check_non_negative
 
 from peer.client.output_files import OutputWriter
+from peer.drafting.model_choice import NEURAL_NETWORKS, find_neural_network
 from peer.learning.encoded_dataset import InputConventions, Rows
 from peer.learning.export.formats import (
     EXPORT_FORMATS,
@@ -66,6 +67,7 @@ from .notebook_display import is_notebook, render_summary, update_progress_line
 from .parameter_checks import check_task_columns, check_task_parameters
 from .site_simulation import (
     build_variants,
+    choose_sites,
     pop_site_column,
     score_site,
     select_variant,
@@ -89,7 +91,7 @@ def supports_partial_fit(estimator: Any) -> bool:
     """Return True if the model supports `partial_fit`, which requires no `epsilon` and, for
     built-in models, additive statistics. Local trees need all rows at once.
     """
-    if estimator.epsilon is not None or estimator.personalize == "auto":
+    if estimator.epsilon is not None or estimator._get_variant() == "auto":
         return False
     if estimator._has_custom_estimator():
         return hasattr(estimator.model, "partial_fit")
@@ -125,6 +127,9 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
     clusters: int | str | None = None
     epsilon: float | None = None
     ranges: Any = None
+
+    _has_noise = False
+    """True if the last fit used a real task with differential privacy."""
 
     def __init__(
         self,
@@ -266,14 +271,24 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
                 columns[feature.name] = values
         return pd.DataFrame(columns)
 
-    def _apply_model(self, method: str, X: Any) -> Any:
+    def _apply_model(self, method: str, X: Any, groups: Any = None) -> Any:
         """Return the output of the fitted model's `method`, such as "predict", on X, or a list of
         outputs if there are several targets.
 
         If training simulated one peer per site, each row is passed to the model of its site.
         """
-        sites = pop_site_column(X, getattr(self, "_site_column", None))[1]
+        column = pop_site_column(X, getattr(self, "_site_column", None))[1]
         X = self._validate_for_predict(X)
+        sites = choose_sites(column, groups, len(X))
+        if (
+            sites is None
+            and getattr(self, "site_models_", None)
+            and self._get_variant() != "shared"
+        ):
+            raise ValueError(
+                "each site has its own model, so name the site of each row with groups=, or in the "
+                "site column. The shared model is model_"
+            )
         has_several = hasattr(self, "target_models_")
         results = [
             getattr(model, method)(X) for model in getattr(self, "target_models_", [self.model_])
@@ -285,7 +300,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
 
     # Fitting
 
-    def _look_up_task(self, X: Any = None, y: Any = None) -> TaskLookup:
+    def _look_up_task(self, X: Any = None, y: Any = None, groups: Any = None) -> TaskLookup:
         """Return the training backend that the `network` parameter selects, and the definition of
         its task.
 
@@ -295,7 +310,13 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         self._learns = self._default_model
         self._on_card = ()
         network = self._resolve_network()
+        self._groups = groups
+        if groups is not None and network is not None:
+            if not hasattr(network, "divide_by_site"):
+                raise ValueError("groups names simulated sites, so it needs Network.local()")
+            network = network.divide_by_site()
         card = network.card() if network is not None else None
+        self._has_noise = card is not None and card.epsilon is not None
         if card is not None:
             check_task_parameters(self, card)
             propose = getattr(network, "propose_values", None)
@@ -322,6 +343,8 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         else:
             weight = validate_sample_weight(sample_weight, len(X))
             check_non_negative(weight, "`sample_weight`")
+        if self._is_auto_model() and lookup.card is None:
+            self._choose_model(self._build_rows(None, X, y, weight))
         if lookup.network is not None:
             try:
                 self._fit_federated(
@@ -355,6 +378,16 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
                 fit(card, result.statistics, result.weights), card, result, is_own=True
             )
         self._fit_locally(rows, previous, is_partial=is_partial)
+
+    def _choose_model(self, rows: Rows) -> None:
+        """Choose between the linear model and a neural network, as `task new --model auto` does."""
+        from peer.worker.model_evidence import compare_with_network
+
+        linear = add_clusters(self._build_task(rows, allow_missing=False), self.clusters)
+        neural = find_neural_network(linear)
+        has_defaults = self.alpha is None and not self.settings
+        if neural and has_defaults and not self._is_log and compare_with_network(linear, rows):
+            self._learns = neural
 
     def _fit_targets(self, lookup: TaskLookup, X: Any, y: Any, sample_weight: Any) -> None:
         """Fit one model per column of y."""
@@ -397,7 +430,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         if not is_partial:
             self._number_conventions = learn_feature_conventions(card.columns, rows.X)
             self._input_limits = find_input_limits(self.model_, summarize_own_values(card, ordered))
-        if self.personalize == "auto":  # The other variants of a local fit are that fit itself.
+        if self._get_variant() == "auto":  # The other variants of a local fit are that fit itself.
             self.model_ = adapt_model(self.model_, self.model_, ordered) or self.model_
 
     def _fit_federated(
@@ -441,7 +474,7 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
         self._store_result(
             fit(card, result.statistics, result.weights, own), card, result, is_own=False
         )
-        if self.personalize or card.clusters:
+        if self._get_variant() != "shared" or card.clusters:
             variants = build_variants(self.model_, own)
             self.model_ = select_variant(card, variants, self._get_variant())
 
@@ -450,6 +483,9 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
             return str(self.personalize)
         if self.personalize:
             return "personalized"
+        # The local trees would use the rows without noise.
+        if self._is_auto_model() and self.epsilon is None and not self._has_noise:
+            return "auto"
         return "shared"
 
     def _fit_by_site(
@@ -528,9 +564,12 @@ class BaseGossipEstimator(InputValidationMixin, BaseEstimator):
 
     def _build_task(self, rows: Rows, *, allow_missing: bool) -> Task:
         names = self._list_feature_names() or [f"x{k}" for k in range(rows.X.shape[1])]
+        settings = self.settings
+        if self._is_auto_model() and self._name() in NEURAL_NETWORKS.values():
+            settings = {"auto_tune": True}
         task = inmemory.build_task(
             self._name(), rows, names, self.classes_.tolist() if self._does == "classifies" else (),
-            alpha=self.alpha, settings=self.settings, allow_missing=allow_missing,
+            alpha=self.alpha, settings=settings, allow_missing=allow_missing,
             encoded_columns=self._reader.columns if self._reader is not None else (),
         )  # fmt: skip
         return task if self.epsilon is None else add_epsilon(task, self.epsilon, self.ranges)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -25,6 +25,7 @@ from sklearn.base import (
     RegressorMixin,
     TransformerMixin,
 )
+from sklearn.metrics import accuracy_score, r2_score
 from sklearn.utils.metaestimators import available_if
 from sklearn.utils.multiclass import check_classification_targets
 from sklearn.utils.validation import check_array, check_is_fitted
@@ -69,15 +70,28 @@ def _map_targets(
     return [function(each) for each in outputs] if isinstance(outputs, list) else function(outputs)
 
 
-class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
+class _SupervisedEstimator(BaseGossipEstimator):
+    """An estimator whose methods take `groups`.
+
+    Under metadata routing they get it only on request, because the groups of a splitter, such as
+    patients, need not be sites.
+    """
+
+    __metadata_request__fit: ClassVar = {"groups": False}
+    __metadata_request__predict: ClassVar = {"groups": False}
+    __metadata_request__score: ClassVar = {"groups": False}
+
+
+class GossipClassifier(ClassifierMixin, _SupervisedEstimator):
     """A classifier that can be trained by federated learning.
 
     Parameters
     ----------
     model : str or estimator, optional
-        A model name (docs/guides/models.md); the default is the task's model or "lda". An estimator
-        with `partial_fit`, `coef_` and `intercept_`, such as SGDClassifier(), can be fitted locally
-        or with `Network.local`.
+        A model name (docs/guides/models.md); the default is the task's model or "lda". "auto" takes
+        a tuned neural network instead of "lda" where that is clearly better, and implies
+        `personalize="auto"`. An estimator with `partial_fit`, `coef_` and `intercept_`, such as
+        SGDClassifier(), can be fitted locally or with `Network.local`.
     alpha : float, optional
         Regularization strength per row.
     settings : mapping, optional
@@ -124,8 +138,8 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
     history_ : list of dict
         The learning curve, with the keys seconds, exchanges and score.
     site_scores_, site_models_
-        With `Network.local(site=...)`: a record of test scores for each site, and the model that
-        predicts its rows.
+        With `Network.local(site=...)` or `groups`: a record of test scores for each site, and the
+        model that predicts its rows.
     site_clusters_ : dict
         With sites and `clusters`: each site's cluster, or None if it uses the global model.
     target_models_ : list
@@ -136,6 +150,10 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
 
     _does = "classifies"
     _default_model = "lda"
+
+    __metadata_request__predict_proba: ClassVar = {"groups": False}
+    __metadata_request__predict_log_proba: ClassVar = {"groups": False}
+    __metadata_request__decision_function: ClassVar = {"groups": False}
 
     # Defaults for estimators that were pickled without these parameters.
     class_weights: str | Mapping[Any, float] | None = None
@@ -181,12 +199,14 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         tags.classifier_tags.poor_score = self._name() in COUNT_MODELS
         return tags
 
-    def fit(self, X: Any, y: Any, sample_weight: Any = None) -> GossipClassifier:
+    def fit(
+        self, X: Any, y: Any, sample_weight: Any = None, *, groups: Any = None
+    ) -> GossipClassifier:
         """Fit the classifier on X (n, d), with NaN for missing values, and labels y (n,).
 
-        When training with real devices, only boosted trees support `sample_weight`.
+        `groups` (n,) names the site of each row for `Network.local`, and a local fit ignores it.
         """
-        lookup = self._look_up_task(X, y)
+        lookup = self._look_up_task(X, y, groups)
         if lookup.card is not None:
             X, y, sample_weight = skip_rare_labels(lookup.card, X, y, sample_weight)
         if has_several_targets(y, lookup.card):
@@ -219,11 +239,11 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         self._fit(lookup, X, y, sample_weight, is_partial=True)
         return self
 
-    def predict(self, X: Any) -> NDArray[Any]:
+    def predict(self, X: Any, *, groups: Any = None) -> NDArray[Any]:
         """Return the class of each row, with shape (n,): the most probable one, unless
         `class_weights` or `threshold` is set.
         """
-        indices = self._apply_model("predict", X)
+        indices = self._apply_model("predict", X, groups)
         if isinstance(indices, list):
             if len({classes.dtype.kind in "biuf" for classes in self.classes_}) > 1:
                 dtype = object
@@ -236,22 +256,23 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         result: NDArray[Any] = self.classes_[indices]
         return result
 
-    def score(self, X: Any, y: Any, sample_weight: Any = None) -> float:
+    def score(self, X: Any, y: Any, sample_weight: Any = None, *, groups: Any = None) -> float:
         """Return the accuracy. With several targets, a row is correct if all its known labels are.
         Unlabelled rows are ignored.
         """
+        predicted = self.predict(X, groups=groups)
         if not hasattr(self, "target_models_"):
-            return float(super().score(X, y, sample_weight))
+            return float(accuracy_score(y, predicted, sample_weight=sample_weight))
         weights = None if sample_weight is None else validate_sample_weight(sample_weight, len(y))
-        is_labelled, is_correct = match_labels(y, self.predict(X))
+        is_labelled, is_correct = match_labels(y, predicted)
         if weights is not None:
             weights = weights[is_labelled]
         return float(np.average(is_correct[is_labelled], weights=weights))
 
     @available_if(_model_supports("predict_proba"))
-    def predict_proba(self, X: Any) -> Floats:
+    def predict_proba(self, X: Any, *, groups: Any = None) -> Floats:
         """Return the class probabilities (n, K), in the order of `classes_`."""
-        result: Floats = self._apply_model("predict_proba", X)
+        result: Floats = self._apply_model("predict_proba", X, groups)
         return result
 
     def predict_unfamiliar(self, X: Any) -> Any:
@@ -268,19 +289,19 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         return self.model_.regions.find_unfamiliar(self.model_.filled(features))
 
     @available_if(_model_supports("predict_proba"))
-    def predict_log_proba(self, X: Any) -> Any:
+    def predict_log_proba(self, X: Any, *, groups: Any = None) -> Any:
         """Return the log class probabilities (n, K), in the order of `classes_`."""
         with np.errstate(divide="ignore"):
-            return _map_targets(np.log, self.predict_proba(X))
+            return _map_targets(np.log, self.predict_proba(X, groups=groups))
 
     @available_if(_model_supports("decision_function"))
-    def decision_function(self, X: Any) -> Any:
+    def decision_function(self, X: Any, *, groups: Any = None) -> Any:
         """Return per-class scores (n, K). For two classes, return the second score minus the first,
         with shape (n,).
         """
         return _map_targets(
             lambda scores: scores[:, 1] - scores[:, 0] if scores.shape[1] == 2 else scores,
-            self._apply_model("decision", X),
+            self._apply_model("decision", X, groups),
         )
 
     def _fit(
@@ -339,7 +360,7 @@ class GossipClassifier(ClassifierMixin, BaseGossipEstimator):
         return np.array([indices[labels[label]] for label in y.tolist()], dtype=np.int64)
 
 
-class GossipRegressor(RegressorMixin, BaseGossipEstimator):
+class GossipRegressor(RegressorMixin, _SupervisedEstimator):
     """A regressor that can be trained by federated learning. The default model is "ridge"; see
     GossipClassifier for the parameters.
     """
@@ -347,12 +368,14 @@ class GossipRegressor(RegressorMixin, BaseGossipEstimator):
     _does = "estimates"
     _default_model = "ridge"
 
-    def fit(self, X: Any, y: Any, sample_weight: Any = None) -> GossipRegressor:
+    def fit(
+        self, X: Any, y: Any, sample_weight: Any = None, *, groups: Any = None
+    ) -> GossipRegressor:
         """Fit the regressor on X (n, d), with NaN for missing values, and targets y (n,).
 
-        When training with real devices, only boosted trees support `sample_weight`.
+        `groups` (n,) names the site of each row for `Network.local`, and a local fit ignores it.
         """
-        lookup = self._look_up_task(X, y)
+        lookup = self._look_up_task(X, y, groups)
         if has_several_targets(y, lookup.card):
             self._fit_targets(lookup, X, y, sample_weight)
             return self
@@ -368,18 +391,18 @@ class GossipRegressor(RegressorMixin, BaseGossipEstimator):
         self._fit(lookup, X, np.asarray(y, dtype=np.float64), sample_weight, is_partial=True)
         return self
 
-    def predict(self, X: Any) -> Floats:
+    def predict(self, X: Any, *, groups: Any = None) -> Floats:
         """Return the predicted value of each row, with shape (n,)."""
-        result: Floats | list[Floats] = self._apply_model("predict", X)
+        result: Floats | list[Floats] = self._apply_model("predict", X, groups)
         return np.column_stack(result) if isinstance(result, list) else result
 
-    def score(self, X: Any, y: Any, sample_weight: Any = None) -> float:
+    def score(self, X: Any, y: Any, sample_weight: Any = None, *, groups: Any = None) -> float:
         """Return R². With several targets, it is the mean over the targets, each scored on its
         labelled rows.
         """
+        predicted = self.predict(X, groups=groups)
         if not hasattr(self, "target_models_"):
-            return float(super().score(X, y, sample_weight))
-        predicted = self.predict(X)
+            return float(r2_score(y, predicted, sample_weight=sample_weight))
         weights = None if sample_weight is None else validate_sample_weight(sample_weight, len(y))
         return score_known_labels(y, predicted, weights)
 

@@ -11,14 +11,18 @@ from sklearn.utils import check_array, check_X_y
 from sklearn.utils.validation import check_is_fitted, validate_data
 
 from peer.client.raw_rows import AMBIGUOUS_COLUMNS, RawRowEncoder
+from peer.drafting.model_choice import AUTO_MODEL, NEURAL_NETWORKS
 from peer.learning.encoded_dataset import MAX_VALUE
 from peer.learning.errors import DataError
 from peer.learning.fitted_models import Model
 from peer.learning.input_limits import LimitCheck, find_input_limits
 from peer.learning.stats.sufficient_statistics import Floats
+from peer.tabular.io.memory_source import MemorySource
+from peer.tabular.io.table import read_table
 from peer.tabular.profiling.column_types import IDENTIFIER_NAME, accepts_encoded_features
 from peer.tabular.profiling.outliers import find_column_outliers
 from peer.tabular.refused_rows import RefusedRows
+from peer.tabular.train_test_split_keys import SAMPLE_ROWS, find_time_axis
 from peer.text.formatting import plural
 from peer.text.shell_quoting import append_next_step
 from protocol.cards.tasks import Column
@@ -28,7 +32,7 @@ from ..caller_warnings import warn_caller
 from ..dataframe_encoding import FrameReader, _to_cells, build_frame_reader, find_non_numeric_column
 from . import task_from_arrays as inmemory
 from .parameter_checks import check_parameters, get_model_kind
-from .site_simulation import pop_site_column
+from .site_simulation import choose_sites, pop_site_column
 from .sklearn_model_wrapper import describe_estimator
 
 MAX_LISTED_OUTLIERS: Final = 5
@@ -90,7 +94,13 @@ class InputValidationMixin:
         """Return the model name, falling back to the task's model and then to the default."""
         if self._has_custom_estimator():
             return type(self.model).__name__
-        return str(self.model or getattr(self, "_learns", self._default_model))
+        if self.model and not self._is_auto_model():
+            return str(self.model)
+        return str(getattr(self, "_learns", self._default_model))
+
+    def _is_auto_model(self) -> bool:
+        """Return True if `fit` chooses between the linear model and a neural network."""
+        return self._default_model in NEURAL_NETWORKS and self.model == AUTO_MODEL
 
     def _kind(self) -> ModelKind:
         """Look up the model family. Raises ValueError if it is unknown or does not suit this
@@ -115,12 +125,14 @@ class InputValidationMixin:
         self._site_column = getattr(self.network, "site", None)
         X, self._sites = pop_site_column(X, self._site_column)
         is_frame = hasattr(X, "columns")
+        self._is_log = is_frame and self._is_auto_model() and _has_time_axis(X)
         if not kind.has_target:
             X = self._validate_input(X, is_first=is_first)
             if is_frame:
                 self._warn_of_outliers(X)
             return X
         X, y = self._validate_input(X, y, is_first=is_first, y_numeric=self._does == "estimates")
+        self._sites = choose_sites(self._sites, self.__dict__.pop("_groups", None), len(X))
         if is_frame:
             self._warn_of_outliers(X, y)
         if kind.is_count and (y < 0.0).any():
@@ -316,6 +328,13 @@ class InputValidationMixin:
         if y:
             return check_X_y(numbers, *y, estimator=self, **settings)
         return check_array(numbers, estimator=self, **settings)
+
+
+def _has_time_axis(frame: Any) -> bool:
+    """Return True if the leading rows of a data frame are ordered by a column of times."""
+    head = frame.head(SAMPLE_ROWS)
+    columns = {str(name): _to_cells(head[name]) for name in head.columns}
+    return find_time_axis(read_table(MemorySource("X", columns=columns)), "") is not None
 
 
 def _may_lack_inputs(columns: Sequence[Column], features: Floats) -> bool:

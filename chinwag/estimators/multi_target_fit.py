@@ -42,7 +42,9 @@ def fit_targets(estimator: Any, network: Any, card: Task | None, X: Any, y: Any)
         own = network.select_own_rows(rows)
     else:
         own = rows
-    variant = estimator._get_variant() if shared or estimator.personalize == "auto" else "shared"
+    variant = estimator._get_variant()
+    if shared is None and variant != "auto":
+        variant = "shared"
     models, _ = _select(card, result.statistics, own, list(classes), variant)
     estimator._store_result(models[0], card, result, is_own=shared is None)
     untrained = np.flatnonzero(result.statistics.get("trained", np.ones(0)) == 0.0)

@@ -84,7 +84,7 @@ def check_task_parameters(estimator: Any, card: Task) -> None:
         raise ValueError(
             f"the task {card.name} uses {card.model}; a custom estimator can be tried with Network.local"
         )
-    if estimator.model is not None and estimator.model != card.model:
+    if estimator.model not in (None, card.model) and not estimator._is_auto_model():
         raise ValueError(
             f"the task {card.name} uses {card.model}, not {estimator.model}; omit `model` or set it to match"
         )

@@ -36,6 +36,22 @@ def pop_site_column(X: Any, name: str | None) -> tuple[Any, NDArray[np.str_] | N
     )
 
 
+def choose_sites(
+    column: NDArray[np.str_] | None, groups: Any, n_rows: int
+) -> NDArray[np.str_] | None:
+    """Return the site of each row, from the values of the site column or from `groups`.
+
+    Raises ValueError if both are given, or if `groups` does not have the shape (n_rows,).
+    """
+    if groups is None:
+        return column
+    if column is not None:
+        raise ValueError("give either groups or the site column, not both")
+    if np.shape(groups) != (n_rows,):
+        raise ValueError(f"groups has the shape {np.shape(groups)}, and X has {n_rows} rows")
+    return np.array([str(value) for value in groups])
+
+
 def split_sites(
     task: Task, rows: Rows, sites: NDArray[np.str_], holdout: float, seed: int
 ) -> SiteSplits:

@@ -1,6 +1,6 @@
 """The evidence in an author's file for the choice between a linear model and a neural network.
 
-It is only shown to the author, who decides.
+It decides only under `--model auto`. Otherwise it is shown to the author.
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ def examine_file(
         time_axis = find_time_axis(read_table(source), target)
         if time_axis is not None or not with_gain:
             return FileExamined(time_axis)
-        return FileExamined(gain=_compare(task, source, mapping))
+        rows = read_related_rows(task, thin_source(source), mapping)
+        return FileExamined(gain=compare_with_network(task, rows))
     return FileExamined()
 
 
@@ -66,8 +67,10 @@ def tune_as_network(task: Task) -> Task:
     return replace_task(task, model=model, alpha=KINDS[model].alpha, settings=settings)
 
 
-def _compare(task: Task, source: str, mapping: Mapping[str, str]) -> str | None:
-    rows = read_related_rows(task, thin_source(source), mapping)
+def compare_with_network(task: Task, rows: Rows) -> str | None:
+    """Return the scores of a neural network and of the linear `task` if the first is clearly
+    better, and otherwise None.
+    """
     rows = sample_rows(rows, MAX_ROWS)
     is_test = np.isin(assign_blocks(rows), TEST_BLOCKS)
     if len(rows) < MIN_ROWS or not is_test.any():

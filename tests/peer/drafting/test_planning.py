@@ -168,9 +168,10 @@ def test_author_is_warned_if_an_earlier_task_had_other_participants():
 
 
 @pytest.mark.parametrize(
-    ("options", "kept"), [({}, ["sex: other"]), ({"propose": False}, []), ({"privacy": "open"}, [])]
+    ("options", "kept"),
+    [({}, ["sex: other"]), ({"propose": False}, []), ({"privacy": "open"}, ["sex: other"])],
 )
-def test_only_extensible_secure_cards_keep_a_column_with_one_category(options, kept):
+def test_only_extensible_cards_keep_a_column_with_one_category(options, kept):
     single = NewColumn("sex: other", source="sex", texts=("female",), is_other=True)
     request = plan(
         "online", "online", request=replace(REQUEST, columns=(*REQUEST.columns, single)), **options
