@@ -74,8 +74,8 @@ def describe_cluster_choice(card: Task, cluster: str) -> list[str]:
 
 
 def offer_time_split(out: CommandOutput, card: Task, fields: dict[str, Any]) -> None:
-    """Ask whether a log is split by time, as it is by default. If not, add random test rows to the
-    request `fields` that accepts a task.
+    """Ask whether a log is split by time, as it is by default. Add the answer to the request
+    `fields` that accepts a task.
     """
     from ...home.config import DEFAULT_HOLDOUT
     from ...tabular.train_test_split_keys import find_time_split
@@ -91,5 +91,7 @@ def offer_time_split(out: CommandOutput, card: Task, fields: dict[str, Any]) -> 
     if column is None:
         return
     out.print_info(f"The rows form a time series in {column}, so random test rows flatter a model.")
-    if not click.confirm("Test on the latest rows instead?", default=True, err=True):
+    if click.confirm("Test on the latest rows instead?", default=True, err=True):
+        fields["split_time"] = column
+    else:
         fields["holdout"] = DEFAULT_HOLDOUT

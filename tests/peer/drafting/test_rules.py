@@ -95,7 +95,7 @@ def test_tails_are_refined_unless_the_author_chooses_other_bins(options, is_refi
 
 def test_finer_tails_need_automatic_bins():
     with pytest.raises(DraftError, match="need automatic bins"):
-        build("boosted-regressor", settings={"refine_tails": True})
+        build("boosted-regressor", settings={"refine_tails": True, "bins": 16})
 
 
 def test_settings_are_accepted_as_users_write_them():

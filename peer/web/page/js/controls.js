@@ -71,6 +71,9 @@ export const VARIANTS = [
 	["local", "A model of its own rows only"],
 ];
 
+/** The same for new work. Only a variant that the owner names is also exported and published, so the default names none. */
+export const DEFAULT_AND_VARIANTS = [["", "The default: auto, or the shared model of a task with noise"], ...VARIANTS];
+
 /** The update policies, each labelled with the totals that it shows the others. None of them hides a rare row. */
 export const UPDATE_POLICIES = [
 	["batched", "Totals over several devices (batched)"],

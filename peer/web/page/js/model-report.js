@@ -49,7 +49,7 @@ function getServingFields(id, serving, classes, suggested) {
 		positive = createSelect("positive", classes.map((name) => [name, name]), serving.positive ?? suggested);
 	const apply = () => {
 		if (!(threshold.value > 0 && threshold.value < 1)) throw new Error("Enter a probability between 0 and 1, such as 0.2.");
-		return setServing(id, { use: use.value, class_weight: balanced.checked ? "balanced" : "none", threshold: +threshold.value, positive: suggested ? positive.value : undefined });
+		return setServing(id, { use: use.value === serving.use ? undefined : use.value, class_weight: balanced.checked ? "balanced" : "none", threshold: +threshold.value, positive: suggested ? positive.value : undefined });
 	};
 	return (servingFields = { key, use, balanced, threshold, positive, button: actionButton("Apply", "The choice was saved.", apply, { class: "button plain" }) });
 }

@@ -2,7 +2,7 @@
 
 import { actionButton } from "./action-button.js";
 import { post } from "./api.js";
-import { createCheckbox, createSelect, readEndOfDay, renderCheckbox, renderField, renderFold, renderSection, UPDATE_POLICIES, VARIANTS } from "./controls.js";
+import { createCheckbox, createSelect, readEndOfDay, renderCheckbox, renderField, renderFold, renderSection, UPDATE_POLICIES, DEFAULT_AND_VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
 import { formatList } from "./format.js";
 import { renderAnswerButtons, renderRequestCard, renderShortForm } from "./request-card.js";
@@ -31,8 +31,8 @@ export async function offerStandingConsent(id, author) {
 	if (!draft) return;
 	const trees = createCheckbox();
 	const terms = h("div", {}, renderTerms(draft));
-	const use = createSelect("standing-offer-use", VARIANTS);
-	const readBody = () => ({ like: id, use: use.value, ...(trees.checked && { trees: true }) });
+	const use = createSelect("standing-offer-use", DEFAULT_AND_VARIANTS);
+	const readBody = () => ({ like: id, use: use.value || undefined, ...(trees.checked && { trees: true }) });
 	trees.addEventListener("change", async () => terms.replaceChildren(...renderTerms(await preview(readBody()))));
 	const close = () => (offer = null);
 	const accept = () => post("/standing-grants", readBody()).then(close);
@@ -103,7 +103,7 @@ function renderForm(peers) {
 	const epsilon = h("input", { id: "standing-epsilon", type: "number", min: 0.1, max: 100, step: "any" });
 	const until = h("input", { id: "standing-until", type: "date" });
 	const hasNoEnd = createCheckbox();
-	const use = createSelect("standing-use", VARIANTS);
+	const use = createSelect("standing-use", DEFAULT_AND_VARIANTS);
 	hasNoEnd.onchange = () => (until.disabled = hasNoEnd.checked);
 	const review = h("div");
 	function showColumns() {
@@ -123,7 +123,7 @@ function renderForm(peers) {
 			trees: trees.checked,
 			exact_answers: exactAnswers.checked,
 			exact_times: exactTimes.checked,
-			use: use.value,
+			use: use.value || undefined,
 			epsilon: epsilon.valueAsNumber || null,
 			until: hasNoEnd.checked ? null : (readEndOfDay(until.value) ?? undefined),
 		};

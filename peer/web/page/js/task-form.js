@@ -2,7 +2,7 @@
 
 import { actionButton } from "./action-button.js";
 import { accept, createTask, post } from "./api.js";
-import { createSelect, renderField, renderFold, VARIANTS } from "./controls.js";
+import { createSelect, renderField, renderFold, DEFAULT_AND_VARIANTS } from "./controls.js";
 import { h } from "./dom.js";
 import { getFamilies } from "./model-api.js";
 import { createModelQuestion } from "./model-question.js";
@@ -132,7 +132,7 @@ function createColumnChoice({ card, columns: found, extensible_columns: extensib
 /** Create the choices that concern only this device. `show` adapts them to a planned task, and `read` returns the body of its acceptance. */
 function createLocalChoices(profile, excludeColumn) {
 	const fields = {},
-		use = createSelect("use", VARIANTS),
+		use = createSelect("use", DEFAULT_AND_VARIANTS),
 		split = createSplitChoice(profile, excludeColumn),
 		numeric = profile.columns.filter((column) => column.kind === "number" && column.name !== profile.target && !column.is_derived),
 		weight = renderWeightChoice("sample-weight", numeric.map((column) => column.name), fields),
@@ -147,7 +147,7 @@ function createLocalChoices(profile, excludeColumn) {
 		cluster.hidden = !clusterNames.length;
 		cluster.replaceChildren(renderClusterChoice("cluster", clusterNames, fields));
 	}
-	const read = () => ({ map: profile.said.map, use: use.value, ...split.getFields(), ...fields, ...(weight.hidden && { sample_weight: "" }) }),
+	const read = () => ({ map: profile.said.map, use: use.value || undefined, ...split.getFields(), ...fields, ...(weight.hidden && { sample_weight: "" }) }),
 		element = renderFold("On this device", renderField("This device answers with", use), split.element, weight);
 	return { element, cluster, show, read, check: () => checkCluster(clusterNames, fields) };
 }
