@@ -72,7 +72,7 @@ class Scenario:
         folder: str | Path = ".",
         *,
         baselines: Sequence[str] | None = None,
-        release: str = __version__,
+        release: str | None = None,
         metric: str | None = None,
         within: float | None = None,
         **tables: Any,
@@ -83,6 +83,7 @@ class Scenario:
         if not tables and name in scenario.list_builtin_scenarios():
             _warn([advice])
         reject_deep_nesting(tables, "the scenario")
+        release = release or __version__
         head = {
             "name": name,
             "about": about,

@@ -70,11 +70,10 @@ def test_bounds_that_some_cell_can_violate_are_accepted(finding, tables):
     assert "Close" in define(finding, **tables).text
 
 
-@pytest.mark.parametrize("release", [None, "0.12.0"])
-def test_earlier_release_keeps_its_verdict_with_a_warning(release, tmp_path):
+def test_file_of_an_earlier_release_loads_with_a_warning(tmp_path):
     tables = {"data": {"source": "iris"}, "peers": {"count": 3}, "stop": {"seconds": 2}}
     with pytest.warns(UserWarning, match="cannot be violated"):
-        scenario = define(POINTS, release, baselines=["pooled"], **tables)
+        scenario = define(POINTS, "0.12.0", baselines=["pooled"], **tables)
     run = scenario.run(tmp_path)
     run.assert_passed()
     assert run.results.cells[0].findings == {"Close": "holds"}

@@ -189,9 +189,8 @@ def test_every_way_to_join_makes_a_peer_late(joiner: str) -> None:
         "measure = 'devices'\nat_least = 1\nafter_exchanges = 6",
     ],
 )
-def test_older_file_keeps_its_verdict_on_moments(finding: str) -> None:
-    assert verdict(finding, "0.10.0") == HOLDS
-    assert verdict(finding, "0.11.0") != HOLDS
+def test_older_file_gets_the_current_verdict_on_moments(finding: str) -> None:
+    assert verdict(finding, "0.10.0") == verdict(finding) != HOLDS
 
 
 @pytest.mark.parametrize(
@@ -204,7 +203,7 @@ def test_older_file_keeps_its_verdict_on_moments(finding: str) -> None:
 )
 def test_measures_cover_the_named_peers(finding: str, cause: str) -> None:
     assert cause in verdict(f"{finding}\npeers = 'late'")
-    assert verdict(f"{finding}\npeers = 'late'", "0.11.0") == HOLDS
+    assert cause in verdict(f"{finding}\npeers = 'late'", "0.11.0")
 
 
 AGREEMENT = "[[finding]]\nsays = 's'\nmeasure = 'spread'\nat_most = 1e-6\n"
@@ -225,11 +224,9 @@ STOP = "[[fault]]\nkind = 'stop'\nat_s = {}\npeers = {}\n"
         ),
     ],
 )
-def test_vacuous_expectation_holds_only_in_an_older_file(text: str, cause: str) -> None:
+def test_vacuous_expectation_fails_in_every_release(text: str, cause: str) -> None:
     assert cause in run_scenario(text).findings["s"]
-    older = run_scenario(text, "0.11.0")
-    assert older.findings == {"s": HOLDS}
-    assert cause in older.current_verdicts["s"].verdict
+    assert cause in run_scenario(text, "0.11.0").findings["s"]
 
 
 @pytest.mark.parametrize(

@@ -46,14 +46,13 @@ def test_assertion_covers_invariants_and_unmeasured_expectations(tmp_path, chang
         Run(tmp_path, msgspec.structs.replace(run.results, cells=(cell,))).assert_passed()
 
 
-def test_only_a_stated_release_relaxes_the_assertion(tmp_path):
+@pytest.mark.parametrize("release", [None, "0.10.0"])
+def test_no_release_relaxes_the_assertion(tmp_path, release):
     finding = [LEARNS | {"after_exchanges": 5000}]
     with pytest.warns(UserWarning, match="5000"):
-        define(finding=finding, release="0.10.0").run(tmp_path / "old").assert_passed()
-    unstated = define(finding=finding).run(tmp_path / "unstated")
-    assert not unstated.results.cells[0].faults_found
+        run = define(finding=finding, release=release).run(tmp_path)
     with pytest.raises(AssertionError, match="5000"):
-        unstated.assert_passed()
+        run.assert_passed()
 
 
 def test_bundled_scenario_follows_the_current_rules():
@@ -165,11 +164,11 @@ def test_assertion_fails_if_a_fault_or_attacker_never_acted(tmp_path, name):
 
 @pytest.mark.parametrize("release", [None, "0.12.0"])
 @pytest.mark.parametrize("name", ["crash of a sleeper", "attackers round to nobody"])
-def test_earlier_release_only_warns_of_an_idle_fault(tmp_path, name, release):
+def test_idle_fault_fails_in_every_release(tmp_path, name, release):
     with pytest.warns(UserWarning, match="never (acted|happened)"):
         run = define(release=release, **IDLE[name]).run(tmp_path)
-    run.assert_passed()
-    assert "idle_faults" not in (tmp_path / "result.json").read_text()
+    with pytest.raises(AssertionError, match="never acted"):
+        run.assert_passed()
 
 
 @pytest.mark.parametrize(

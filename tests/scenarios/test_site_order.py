@@ -84,7 +84,7 @@ def test_file_keeps_its_extension_only_to_be_told_apart(tmp_path):
 def test_each_peer_holds_the_site_that_is_named_for_it(folder, kind, release):
     split = partition_dataset(get_cell(define(folder, release, data=SOURCES[kind]), folder), 1)
     # Files of arrays have always been listed in natural order.
-    expected = NAMES if release == NEW or kind == "array files" else AS_TEXT
+    expected = NAMES if release != OLD or kind == "array files" else AS_TEXT
     assert list(split.sites) == expected
     assert [f"site-{int(rows.X[0, 0])}" for rows in split.shares] == expected
     assert [f"site-{int(rows.X[0, 0])}" for rows in split.dataset.site_tests] in ([], expected)

@@ -132,7 +132,7 @@ MODEL_OPTIONS: Final = (
         "--model",
         type=ModelParam("auto"),
         metavar="MODEL",
-        help="One of the models listed below, or auto for a neural network if the file favours one (default: lda or ridge).",
+        help="A model from below (default: lda or ridge). auto takes a neural network if the file favours one.",
     ),
     click.option(
         "--alpha",

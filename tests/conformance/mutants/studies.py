@@ -18,7 +18,7 @@ STUDY_MUTANTS = (
     Mutant(
         "study-is-not-reported",
         COORDINATOR,
-        "actions += self._post(link, announce_revision(report, link))",
+        "actions += self._post(link, report)",
         "pass",
         ("13.3.2",),
     ),
