@@ -32,8 +32,9 @@ def test_site_with_other_values_and_blanks_joins(windows, devices):
     owner = windows(laptop.host).page
     owner.goto(laptop.chinwag("open", "--json").json["url"])
     owner.locator('nav a[href="#/sharing"]').click()
-    for text in ("carbon (filter)", "your rows have struck", "10 rows are", "ignores humidity"):
+    for text in ("carbon (filter)", "10 rows are", "ignores humidity"):
         owner.get_by_text(text).wait_for()
+    assert not owner.get_by_label("Add the class struck. It has only 1 row").is_checked()
     owner.get_by_role("button", name="Accept", exact=True).click()
     owner.get_by_role("button", name="Accept", exact=True).wait_for(state="detached")
     author.get_by_text("Not taking part").wait_for(state="detached")
@@ -43,6 +44,7 @@ def test_site_with_other_values_and_blanks_joins(windows, devices):
     author.get_by_label("Allow missing values").check()
     author.get_by_role("button", name="Review the changes").click()
     author.get_by_role("button", name="Replace the task").click()
-    owner.get_by_text(f"({N_ROWS} rows)").wait_for()
+    # Only the row of the class that was not added is still left out.
+    owner.get_by_text(f"({N_ROWS - 1} rows)").wait_for()
     owner.goto("about:blank")
     author.goto("about:blank")

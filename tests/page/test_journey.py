@@ -266,6 +266,8 @@ def test_stored_copy_can_be_deleted_after_leaving(people: list[Person]) -> None:
     assert copy.exists()
     second.goes_to("My data")
     second.page.get_by_role("button", name="Delete the copy").click()
+    assert copy.exists()
+    second.page.get_by_role("button", name="Delete for good").click()
     second.reads("Which rows may this device learn from?")
     assert not copy.exists()
 

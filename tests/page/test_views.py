@@ -108,8 +108,12 @@ def navigate(window: MonitoredWindow, place: str) -> None:
     window.page.locator("h1").first.wait_for()
 
 
-def test_home_shows_trained_model(window: MonitoredWindow) -> None:
-    window.page.get_by_text("Right in 91 of 100. Alone, this device gets 61.").wait_for()
+def test_home_shows_trained_model(group: list[Device], window: MonitoredWindow) -> None:
+    # This device's rows are biased, so cross-validation on them cannot see the shared model's gain.
+    window.wait_for_text("This device answers with the auto model. The shared model does better")
+    group[0].chinwag("model", "use", "pump-faults", "shared")
+    window.page.reload()
+    window.wait_for_text("Right in 91 of 100. Alone, this device gets 61.")
     window.check()
 
 
