@@ -79,7 +79,8 @@ def load_model(
         model of text a list of texts or a frame with the text column. Their method
         `predict_unfamiliar` marks the inputs that resemble none of the classes. Where the command
         `predict` leaves a prediction empty, the estimator raises a ValueError, whose attribute
-        `rows` has the positions of those rows.
+        `rows` has the positions of those rows. `model_version_` names the kept model that is
+        pinned or served under a hold, and is None for the newest model.
 
     Raises
     ------
@@ -165,6 +166,7 @@ def _wrap(
     if any(column.source is not None for column in task.columns):
         estimator._reader = FrameReader(task.columns, {}, conventions=conventions, model=model)
     estimator._raw_encoder = raw_encoder
+    estimator.model_version_ = model.about.get("model_version")
     estimator._input_limits = dict(limits)
     if embedding is not None:
         from .media_inputs import MediaInputs

@@ -68,6 +68,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} serves a model of {{ $labels.task }} that is clearly worse than its own. Run chinwag status on it."
 
+      - alert: ChinwagModelHeld
+        expr: chinwag_model_held == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds back the newest model of {{ $labels.task }}, which is clearly worse on its rows. Run chinwag status on it to see whose rows changed."
+
+      - alert: ChinwagScoreFell
+        expr: chinwag_score_fell == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The score of {{ $labels.task }} on {{ $labels.instance }} is clearly below its best. Run chinwag status on it."
+
       - alert: ChinwagDevicesMissing
         expr: chinwag_model_missing_devices > 0 unless ignoring (state) chinwag_task_state{state="ended"}
         for: 4d

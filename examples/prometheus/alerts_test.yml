@@ -93,3 +93,27 @@ tests:
           - exp_labels: {instance: pi, severity: warning, task: air}
             exp_annotations:
               summary: pi serves a model of air that is clearly worse than its own. Run chinwag status on it.
+
+  - interval: 4m
+    input_series:
+      - series: 'chinwag_model_held{instance="pi", task="air"}'
+        values: 1x200
+      - series: 'chinwag_model_held{instance="nas", task="air"}'
+        values: 0x200
+      - series: 'chinwag_score_fell{instance="pi", task="air"}'
+        values: 0x200
+      - series: 'chinwag_score_fell{instance="nas", task="air"}'
+        values: 1x200
+    alert_rule_test:
+      - alertname: ChinwagModelHeld
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {instance: pi, severity: warning, task: air}
+            exp_annotations:
+              summary: pi holds back the newest model of air, which is clearly worse on its rows. Run chinwag status on it to see whose rows changed.
+      - alertname: ChinwagScoreFell
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: nas, severity: warning, task: air}
+            exp_annotations:
+              summary: The score of air on nas is clearly below its best. Run chinwag status on it.

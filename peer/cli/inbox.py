@@ -55,7 +55,7 @@ class InboxItem:
     or left waiting.
     """
 
-    kind: RequestKind | Literal["device", "revocation", "software"]
+    kind: RequestKind | Literal["device", "revocation", "software", "model"]
     name: str
     sentence: str
     next: str
@@ -73,8 +73,9 @@ def inbox(lists_only: bool) -> None:
     """List everything that waits for your decision, and go through it item by item.
 
     The items are requests to take part in a task or study, updates that need your approval, held
-    questions, requests for scores, new devices and revocations to confirm, and software releases to
-    install. Reviewing an item shows its terms, and nothing is granted until you confirm them.
+    questions, requests for scores, new devices and revocations to confirm, models that are held
+    back, and software releases to install. Reviewing an item shows its terms, and nothing is
+    granted until you confirm them.
 
     A task or study reads the default dataset, unless you answer "other data".
 
@@ -126,6 +127,12 @@ def list_waiting(
                         is_name_unique=names.count(activity.name) == 1,
                     )
                 )
+    for task in status.tasks:
+        if task.model_history and task.model_history.held:
+            reference = task.name if names.count(task.name) <= 1 else task.id[:SHORT_ID_DIGITS]
+            command = shlex.join(["chinwag", "model", "history", reference])
+            sentence = f"{task.name}: {task.model_history.summary}"
+            items.append(InboxItem("model", task.name, sentence, command))
     updates = status.updates
     if updates and updates.state in INSTALLABLE_STATES and not updates.install_at:
         assert updates.release is not None

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from ..core.events import TaskId
     from ..core.model_state.model_count import ModelCount
     from ..core.persisted_records import KeepResult, Saved
+    from ..core.tasks.model_history import KeptModel
     from ..home.config import TaskTable
     from ..learning.encoded_dataset import InputConventions
     from ..learning.fitted_models import Model
@@ -57,6 +58,12 @@ class StoredModel:
     """The way in which the training file writes its categories, times and numbers."""
     fallback_note: str | None = None
     """The note that says what is served while the training file cannot be used."""
+    kept: KeptModel | None = None
+    """The kept model that is served instead of the newest, if any."""
+
+    @property
+    def version(self) -> int | None:
+        return None if self.kept is None else self.kept.version
 
     @property
     def metric(self) -> str | None:
@@ -69,7 +76,9 @@ class StoredModel:
     def about(self) -> str:
         """Describe the model's task, peer count, row count and epoch in one line."""
         origin = _describe_origin(self.model)
-        if self.result.part != "weights":  # Weights belong to a training run, which spans epochs.
+        if self.kept is not None:
+            origin += f", version {self.version}"
+        elif self.result.part != "weights":  # Weights belong to a training run, which spans epochs.
             origin += f", epoch {self.epoch}"
         return f"{self.task.name} ({self.task.model}), {origin}{_describe_variant(self.model)}"
 
@@ -129,6 +138,7 @@ class _SharedResult:
     statistics: Arrays
     weights: Arrays | None
     total: Total | None
+    kept: KeptModel | None = None
 
     def with_models(self, models: Iterable[Model]) -> StoredModel:
         """Return the task with one of `models` for each target."""
@@ -136,11 +146,16 @@ class _SharedResult:
 
         task = self.task
         count = None
-        if not task.has_private_sums:
+        if self.kept is not None:
+            count = self.kept.count
+        elif not task.has_private_sums:
             trained = self.result if self.weights is not None else None
             averaged = self.saved.results.get((self.result.task, "statistics"))
             count = count_model(averaged, trained, self.statistics)
         counted = tuple(_add_count(each, count, is_submodel=task.has_submodels) for each in models)
+        if self.kept is not None:
+            about = counted[0].about | {"model_version": self.kept.version}
+            counted = (replace(counted[0], about=about),)
         return StoredModel(
             self.task_id,
             task,
@@ -151,6 +166,7 @@ class _SharedResult:
             self.table,
             counted if task.extra_targets else (),
             self.total,
+            kept=self.kept,
         )
 
     def to_served_task(self) -> ServedTask:
@@ -160,7 +176,8 @@ class _SharedResult:
         arrays |= {f"weights/{name}": array for name, array in (self.weights or {}).items()}
         if self.total is not None:
             arrays |= self.total.to_arrays()
-        return ServedTask(self.task_id, self.task, self.saved, self.table, arrays)
+        version = None if self.kept is None else self.kept.version
+        return ServedTask(self.task_id, self.task, self.saved, self.table, arrays, version)
 
 
 def _describe_origin(model: Model) -> str:
@@ -410,10 +427,11 @@ def _fit_shared(home: Path, shared: _SharedResult) -> StoredModel:
 def _load_shared_result(home: Path, name: str | None, use: str | None) -> _SharedResult:
     from protocol.cards.task_drafts import switch_to_mixture
 
+    from ..core.tasks.model_history import ModelHistory
     from .task_lookup import load_saved_task, open_data_sources
 
     task_id, task, saved = load_saved_task(home, name, for_model=True)
-    latest = find_published_result(saved, task_id, task) or _find_local_model(saved, task_id)
+    latest = find_served_result(saved, task_id, task) or _find_local_model(saved, task_id)
     if latest is None:
         decision = saved.tasks[task_id].decision
         remedies = {
@@ -429,7 +447,8 @@ def _load_shared_result(home: Path, name: str | None, use: str | None) -> _Share
     if table.serves_mixture:
         task = switch_to_mixture(task)
     total = _find_total(saved, task_id, task, result)
-    shared = _SharedResult(task_id, task, saved, table, result, statistics, weights, total)
+    kept = ModelHistory.from_saved(saved, task_id).served
+    shared = _SharedResult(task_id, task, saved, table, result, statistics, weights, total, kept)
     return shared if (use or table.variant) == "shared" else _add_newer_classes(shared)
 
 
@@ -466,6 +485,21 @@ def _find_local_model(saved: Saved, task_id: TaskId) -> tuple[KeepResult, Arrays
         return None
     statistics, weights = split_local_model(result.arrays)
     return result, statistics, weights
+
+
+def find_served_result(
+    saved: Saved, task_id: TaskId, task: Task
+) -> tuple[KeepResult, Arrays, Arrays | None] | None:
+    """Like `find_published_result`, but return a kept model while that is served instead."""
+    from ..core.gossip.state.sgd_replica import select_prefix
+    from ..core.tasks.model_history import ModelHistory
+
+    history = ModelHistory.from_saved(saved, task_id)
+    if history.served is None:
+        return find_published_result(saved, task_id, task)
+    result = history.get_result(history.served)
+    arrays = result.arrays
+    return result, select_prefix(arrays, "statistics/"), select_prefix(arrays, "weights/")
 
 
 def find_published_result(

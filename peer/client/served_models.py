@@ -29,18 +29,22 @@ from . import routes
 
 
 class ServedTask(NamedTuple):
-    """A task with this device's settings for it, and the arrays of its shared model."""
+    """A task with this device's settings for it, and the arrays of its shared model.
+
+    `version` names that model if it is a kept one.
+    """
 
     task_id: TaskId
     task: Task
     saved: Saved
     table: TaskTable
     arrays: Arrays
+    version: int | None = None
 
     def observe_basis(self) -> Basis:
         serving = Serving(**self.table.serving)
         digest = serving.add_rules_version(hash_shared_model(self.arrays))
-        return Basis(serving, RowsVersion.observe(self.table), digest)
+        return Basis(serving, RowsVersion.observe(self.table), digest, self.version)
 
 
 def obtain_served_model(home: Path, wanted: ServedTask) -> tuple[ServedModel, ServedIndex]:

@@ -195,6 +195,14 @@ class LeaveTask:
 
 
 @dataclass(frozen=True, slots=True)
+class ChooseVersion:
+    """The owner pins a kept model of a task, or with None ends a pin or a hold."""
+
+    task: TaskId
+    version: int | None
+
+
+@dataclass(frozen=True, slots=True)
 class Approve:
     """Event reporting that the device's owner allows a blocked secure aggregation to proceed,
     although it may expose local statistics.
@@ -347,6 +355,7 @@ LocalEvent = (
     AddTask
     | AcceptTask
     | Approve
+    | ChooseVersion
     | DeleteSnapshots
     | LeaveTask
     | PauseSharing

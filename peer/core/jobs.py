@@ -127,6 +127,30 @@ class UpdateWeights(Job[JobDone], frozen=True):
     rehearsal_weight: float = 0.0
 
 
+class VersionQuery(Struct, frozen=True):
+    """A request to compare a job's model with the kept `versions` in the arrays `kept/<version>/…`.
+
+    Only those from `first_rival` on can cause a hold. `served` is the one that the device serves
+    instead of the job's model. If a hold `is_confirmed`, the local model need not be validated.
+    """
+
+    versions: tuple[int, ...]
+    first_rival: int = 0
+    served: int | None = None
+    is_settled: bool = True
+    is_confirmed: bool = False
+
+
+class VersionVerdict(Struct, frozen=True):
+    """The scores of kept models and of the newest, and how that compares with the `best`."""
+
+    scores: dict[int, float]
+    newest_score: float
+    best: int | None = None
+    is_worse: bool = False
+    has_recovered: bool = True
+
+
 class ModelScored(JobResult, frozen=True):
     """A model's scores on this device's test rows. `now` is None if they have no labels."""
 
@@ -135,6 +159,7 @@ class ModelScored(JobResult, frozen=True):
     importance: Mapping[str, float] | None = None
     assessment: Assessment | None = None
     submodels: Submodels | None = None
+    verdict: VersionVerdict | None = None
 
 
 class ScoreModel(Job[ModelScored], frozen=True):
@@ -144,6 +169,8 @@ class ScoreModel(Job[ModelScored], frozen=True):
     """True to return the evaluation statistics, which the devices pool."""
     is_explained: bool = False
     """True to compute the feature importances, and to look for a better model variant."""
+    comparison: VersionQuery | None = None
+    """If this names a served version, all but the evaluation statistics describe that one."""
 
 
 class NextStep(JobResult, frozen=True):

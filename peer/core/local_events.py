@@ -29,6 +29,11 @@ def route_local_event(
             return [*approval, *parts.commands.accept(task, now, at_once=at_once, grant=grant)]
         case ev.Approve(task):
             return parts.ledger.approve(task, now)
+        case ev.ChooseVersion(task, version):
+            participation = context.table.supported.get(task)
+            if participation is None:
+                return [CommandRejected("only tasks with a built-in model keep earlier models")]
+            return participation.versions.choose(version)
         case ev.DeleteSnapshots(task):
             return parts.ledger.delete_copies(task)
         case ev.LeaveTask(task, erase, at_once):

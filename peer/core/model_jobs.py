@@ -105,7 +105,8 @@ class RowPredicted(JobResult, frozen=True):
 
     `imputed` names the inputs that the row lacks, and `has_inputs` is False if it lacks all.
     `is_doubtful` is True if a note concerns the row's values, or the row is unfamiliar. If the row
-    cannot be predicted, `refusal` says why, and the predictions are empty.
+    cannot be predicted, `refusal` says why, and the predictions are empty. Here and in the other
+    results, `model_version` names a kept model that is served instead of the newest.
     """
 
     variant: str
@@ -117,6 +118,7 @@ class RowPredicted(JobResult, frozen=True):
     has_inputs: bool = True
     is_doubtful: bool = False
     refusal: str | None = None
+    model_version: int | UnsetType = UNSET
 
 
 class PredictRow(ModelQuery[RowPredicted], frozen=True):
@@ -161,6 +163,7 @@ class FilePredicted(JobResult, frozen=True):
     rows: int
     notes: list[str]
     refused: int = 0
+    model_version: int | UnsetType = UNSET
 
 
 class PredictFile(ModelQuery[FilePredicted], frozen=True):
@@ -185,6 +188,7 @@ class ModelExported(JobResult, frozen=True):
     """The model variant that was written."""
 
     variant: str
+    model_version: int | UnsetType = UNSET
 
 
 class ExportModel(ModelQuery[ModelExported], frozen=True):

@@ -257,6 +257,16 @@ class ScoreFell(TaskNotification, frozen=True, tag="score.fell"):
     rows: int
 
 
+class ModelSwitched(TaskNotification, frozen=True, tag="model.switched"):
+    """The device serves the kept model `version` from now on, or the newest model if that is None.
+
+    The `reason` is "held", "recovered", "pinned", "latest", or "deleted" after a new run.
+    """
+
+    version: int | None
+    reason: str
+
+
 # Gossip
 
 

@@ -54,6 +54,7 @@ from .tasks.cell_warnings import (
 from .tasks.consent_text import FROZEN_REMOVAL, describe_removal, fit_to_members
 from .tasks.data_waits import find_file_wait, find_label_wait, is_file_unusable
 from .tasks.departure_advice import DepartureAdvisor
+from .tasks.history_status import describe_history, list_history_messages
 from .tasks.lifecycle import TaskLifecycle
 from .tasks.owner_decision import OwnerDecision
 from .tasks.participation import Participation
@@ -123,6 +124,7 @@ class StatusReporter:
             task_status |= add_messages(task_status, [*scales, *list_file_messages(p), *ignored])
             task_status |= add_messages(task_status, list_storage_messages(p.task))
             task_status |= describe_suspect_cells(p, task_status, scales_differ=bool(scales))
+            task_status |= self._describe_versions(p, task_status, now)
             record = ServedRecorder(self._exchanges.secagg, p, task_status, now).build()
             task_status |= describe_record(p, record)
             tasks.append(task_status)
@@ -152,6 +154,19 @@ class StatusReporter:
             "tasks": tasks,
             **self._membership.status(now),
         }
+
+    def _describe_versions(
+        self, participation: Participation, status: TaskStatus, now: Seconds
+    ) -> TaskStatus:
+        """Return the status field `model_history`, and the messages that follow from it."""
+        history = participation.versions.history
+        if not history.index.models and history.index.end is None:
+            return {}
+        task = participation.task
+        statistics = participation.statistics.result
+        versions = describe_history(history, task, statistics, self._view.name, now)
+        fields: TaskStatus = add_messages(status, list_history_messages(versions, task.name))
+        return {**fields, "model_history": versions}
 
     def _describe_state(
         self,

@@ -51,7 +51,7 @@ class ServingInputs(NamedTuple):
     `is_learning` is False while the task may not share or has ended. The core then leaves changes
     of its file unread. `run` numbers the gossip training behind the arrays. A new run begins when
     rows are withdrawn. `final_round` counts the exchanges of a gossip training that has ended, and
-    `is_training` is True while one is under way.
+    `is_training` is True while one is under way. `version` names the arrays of a kept model.
     """
 
     card: bytes
@@ -63,6 +63,7 @@ class ServingInputs(NamedTuple):
     run: int = 0
     final_round: int | None = None
     is_training: bool = False
+    version: int | None = None
 
 
 class _Read(NamedTuple):
@@ -228,7 +229,8 @@ def _plan_renewal(state: _TaskState, inputs: ServingInputs) -> RenewModel:
     """Return the job that would store the present model, with the trainer's rows if they apply."""
     rows = RowsVersion.observe(inputs.table)
     serving = Serving(**inputs.table.serving)
-    basis = Basis(serving, rows, serving.add_rules_version(state.hash_model(inputs.arrays)))
+    digest = serving.add_rules_version(state.hash_model(inputs.arrays))
+    basis = Basis(serving, rows, digest, inputs.version)
     if state.read is not None and state.read.rows != rows and not inputs.is_learning:
         state.read = None  # The trainer's rows are outdated, and nothing will replace them.
     read = state.read
@@ -243,5 +245,5 @@ def _is_still_valid(index: ServedIndex | None, inputs: ServingInputs | None) -> 
     if index is None or inputs is None:
         return False
     rows = RowsVersion.observe(inputs.table)
-    basis = Basis(Serving(**inputs.table.serving), rows, index.basis.model)
+    basis = Basis(Serving(**inputs.table.serving), rows, index.basis.model, inputs.version)
     return basis.has_settings_of(index.basis) and rows.stamp in (None, index.basis.rows.stamp)

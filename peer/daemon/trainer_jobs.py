@@ -19,12 +19,14 @@ from ..core.events import (
     Train,
     Trained,
 )
-from ..core.jobs import Job, JobFailed, LoadRows, R_co, RowsOpened
+from ..core.jobs import Job, JobFailed, JobResult, LoadRows, R_co, RowsOpened
 from ..core.model_jobs import (
     CompareVariants,
     ExportModel,
     FilePredicted,
+    ModelExported,
     ModelQuery,
+    NewestPredicted,
     PredictNewest,
     PredictRow,
     RowPredicted,
@@ -35,6 +37,7 @@ from ..core.node import Node
 from ..core.release_rule.jobs import DeleteCopies, LoadLegacyRows
 from ..core.software_distribution import ReleaseJob
 from ..core.studies.jobs import ReadStudyRows, StudyFileRegistered
+from ..core.tasks.model_history import KeptModel
 from ..core.tasks.owner_decision import OwnerDecision
 from ..core.tasks.serving_revision import find_serving_revision
 from ..home.config import Home, TaskTable
@@ -266,15 +269,20 @@ class TrainerJobs:
         arrays = self._get_served_arrays(task)
         if arrays is None:
             return None
+        kept = self._get_kept_model(task)
+        version = None if kept is None else kept.version
+        if index is not None and index.basis.version != version:
+            index = None  # A hold has begun or ended during the renewal.
         choice = self._sources.table(task, self.find_name(task)).serving
         serving = Serving(**(choice | {"use": "shared"} if is_replaced else choice))
-        job = UseModel(self._node.card(task), serving, query, is_stored=index is not None)
+        asked = self._count_kept_model(task, query)
+        job = UseModel(self._node.card(task), serving, asked, is_stored=index is not None)
         request = Train(task, job, arrays)
         if isinstance(query, PredictNewest):
             response = await self._newest_predictions.run(request)
         else:
             response = await self.trainer.run(request)
-        result = response.result
+        result = _name_version(response.result, version)
         if index and index.problem and isinstance(result, RowPredicted | FilePredicted):
             note = describe_fallback(result.variant, index.problem)
             result = msgspec.structs.replace(result, notes=[note, *result.notes])
@@ -282,6 +290,15 @@ class TrainerJobs:
             note = "This is the model of an earlier revision, because this device has no joint model of the current one."
             result = msgspec.structs.replace(result, notes=[note, *result.notes])
         return cast("R_co | JobFailed", result)
+
+    def _count_kept_model(self, task: TaskId, query: ModelQuery[Any]) -> ModelQuery[Any]:
+        """Give the export of a kept model its own numbers of devices and rows, and its version."""
+        kept = self._get_kept_model(task)
+        if kept is None or not isinstance(query, ExportModel):
+            return query
+        count = {"peers": float(kept.count.peers), "rows": kept.count.rows}
+        fields = {**count, **kept.count.to_flags(), "model_version": kept.version}
+        return msgspec.structs.replace(query, count=fields)
 
     def _find_served_task(self, task: TaskId) -> TaskId:
         revisions = self._node.list_revisions(task)
@@ -311,12 +328,19 @@ class TrainerJobs:
         weights = participation.gossip_weights
         if weights is None or weights.result is None:
             return inputs
+        if (kept := participation.versions.served) is not None:
+            return inputs._replace(run=weights.served.run_number, version=kept.version)
         final_round = weights.result.facts["exchanges"] if weights.served.is_resting else None
         is_starting = weights.served.is_local and not participation.is_alone
         is_training = is_starting or weights.progress is not None
         return inputs._replace(
             run=weights.served.run_number, final_round=final_round, is_training=is_training
         )
+
+    def _get_kept_model(self, task: TaskId) -> KeptModel | None:
+        """Return the kept model that is served instead of the newest, if any."""
+        participation = self._node.participations.get(task)
+        return None if participation is None else participation.versions.served
 
     def _build_settings(self, task: TaskId, table: TaskTable) -> ReadSettings:
         first_revision = [task, *self._node.lineage.list_former(task)][-1]
@@ -484,6 +508,15 @@ class TrainerJobs:
             for task, name in names.items()
             if task not in self._reading
         }
+
+
+def _name_version(result: JobResult, version: int | None) -> JobResult:
+    """Return the answer to a query with the version of the kept model that gave it, if any."""
+    if isinstance(result, NewestPredicted) and result.row is not None:
+        return msgspec.structs.replace(result, row=_name_version(result.row, version))
+    if isinstance(result, RowPredicted | FilePredicted | ModelExported) and version is not None:
+        return msgspec.structs.replace(result, model_version=version)
+    return result
 
 
 def _needs_another_read(response: Trained) -> bool:

@@ -61,15 +61,23 @@ class RowsVersion(msgspec.Struct, frozen=True):
 
 
 class Basis(msgspec.Struct, frozen=True):
-    """The inputs of a served model: the owner's choice, the rows and the shared model's digest."""
+    """The inputs of a served model: the owner's choice, the rows and the shared model's digest.
+
+    `version` names that shared model if it is a kept one.
+    """
 
     serving: Serving
     rows: RowsVersion
     model: str
+    version: int | None = None
+
+    def has_choice_of(self, other: Basis) -> bool:
+        """Return True if both have the same variant, and the same kept model or none."""
+        return self.serving == other.serving and self.version == other.version
 
     def has_settings_of(self, other: Basis) -> bool:
-        """Return True if the owner has chosen the same variant, file, mapping and split in both."""
-        return self.serving == other.serving and self.rows.settings == other.rows.settings
+        """Return True if both have the same choice of model, file, mapping and split."""
+        return self.has_choice_of(other) and self.rows.settings == other.rows.settings
 
 
 class ServedIndex(msgspec.Struct, frozen=True):

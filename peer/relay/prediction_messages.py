@@ -136,6 +136,8 @@ def format_prediction(result: RowPredicted | JobFailed | None) -> dict[str, Any]
     # The names or values of the inputs would tell the broker which sensor is off.
     flags = {"is_imputed": bool(result.imputed), "is_doubtful": result.is_doubtful}
     payload = _omit_empty_fields(result.now) | flags
+    if result.model_version:
+        payload["model_version"] = result.model_version
     if result.targets:
         payload["targets"] = {each.name: _omit_empty_fields(each.now) for each in result.targets}
     return payload

@@ -41,5 +41,6 @@ def read_served(task: TaskStatus) -> Served:
         is_converged=origin == "joint" and not (is_working or is_unfinished),
         phase="ended" if task.state in ("left", "ended") else phase,
         progress=progress,
+        version=None,
     )
     return cast("Served", record)

@@ -148,8 +148,9 @@ class SuspectCell(ResponseModel, frozen=True):
 class Served(ResponseModel, frozen=True):
     """The shared model with which this device predicts, as far as the device can know it.
 
-    `revision` and `run` identify it; only gossip-trained models have runs. `contributors` is null
-    where only their number is known. `own_rows` compares it with the rows that were last read.
+    `revision` and `run` identify it; only gossip-trained models have runs. `version` names a kept
+    model that is served instead of the newest. `contributors` is null where only their number is
+    known. `own_rows` compares it with the rows that were last read.
     They are not "current" if `is_source_unusable`, which only a running task reports.
     `is_unfinished` marks the intermediate result of a training.
 
@@ -173,6 +174,38 @@ class Served(ResponseModel, frozen=True):
     phase: Literal["working", "waiting", "stalled", "converged", "ended"]
     progress: float | None
     wait: str | None
+    version: int | None = None
+
+
+class KeptVersion(ResponseModel, frozen=True):
+    """A settled model that this device has kept, with its accuracy or R² on the device's rows.
+
+    In a large network, `devices` names only some of the `n_devices`.
+    """
+
+    version: int
+    kept_at: float
+    n_devices: int
+    n_rows: int
+    devices: list[str]
+    score: float | None
+
+
+class ModelVersions(ResponseModel, frozen=True):
+    """The kept models of a gossip-trained task, oldest first.
+
+    The device serves the version `pinned`, or the version `held` while the newest model is clearly
+    worse, or the newest if both are null. `changed_devices` have changed their rows since the
+    better model, as far as this device knows. `summary` explains this, or the last deletion of kept
+    models. It `is_notable` if it concerns the served model.
+    """
+
+    models: list[KeptVersion]
+    pinned: int | None
+    held: int | None
+    changed_devices: list[str] | None
+    summary: str | None
+    is_notable: bool
 
 
 class Withdrawal(ResponseModel, frozen=True):

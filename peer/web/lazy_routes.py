@@ -29,6 +29,7 @@ PATH_PREFIXES: Final = {
     "forecasts": ("/forecast",),
     "media": ("/media/", "/predict/"),
     "media_datasets": ("/media-datasets",),
+    "model_history": ("/models/",),
     "models": ("/models", "/predict/"),
     "own_devices": ("/own-devices",),
     "phones": ("/phones",),

@@ -33,10 +33,13 @@ from ..core.jobs import (
     ScoreModel,
     TrainSecurely,
     UpdateWeights,
+    VersionQuery,
+    VersionVerdict,
 )
-from ..core.model_jobs import PredictNewest, Serving, UseModel
+from ..core.model_jobs import PredictNewest, UseModel
+from ..core.tasks.model_history import can_keep_models
 from ..home.moved_files import suggest_relocation
-from ..home.served_files import ServedFile, ServedIndex
+from ..home.served_files import Basis, ServedFile, ServedIndex
 from ..learning.embeddings import find_embedding
 from ..learning.encoded_dataset import Rows
 from ..learning.errors import DataError
@@ -105,6 +108,7 @@ from .served_answers import answer_query
 from .served_model import ServedModel, read_served_model, store_served_model
 from .serving import ModelServer, select_scored_rows
 from .task_snapshots import TaskSnapshots
+from .version_comparison import VersionComparison
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -277,6 +281,17 @@ def fit_local_model(task: Task, rows: Rows) -> Model:
     return model
 
 
+def compare_versions(
+    task: Task, comparison: VersionComparison, query: VersionQuery, arrays: Arrays
+) -> VersionVerdict:
+    """Compare the model in a scoring job's arrays with the kept models in them."""
+    kept = {
+        version: fit(task, *split_model_arrays(select_prefixed(f"kept/{version}/", arrays)))
+        for version in query.versions
+    }
+    return comparison.judge(fit(task, *split_model_arrays(arrays)), kept, query)
+
+
 class JobRunner:
     """Runs all jobs in the worker process, and keeps each task's dataset in memory between them.
 
@@ -294,6 +309,7 @@ class JobRunner:
         self._runs: dict[bytes, AlgorithmRuns[JobOutput]] = {}
         self._tree_limits: dict[bytes, TreeLimits] = {}
         self._predictors: dict[bytes, RowPredictor] = {}
+        self._comparisons: dict[bytes, VersionComparison] = {}
 
     def run(self, job: Job[JobResult], task: bytes, arrays: Arrays) -> JobOutput:
         """Run a job for a task, and return its arrays and its result.
@@ -338,15 +354,23 @@ class JobRunner:
         if dataset.task.epsilon is not None and not len(dataset.train):
             return {}, ModelScored(now=None)
         predictor = self._predictors[task]
-        assessment = predictor.assess(*split_model_arrays(arrays), is_settled=job.is_explained)
-        evaluation, scores = dataset.score(job, arrays, predictor.get_assessed_predictions())
+        query = job.comparison
+        served = arrays
+        if query is not None and query.served is not None:
+            served = select_prefixed(f"kept/{query.served}/", arrays)
+        assessment = predictor.assess(*split_model_arrays(served), is_settled=job.is_explained)
+        evaluation, scores = dataset.score(job, served, predictor.get_assessed_predictions())
         released_test = self._snapshots.released_test.get(task, dataset.test)
-        if job.is_evaluated and released_test is not dataset.test:
+        # The joint score is that of the newest model, whichever this device serves.
+        if job.is_evaluated and (released_test is not dataset.test or served is not arrays):
             evaluation = {}
             if len(released_test):
                 released = TaskDataset(dataset.task, dataset.train, released_test)
                 evaluation, _ = released.score(ScoreModel(is_evaluated=True), arrays)
-        return evaluation, msgspec.structs.replace(scores, assessment=assessment)
+        verdict = None
+        if query is not None and len(dataset.train):
+            verdict = compare_versions(dataset.task, self._comparisons[task], query, arrays)
+        return evaluation, msgspec.structs.replace(scores, assessment=assessment, verdict=verdict)
 
     def _train_securely(self, task: bytes, job: TrainSecurely, arrays: Arrays) -> JobOutput:
         dataset = self._get_dataset(task)
@@ -456,6 +480,8 @@ class JobRunner:
                 arrays = drop_fingerprints(arrays)
         self._datasets[task_id] = dataset
         self._predictors[task_id] = _create_predictor(task, split, baselines)
+        if can_keep_models(task):
+            self._comparisons[task_id] = VersionComparison(split, partial(fit_local_model, task))
         return arrays, result
 
     def _fit_locally(
@@ -486,6 +512,7 @@ class JobRunner:
     def _free_rows(self, task: bytes) -> None:
         self._datasets.pop(task, None)
         self._predictors.pop(task, None)
+        self._comparisons.pop(task, None)
         self._snapshots.detach_released_test(task)
         release_free_memory()
 
@@ -557,7 +584,7 @@ def renew_model(
         predictor = predictor or _read_predictor(home, task, job.settings)
     except DataError as error:
         problem = error.sentence
-        served = _serve_without_rows(file, task, job.basis.serving, arrays)
+        served = _serve_without_rows(file, task, job.basis, arrays)
     else:
         shared = fit_shared_models(predictor, arrays)
         served = predictor.serve(shared, job.basis.serving)
@@ -576,15 +603,13 @@ def renew_model(
     return served, index
 
 
-def _serve_without_rows(
-    file: ServedFile, task: Task, serving: Serving, arrays: Arrays
-) -> ServedModel:
+def _serve_without_rows(file: ServedFile, task: Task, basis: Basis, arrays: Arrays) -> ServedModel:
     index = file.read_index()
     stored = read_served_model(file, task)
-    if index and stored and index.basis.serving == serving and stored.first.has_labels:
+    if index and stored and index.basis.has_choice_of(basis) and stored.first.has_labels:
         return stored
     predictor = RowPredictor(task)
-    served = predictor.serve(fit_shared_models(predictor, arrays), serving)
+    served = predictor.serve(fit_shared_models(predictor, arrays), basis.serving)
     # New rows must still be converted to the time zones of the training rows.
     return served if stored is None else replace(served, conventions=stored.conventions)
 

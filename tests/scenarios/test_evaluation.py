@@ -10,7 +10,7 @@ import pytest
 
 from peer.core.events import Notify, Seconds
 from peer.core.jobs import ScoreModel
-from peer.core.tasks.score_tracker import compute_noise_margin, compute_reference_score
+from peer.core.tasks.score_tracker import compute_noise_margin
 from peer.learning.models import fit
 from protocol.exchange import Epoch
 from scenarios.sim.host import JOB_S, SimulatedHost
@@ -118,18 +118,17 @@ def test_score_drop_raises_one_alarm_until_recovery() -> None:
         node._tasks[done.task_id].scoring,
         node._tasks[done.task_id].rows.opened.test_rows,
     )
-    usual = compute_reference_score([s.now for s in scoring.past])
-    assert usual is not None
+    usual = scoring.history.best.score
     beyond = usual - 1.01 * compute_noise_margin(usual, rows_tested, True)
     heard = [
         a.kind
         for score in (usual, beyond, beyond, usual)
-        for a in scoring._update_alarm(score, rows_tested)
+        for a in scoring._update_alarm(score, rows_tested, done.queue.now)
         if isinstance(a, Notify)
     ]
     assert heard == ["score.fell"]
     assert scoring.alarm is None
-    scoring._update_alarm(beyond, rows_tested)
+    scoring._update_alarm(beyond, rows_tested, done.queue.now)
     assert "fell from" in node.status(Seconds(done.queue.now))["tasks"][0]["alarm"]
 
 
@@ -146,8 +145,3 @@ def test_sampling_noise_rarely_raises_alarm(is_accuracy: bool) -> None:
             y + noise - (y + noise).mean(1, keepdims=True)
         ).sum(1)
     assert (usual - found > compute_noise_margin(usual, rows_tested, is_accuracy)).mean() < 0.005
-
-
-def test_reference_score_needs_enough_history() -> None:
-    assert compute_reference_score([0.9] * 4) is None
-    assert compute_reference_score([0.1] * 5 + [0.9] * 5) == 0.9

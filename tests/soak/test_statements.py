@@ -80,8 +80,10 @@ KNOWN_SEQUENCES = (
     ("targets", 0, "delete-rows"),
     ("network", 12, "sleep pause-and-resume save-again delete-rows"),
     ("wide-weights", 0, "sleep delete-rows add-rows"),
+    ("weights", 0, "pin leave"),
+    ("weights", 0, "add-bad-batch delete-rows"),
 )
-"""Sequences that once cost a model, or in which a statement was untrue."""
+"""Sequences that once cost a model, in which a statement was untrue, or that end a pin or hold."""
 
 SAMPLED_SEQUENCES = [
     (kind, 0, " ".join(sequences.draw_events(kind, 0)))

@@ -35,6 +35,7 @@ from ..output_option import OUTPUT_FILE
 from ..root_command import Command, Group
 from ..tasks.evaluation_options import OPTIONS, add_variant_options, resolve_variant
 from .compare import compare
+from .history import choose_version, history, summarize_versions
 from .predict import evaluate
 from .scores import scores
 
@@ -49,6 +50,7 @@ def model() -> None:
 model.add_command(evaluate)
 model.add_command(compare)
 model.add_command(scores)
+model.add_command(history)
 
 
 @model.command("use", cls=Command, short_help="Choose the model that this device serves.")
@@ -57,7 +59,14 @@ model.add_command(scores)
 @click.option("--class-weight", **OPTIONS["--class-weight"])
 @click.option("--threshold", **OPTIONS["--threshold"])
 @click.option("--positive", **OPTIONS["--positive"])
-def use_model(task: str, **choices: Any) -> None:
+@click.option(
+    "--version",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Pin a kept model that chinwag model history lists.",
+)
+@click.option("--latest", is_flag=True, help="Serve the newest model, and end a pin or a hold.")
+def use_model(task: str, version: int | None, latest: bool, **choices: Any) -> None:
     """Choose the model of TASK that this device serves in commands, on the page and over REST and
     MQTT. Without a choice, show it.
 
@@ -72,6 +81,9 @@ def use_model(task: str, **choices: Any) -> None:
     The choice is local and sends nothing. Class weights and the threshold change the predicted
     class, not the probabilities. If you publish predictions, those of any other model
     reveal more about your rows than those of the shared one.
+
+    With --version, these variants build on a kept shared model. The pin lasts until --latest, or
+    until rows are withdrawn or the task is revised.
     """
     from ...home.config import TaskTable
     from ...learning.fitted_models import POSITIVE_CLASS
@@ -79,6 +91,8 @@ def use_model(task: str, **choices: Any) -> None:
     from .mixture_choice import choose_forecast_method, print_forecast_method
 
     out = get_output()
+    if version is not None and latest:
+        raise ControlError("Give either --version or --latest.", None, Exit.USAGE)
     if (
         task in (*VARIANTS, "mixture")
         and choices["use"] is None
@@ -90,6 +104,10 @@ def use_model(task: str, **choices: Any) -> None:
     sources = open_data_sources(out.home, saved)
     before = sources.table(task_id, card.name)
     description = {"name": card.name, "target": card.target.name, "classes": card.target.classes}
+    if version is not None or latest:
+        ServingChoice(**choices).apply(before, description)  # Refuse before anything changes.
+        choose_version(out.home, task, version)
+        task_id, card, saved = load_saved_task(out.home, task)
     if card.forecast is not None or choices["use"] == "mixture":
         use = choices.pop("use")
         table = choose_forecast_method(
@@ -105,6 +123,11 @@ def use_model(task: str, **choices: Any) -> None:
         lines.append(
             "While no cluster fits this device, a model of its own rows takes its place, except with predict --use shared."
         )
+    versions = summarize_versions(out.home, task_id, card, saved)
+    if versions.is_notable:
+        lines.append(str(versions.summary))
+    elif latest:
+        lines.append("It serves the newest model.")
     served = None
     has_model = find_published_result(saved, task_id, card) is not None
     if has_model and table.serving != TaskTable().serving:
@@ -124,14 +147,14 @@ def use_model(task: str, **choices: Any) -> None:
         sources.save_table(task_id, card.name, table, is_name_taken=False)
         if has_model:
             store_chosen_model(out.home, task)
-    out.print_result(
-        {
-            "task": card.name,
-            **table.serving,
-            "served": served if table.variant in ("best", "auto") else table.variant,
-        },
-        *lines,
-    )
+    result = {
+        "task": card.name,
+        **table.serving,
+        "served": served if table.variant in ("best", "auto") else table.variant,
+    }
+    if versions.models:
+        result["model_version"] = versions.pinned or versions.held
+    out.print_result(result, *lines)
     out.next(shlex.join(["chinwag", "compare", task]) if card.has_target else None)
 
 
@@ -281,6 +304,8 @@ def export(
         "bytes": len(content),
         "variant": card["variant"],
     }
+    if stored.version is not None:
+        result["model_version"] = stored.version
     out.print_result(result, summary)
     if not out.is_json:
         out.note(f"model: {stored.about()}")
@@ -323,7 +348,7 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
     from .participants import list_participants, load_device_names
 
     record = derive_task_record(stored.task)
-    names = load_device_names(home, stored)
+    names = load_device_names(home, stored.saved)
     points = stored.saved.scores.get(stored.task_id, ())
     live = fetch_task_status(home, stored)
     scores: dict[str, Any] = {
@@ -336,7 +361,8 @@ def _build_model_card(stored: StoredModel, home: Path) -> dict[str, Any]:
     by_target = {}
     if live is not None:
         scores["alone"] = live.alone
-        scores["network"] = live.evaluation
+        # The joint score is that of the newest model.
+        scores["network"] = live.evaluation if stored.kept is None else None
         if live.submodels:
             by_target = {target.name: target.score for target in live.submodels.targets}
     if points:

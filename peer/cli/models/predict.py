@@ -209,6 +209,8 @@ def predict(
             "out": str(Path(target).absolute()),
             "epoch": loaded.epoch,
         }
+        if isinstance(loaded, StoredModel) and loaded.version is not None:
+            result["model_version"] = loaded.version
         out.print_result(result, f"{plural(count, 'row')} predicted into {target}")
     _note_model(out, loaded)
     for line in loaded.describe_targets() if isinstance(loaded, StoredModel) else ():

@@ -62,7 +62,8 @@ def wait(name: str, devices: int, timeout_s: int) -> None:
     The model covers what this device's data held when the command began, and all work that the
     device has heard of and that proceeds by itself. If a change awaits a sleeping device, a
     deadline, more rows, an approval or budget, the command returns with a note. It forces no
-    release and spends no budget. Custom models, vertical tasks and studies cannot be awaited.
+    release and spends no budget. If this device holds back the new model, the command says so
+    and succeeds. Custom models, vertical tasks and studies cannot be awaited.
 
     After the timeout, the command names the cause and exits with 8. It fails at once if the task
     was left or has ended without such a model. Instead of succeeding while this device's data
@@ -151,8 +152,10 @@ def find_obstacle(task: TaskStatus, n_devices: int) -> str | None:
     """Return the reason why a task has no converged model of `n_devices` yet, or None if it has."""
     served = read_served(task)
     reasons = [why.rstrip(".") for why in _list_reasons(task)]
-    if (served.n_devices or 0) < n_devices:
-        reasons.insert(0, f"the model holds {served.n_devices or 0} of {n_devices} devices")
+    # A kept model gains no devices, so the training that goes on behind it counts.
+    n_held = (task.peers if served.version else served.n_devices) or 0
+    if n_held < n_devices:
+        reasons.insert(0, f"the model holds {n_held} of {n_devices} devices")
     elif served.is_converged:
         return None
     elif served.phase == "working" and served.progress is not None:
@@ -168,6 +171,8 @@ def list_notes(task: TaskStatus) -> list[str]:
     """Return the limits of a converged model: what it awaits, lacks or cannot erase."""
     served = read_served(task)
     notes = [*_list_reasons(task), OWN_ROWS_NOTES.get(served.own_rows), task.notice]
+    if task.model_history and task.model_history.is_notable:
+        notes.append(task.model_history.summary)
     if task.coverage:
         notes.append(task.coverage.summary)
     if served.may_hold_removed_rows:

@@ -48,6 +48,7 @@ from .result_fetches import ResultFetches
 from .score_history import HISTORY_PART
 from .score_jobs import ScoreJobs
 from .score_tracker import ScoreTracker
+from .served_versions import ServedVersions
 from .sharing_state import SharingState
 from .state_factory import create_parts
 from .summary import describe
@@ -129,7 +130,10 @@ class Participation:
         self.scoring = ScoreTracker(
             task_id, task, saved.scores.get(task_id, ()), results.get(HISTORY_PART)
         )
-        self.score_jobs = ScoreJobs(context, self.statistics, self._model, self.scoring)
+        self.versions = ServedVersions(context, self.gossip_weights, self.scoring)
+        self.score_jobs = ScoreJobs(
+            context, self.statistics, self._model, self.scoring, self.versions
+        )
         self.exchanges = self.scoring.past[-1].exchanges if self.scoring.past else 0
         self.bytes_sent = self.bytes_received = 0
         self._fault_notice: Notify | None = None
@@ -193,6 +197,7 @@ class Participation:
         self.earlier_model.wait.erase()
         self.contributor_wait.change(WaitState())
         self.scoring.forget()
+        self.versions.erase()
         self.is_erased = True
 
     def end_waits(self, now: float) -> list[StoredRecord]:
@@ -502,6 +507,7 @@ class Participation:
     def _adopt_rows(self, opened: RowsOpened, arrays: Arrays, now: float) -> list[Action]:
         self.rows.adopt(opened)
         self.scoring.is_due = True
+        self.versions.history.index.scores.clear()
         notice = TaskOpened(self.task.name, opened)
         if not self.rows.are_enough:
             self._withdraw()
@@ -530,6 +536,7 @@ class Participation:
         self.is_alone = is_alone
         self._has_ended = self.sharing.has_ended(now)
         actions = self._start_due_work(partners, now, awaits_partners)
+        actions += self.versions.delete_outdated(now)
         if self._fault_notice is not None:
             actions.append(self._fault_notice)
             self._fault_notice = None
@@ -549,6 +556,7 @@ class Participation:
         actions = self._publish(partners, now) if self.statistics.is_taking_part else []
         for part in self.parts.values():
             records += part.synchronize(now)
+        records += self.versions.keep(now)
         if records:
             actions.append(Persist(tuple(records)))
         has_shared_scaling = self._model.scale is not None
@@ -641,9 +649,11 @@ class Participation:
     # Status
 
     def get_model_arrays(self) -> Arrays | None:
-        """Return the current model's arrays for a prediction job, or None if there is no model
+        """Return the served model's arrays for a prediction job, or None if there is no model
         yet.
         """
+        if (kept := self.versions.served) is not None:
+            return self.versions.history.get_result(kept).arrays
         model = self._model.get_model_arrays()
         return flatten_parts(model) if model is not None else None
 

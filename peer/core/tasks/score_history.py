@@ -36,6 +36,21 @@ class CellArrival(NamedTuple):
     now: float | None
 
 
+class BestScore(NamedTuple):
+    """The best score of a settled joint model, and the number of test rows behind it."""
+
+    score: float
+    rows: int
+
+
+class ScoreFall(NamedTuple):
+    """A score that was clearly below the `best` one, and the time at which it was found."""
+
+    best: float
+    score: float
+    at: float
+
+
 class ScoreHistory:
     """A task's local-only and federated model scores over time, downsampled for charts, with the
     times at which peers joined.
@@ -54,6 +69,11 @@ class ScoreHistory:
         arrival = None if saved is None else saved.facts.get("arrival")
         self.arrival = None if arrival is None else CellArrival(*arrival)
         """None until the first scores are recorded."""
+        best = None if saved is None else saved.facts.get("best")
+        self.best = None if best is None else BestScore(*best)
+        fall = None if saved is None else saved.facts.get("fall")
+        self.fall = None if fall is None else ScoreFall(*fall)
+        """The cause of the alarm, until the score has recovered."""
         if saved is None:
             for at, score in scores:
                 append_point(self.now, at, score)
@@ -94,6 +114,8 @@ class ScoreHistory:
         facts = {
             "joined": [[at, peer, name] for peer, (at, name) in self._joined.items()],
             "arrival": None if self.arrival is None else list(self.arrival),
+            "best": None if self.best is None else list(self.best),
+            "fall": None if self.fall is None else list(self.fall),
         }
         return KeepResult(self._task_id, HISTORY_PART, Epoch(0, PeerId(b"")), arrays, facts)
 
@@ -102,6 +124,8 @@ class ScoreHistory:
         self.now.clear()
         self._joined.clear()
         self.arrival = None
+        self.best = None
+        self.fall = None
 
 
 def append_point(points: Points, at: float, score: float) -> None:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from ..events import Action, Persist, Train, Trained
+from ...learning.stats.sufficient_statistics import has_several_peers
+from ..events import Action, Persist, Train, Trained, merge_persists
 from ..gossip.state.evaluation import EvaluationPart
 from ..gossip.state.statistics import StatisticsPart
 from ..gossip.state.weights import WeightsPart
@@ -10,19 +11,26 @@ from ..jobs import RowsOpened, ScoreModel
 from ..model_state import Part, TaskContext
 from ..model_state.base import flatten_parts
 from .score_tracker import ScoreTracker
+from .served_versions import ServedVersions
 
 
 class ScoreJobs:
     """Passes the model of the part `model` to the trainer, and its scores to the joint score."""
 
     def __init__(
-        self, context: TaskContext, statistics: StatisticsPart, model: Part, tracker: ScoreTracker
+        self,
+        context: TaskContext,
+        statistics: StatisticsPart,
+        model: Part,
+        tracker: ScoreTracker,
+        versions: ServedVersions,
     ) -> None:
         self._task_id = context.task_id
         self._parts = context.parts
         self._statistics = statistics
         self._model = model
         self._tracker = tracker
+        self._versions = versions
 
     @property
     def is_wanted(self) -> bool:
@@ -53,14 +61,16 @@ class ScoreJobs:
             tracker.defer(now)
             return []
         epoch = model.epoch if "evaluation" in self._parts else None
-        tracker.begin(now, epoch)
         is_evaluated = epoch is not None and self._statistics.is_taking_part
         result = self._model.result
         is_settled = result is not None and bool(result.facts["is_settled"])
+        is_joint = result is not None and has_several_peers(result.facts["peers"])
+        tracker.begin(now, epoch, is_final=is_settled and is_joint)
         is_explained = is_settled and (is_in_training_run or tracker.may_explain(now))
-        job = ScoreModel(is_evaluated, is_explained=is_explained)
+        comparison, kept = self._versions.plan_comparison(is_settled=is_settled)
+        job = ScoreModel(is_evaluated, is_explained, comparison)
         published: list[Action] = [Persist(model.records)] if model.records else []
-        return [*published, Train(self._task_id, job, flatten_parts(model.arrays))]
+        return [*published, Train(self._task_id, job, {**flatten_parts(model.arrays), **kept})]
 
     def _reuse_scores(self) -> None:
         """Carry the shared scores of a resting model into the epoch of the new statistics."""
@@ -80,4 +90,4 @@ class ScoreJobs:
         if (scores := self._tracker.take_evaluation()) is not None:
             for part in self._parts.values():
                 part.on_scored(*scores)
-        return actions
+        return merge_persists([*actions, *self._versions.on_scored(event)])

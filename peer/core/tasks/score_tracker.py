@@ -1,5 +1,5 @@
-"""Scheduling and tracking of model scores on local held-out data, with an alarm for significant
-drops.
+"""Scheduling and tracking of model scores on local held-out data, with an alarm that lasts
+while the score is clearly below its best.
 
 The trainer computes the scores, for a model supplied by `score_jobs.py`.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from statistics import median
+from datetime import UTC, datetime
 from typing import Final
 
 import msgspec
@@ -23,7 +23,7 @@ from ..events import Action, Persist, Seconds, TaskId, Trained
 from ..jobs import JobFailed, ModelScored, RowsOpened, ScoreModel
 from ..notifications import ScoreFell, ScoreRecorded, TaskFailed
 from ..persisted_records import AddScore, KeepResult
-from .score_history import ScoreHistory
+from .score_history import BestScore, ScoreFall, ScoreHistory
 from .status_fields import TaskStatus
 
 SCORE_EVERY_S: Final = 1.0
@@ -40,11 +40,6 @@ took, and its limit. Without it, a slow trainer would score after every local up
 EXPLAIN_EVERY_S: Final = 60.0
 """Minimum seconds between feature importance computations for continuously trained weights. Each
 may take a second.
-"""
-
-REFERENCE_WINDOW: Final = 5
-"""Number of recent scores whose median is the alarm's reference, so that one outlier has no
-effect.
 """
 
 ALARM_STANDARD_ERRORS: Final = 3.0
@@ -85,8 +80,6 @@ class ScoreTracker:
         self.past = list(saved)
         self.history = ScoreHistory(task_id, history, [(s.at, s.now) for s in saved])
         self.now: float | None = self.past[-1].now if self.past else None
-        self.alarm: str | None = None
-        """User-facing warning that the score has dropped, if it has."""
         self._detail = NO_SCORES
         """Additional metrics from the last scoring job, and the most recent feature importances."""
         self._explained_at = -math.inf
@@ -97,11 +90,23 @@ class ScoreTracker:
         self._begun_at = 0.0
         self._is_trained_by_gossip = "weights" in task.parts and not task.has_private_sums
         self._epoch: Epoch | None = None
+        self._is_final = True
         self._pending_evaluation: tuple[Epoch, Arrays] | None = None
 
     @property
     def is_wanted(self) -> bool:
         return self.is_due and not self.is_under_way and self._task.metric is not None
+
+    @property
+    def alarm(self) -> str | None:
+        """The warning that the score is clearly below its best. Each fall has a text of its own,
+        by which it is dismissed.
+        """
+        fall = self.history.fall
+        if fall is None:
+            return None
+        time = datetime.fromtimestamp(fall.at, UTC).strftime("%Y-%m-%d %H:%M")
+        return f"the score on this device's own rows fell from {fall.best:.3f} to {fall.score:.3f} at {time} UTC: check whether its data or another device's has changed"
 
     def defer(self, now: float) -> None:
         """Cancel the pending model evaluation, and allow the next one no sooner than
@@ -109,10 +114,11 @@ class ScoreTracker:
         """
         self.is_due, self.not_before = False, now + SCORE_EVERY_S
 
-    def begin(self, now: float, epoch: Epoch | None) -> None:
+    def begin(self, now: float, epoch: Epoch | None, *, is_final: bool = True) -> None:
         """Mark a model evaluation as running. `epoch` identifies the evaluated model, or is None if
-        the score will not be shared.
+        the score will not be shared. A settled joint model `is_final`.
         """
+        self._is_final = is_final
         self.defer(now)
         self.is_under_way, self._epoch = True, epoch
         self._begun_at = now
@@ -158,7 +164,7 @@ class ScoreTracker:
             return []
         current = float(scored.now)
         alone = None if opened is None else opened.alone
-        alarm = self._update_alarm(current, 0 if opened is None else opened.test_rows)
+        alarm = self._update_alarm(current, 0 if opened is None else opened.test_rows, now)
         # Secure aggregation needs an input from every member, even one without scores.
         if self._epoch is not None and (event.arrays or self._task.has_private_sums):
             self._pending_evaluation = self._epoch, event.arrays
@@ -208,7 +214,6 @@ class ScoreTracker:
         self.past.clear()
         self.history.forget()
         self.now = None
-        self.alarm = None
         self._detail = NO_SCORES
 
     def curve(self) -> list[list[float]]:
@@ -244,20 +249,33 @@ class ScoreTracker:
         status["joined"] = self.history.joined
         return status
 
-    def _update_alarm(self, score: float, rows: int) -> list[Action]:
-        """Raise the alarm if the score dropped significantly, which suggests distribution shift or
-        a Byzantine peer; otherwise clear it.
+    def _update_alarm(self, score: float, rows: int, now: float) -> list[Action]:
+        """Raise the alarm if the score is clearly below its best, which suggests bad rows, a
+        distribution shift or a Byzantine peer. Clear it once the score has recovered.
+
+        Only a settled joint model sets the best score or ends the alarm. A local model may have an
+        easier task, and one in training wavers.
         """
-        reference = compute_reference_score([s.now for s in self.past])
-        if reference is None or rows == 0:
+        history = self.history
+        if rows == 0:
             return []
-        if not self._has_fallen(reference, score, rows):
-            self.alarm = None
+        best = history.best
+        if best is None or not self._has_fallen(best.score, score, min(best.rows, rows)):
+            if self._is_final:
+                history.fall = None
+                candidates = filter(None, (best, BestScore(score, rows)))
+                history.best = max(candidates, key=self._find_lower_bound)
             return []
-        if self.alarm is not None:
+        # A dismissed alarm returns only after a further fall.
+        if history.fall is not None and not self._has_fallen(history.fall.score, score, rows):
             return []
-        self.alarm = f"the score on this device's own rows fell from {reference:.3f} to {score:.3f}: check whether its data has changed"
-        return [ScoreFell(self._task.name, usual=reference, now=score, rows=rows)]
+        history.fall = ScoreFall(best.score, score, now)
+        return [ScoreFell(self._task.name, usual=best.score, now=score, rows=rows)]
+
+    def _find_lower_bound(self, best: BestScore) -> float:
+        """Return a score less its noise, so that luck on a few rows does not stay the best."""
+        is_accuracy = self._task.is_classification
+        return best.score - compute_noise_margin(best.score, best.rows, is_accuracy)
 
 
 def _has_halved(before: float | None, after: float | None) -> bool:
@@ -271,13 +289,6 @@ def _locate_extreme_cell(opened: RowsOpened) -> str:
     """Return the place of the suspect cell that is not gross, or "" if there is none."""
     cells = [cell for cell in opened.suspect_cells if not cell.n_gross]
     return "".join(f"{cell.column} in {cell.location}" for cell in cells)
-
-
-def compute_reference_score(scores: list[float]) -> float | None:
-    """Return the median of the recent test scores, against which a drop is measured, or None if
-    there are too few.
-    """
-    return median(scores[-REFERENCE_WINDOW:]) if len(scores) >= REFERENCE_WINDOW else None
 
 
 def compute_noise_margin(reference: float, rows: int, is_accuracy: bool) -> float:

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
+from protocol.membership.identity import PeerId
 from protocol.release_rule.statements import Status
 
 from ...status.task_records import Served
@@ -18,6 +21,8 @@ from ..release_rule import ledger_waits
 from ..secagg.groups.group_readiness import TRANSIENT_CAUSES
 from ..secagg.sessions import SecAggCoordinator
 from ..secagg.statistics import SecureStatistics
+from .history_status import list_changed_devices
+from .model_history import KeptModel
 from .owner_decision import OwnerDecision
 from .participation import Participation
 from .participation_status import count_served_model, list_away, measure_progress
@@ -93,7 +98,7 @@ class ServedRecorder:
         is_incomplete = is_unfinished or own_rows is OwnRows.OUTDATED or served.refit.is_pending
         phase = self._find_phase(causes, is_incomplete=is_incomplete)
         is_at_rest = phase not in (Phase.WORKING, Phase.STALLED)
-        return Served(
+        record = Served(
             revision=served.task_id.hex(),
             run=None if weights is None else max(weights.served.run_number, 0),
             origin=origin.value,
@@ -109,6 +114,27 @@ class ServedRecorder:
             phase=phase.value,
             progress=measure_progress(self._newest),
             wait=causes[0].value if causes else None,
+        )
+        kept = served.versions.served
+        return record if kept is None else self._describe_kept(record, kept)
+
+    def _describe_kept(self, newest: Served, kept: KeptModel) -> Served:
+        """Return the record of a kept model, given that of the `newest` model of its run."""
+        changed = list_changed_devices(kept, self._served.statistics.result)
+        own_rows = newest.own_rows
+        if own_rows == "current" and changed is None:
+            own_rows = "unknown"
+        elif own_rows == "current" and self._context.me in (changed or ()):
+            own_rows = "outdated"
+        names = self._context.view.list_names(PeerId(bytes.fromhex(p)) for p in kept.contributors)
+        return replace(
+            newest,
+            version=kept.version,
+            n_devices=kept.count.peers,
+            n_rows=round(kept.count.rows),
+            is_estimated=kept.count.is_peers_estimated,
+            contributors=names if len(names) == kept.count.peers else None,
+            own_rows=own_rows,
         )
 
     def _list_causes(self) -> list[WaitCause]:
@@ -223,6 +249,8 @@ class ServedRecorder:
         if WaitCause.STALLED in causes:
             return Phase.STALLED
         if newest.rows.is_reading or any(cause in SELF_ENDING_CAUSES for cause in causes):
+            return Phase.WORKING
+        if newest.versions.awaits_verdict and newest.sharing.is_allowed and newest.rows.are_usable:
             return Phase.WORKING
         is_secure = newest.task.has_private_sums
         if self._is_aggregating(causes) if is_secure else self._is_gossiping(causes):

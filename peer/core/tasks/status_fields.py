@@ -16,6 +16,7 @@ from ...status.task_messages import TaskMessage
 from ...status.task_records import (
     Coverage,
     CustomProgress,
+    ModelVersions,
     PendingApproval,
     Served,
     SnapshotStatus,
@@ -45,6 +46,7 @@ class TaskStatus(TypedDict, total=False):
     cluster: str
     served: Served
     served_id: str
+    model_history: ModelVersions
     state: str
     wait: WaitStatus | None
     why: str | None

@@ -13,7 +13,7 @@ from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 
 from ..events import TaskId
 from ..gossip.state.served_weights import ServedPhase
-from ..persisted_records import EraseTask, HoldState, StoredRecord
+from ..persisted_records import EraseTask, HoldState, Record, StoredRecord
 from ..protocol_extension import NodeContext
 from .contributor_wait import WaitState, changes_only_description, mark_contributions
 from .owner_decision import OwnerDecision
@@ -21,9 +21,11 @@ from .participation import Participation
 from .serving_revision import find_serving_revision, list_live_revisions
 
 
-def hand_over_waits(old: Participation, new: Participation) -> list[HoldState]:
-    """Begin the waits of a revision that supersedes another, and return the records to persist."""
-    records: list[HoldState] = []
+def hand_over_waits(old: Participation, new: Participation) -> list[Record]:
+    """Begin the waits of a revision that supersedes another, and delete the models that the other
+    has kept. Return the records to persist.
+    """
+    records: list[Record] = [*new.versions.history.succeed(old.versions.history, new.task.created)]
     removal = old.earlier_model.wait.progress if old.earlier_model.is_served else old.refit.removal
     if removal is not None and removal.deadline is not None:
         records += new.earlier_model.wait.take_over(removal)
@@ -41,7 +43,7 @@ def hand_over_waits(old: Participation, new: Participation) -> list[HoldState]:
     elif state.deadline is None and old.statistics.stored and old.would_contribute:
         deadline = new.task.created + DEFAULT_WAIT_FOR_ABSENT_S
         state = WaitState(old.task_id, deadline, mark_contributions(old.statistics.stored))
-    return records + new.contributor_wait.change(state)
+    return [*records, *new.contributor_wait.change(state)]
 
 
 def review_contributor_wait(

@@ -102,17 +102,21 @@ class CrossValidation:
     def is_possible(self) -> bool:
         return len(self.rows) >= MIN_ROWS and len(np.unique(self.folds)) > 1
 
-    def compute_losses(self, fit: Callable[[Rows, int], Model]) -> Floats:
+    def compute_losses(
+        self,
+        fit: Callable[[Rows, int], Model],
+        loss: Callable[[Model, Rows], Floats] | None = None,
+    ) -> Floats:
         """Cross-validate a training procedure and return each row's out-of-fold loss.
 
-        `fit(training rows, fold index)` must return a fitted model.
+        `fit(training rows, fold index)` must return a fitted model. The default `loss` is
+        `compute_row_losses`.
         """
+        loss = loss or compute_row_losses
         losses = np.empty(len(self.rows))
         for fold in np.unique(self.folds).tolist():
             inside, outside = np.flatnonzero(self.folds == fold), np.flatnonzero(self.folds != fold)
-            losses[inside] = compute_row_losses(
-                fit(self.rows.take(outside), fold), self.rows.take(inside)
-            )
+            losses[inside] = loss(fit(self.rows.take(outside), fold), self.rows.take(inside))
         return losses
 
 

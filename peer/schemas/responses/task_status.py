@@ -13,6 +13,7 @@ from ...status.task_records import (
     ClassCoverage,
     Coverage,
     CustomProgress,
+    ModelVersions,
     PendingApproval,
     Served,
     SnapshotStatus,
@@ -130,6 +131,8 @@ class TaskStatus(ResponseModel, frozen=True):
     """The warning that pausing or leaving now would drop sleeping devices from the model."""
     served: Served | UnsetType = UNSET
     """Present for every task with a built-in model."""
+    model_history: ModelVersions | UnsetType = UNSET
+    """Present once a gossip-trained task has kept a model."""
     withdrawal: Withdrawal | UnsetType = UNSET
     """Present after leaving, during a pause, and once a grant has expired."""
     custom: CustomProgress | UnsetType = UNSET

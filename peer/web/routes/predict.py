@@ -98,7 +98,8 @@ class Answers(ResponseModel, frozen=True):
     `imputed` names the inputs that the row lacks, which the margin allows for. If `has_inputs` is
     false, it lacks all of them, apart from a time. If the row cannot be predicted, `refusal` says
     why, and every answer is null. `is_doubtful` is true if a value is a limit such as "<5", an
-    unknown category or clipped.
+    unknown category or clipped. `model_version` names a kept model that is served instead of the
+    newest.
     """
 
     now: Answer
@@ -110,6 +111,7 @@ class Answers(ResponseModel, frozen=True):
     refusal: str | None
     variant: str
     targets: list[TargetAnswers] | UnsetType = UNSET
+    model_version: int | UnsetType = UNSET
 
 
 async def run_model_job(

@@ -255,6 +255,22 @@ def _render_task_metrics(
         "1 while this device serves a shared model that is clearly worse than its own.",
         worse,
     )
+    histories = [(labels, task.model_history) for labels, task in active if task.model_history]
+    yield from _render_metric(
+        "model_held",
+        "1 while the newest model is held back, because it is clearly worse than a kept one.",
+        [(labels, history.held is not None) for labels, history in histories],
+    )
+    yield from _render_metric(
+        "model_pinned",
+        "1 while the owner has pinned a kept model.",
+        [(labels, history.pinned is not None) for labels, history in histories],
+    )
+    yield from _render_metric(
+        "score_fell",
+        "1 while the score is clearly below its best, unless that was dismissed.",
+        [(labels, task.alarm is not None) for labels, task in active if task.now is not None],
+    )
     unreadable = [(labels, len(task.unreadable)) for labels, task in active]
     yield from _render_metric(
         "task_unreadable_files",

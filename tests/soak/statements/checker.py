@@ -2,9 +2,10 @@
 
 1. Converged: a model that `task wait` accepts does not change until the next event.
 2. Included: it knows the rows of each device that it is said to hold.
-3. Removed: once rows are said to be gone, no device predicts from them, and they do not return.
+3. Removed: once rows are said to be gone, no device predicts from them or keeps a model of
+   them, and they do not return.
 4. Kept: an event that removes no rows makes no model forget any, unless the status says so.
-5. Scored: a joint recall describes the served model.
+5. Scored: a joint recall describes the served model, unless the status says otherwise.
 """
 
 import math
@@ -44,6 +45,8 @@ class Checker:
         self.withdrawn = set()
         """The devices that have left, are paused or were revoked."""
         self.deleted = set()
+        self.spoiled = set()
+        """The groups of which a device has a batch with wrong labels."""
         self.excused = {}
         """The groups that a sequence of events may have cost, as `histories.py` explains."""
         self._awaits_total_since = {}
@@ -131,9 +134,10 @@ class Checker:
                 continue
             # Only a device's own status tells whether its newest rows have entered.
             is_current = owner is device and not (notes and status.served.own_rows != "current")
-            for group in groups if is_current else groups[:1]:
+            for group in set(groups if is_current else groups[:1]) - self.spoiled:
                 assert errors[group] < 1.0, f"Included: {where}, group {group} has {errors}"
         if not status.served.may_hold_removed_rows:
+            errors = np.minimum(errors, network.predict_kept(device))
             own = self.deleted if device is network.devices[0] else ()
             for group in (*own, *self.list_groups(self.withdrawn)):
                 assert errors[group] >= 1.0, f"Removed: {where}, group {group} has {errors}"
@@ -142,7 +146,8 @@ class Checker:
         recalls = (status.evaluation and status.evaluation.recall) or {}
         recalled = [name for name, recall in recalls.items() if (recall or 0.0) >= 0.5]
         unknown = [name for name in recalled if errors[int(name[1:])] >= 1.0]
-        if not unknown:
+        is_disclaimed = status.served.version and "joint score" in status.model_history.summary
+        if not unknown or is_disclaimed:
             self._misscored_since.pop(device, None)
             return
         now = self.network.queue.now
@@ -162,7 +167,7 @@ class Checker:
         for device in self.list_judged():
             if self._has_not_joined(device):
                 continue  # The report of a removal says that such a device may keep the rows.
-            errors = network.predict(device)
+            errors = np.minimum(network.predict(device), network.predict_kept(device))
             used = [group for group in self._gone if errors[group] < 1.0]
             assert not used, f"Removed: {device.config.name} still knows the groups {used}"
         speakers = [each for each in self.withdrawn if each.is_up]

@@ -13,6 +13,7 @@ from enum import Enum
 import numpy as np
 
 from peer.core import events as ev
+from peer.core.tasks.model_history import can_keep_models
 from protocol.cards.task_notices import NOTICES
 from protocol.secagg.attendance import DEFAULT_WAIT_FOR_ABSENT_S
 
@@ -112,7 +113,7 @@ class History:
         gone = self.checker.deleted | self.checker.list_groups(self.checker.withdrawn)
         for device in self.checker.list_judged():
             errors = self.network.predict(device)
-            expected = self._known[device] - gone - self.excused.keys()
+            expected = self._known[device] - gone - self.excused.keys() - self.checker.spoiled
             lost = sorted(int(group) for group in expected if errors[group] >= 1.0)
             assert not lost, f"Unharmed: {device.config.name} lacks {lost} {where}: {errors}"
 
@@ -124,11 +125,12 @@ class History:
                 assert self._may_delete, f"Not deleted: {device.config.name} has no joint model"
 
     def recover(self):
-        """Wake all members and let them consent. Unless the task has ended, that mends each loss
-        that the release rule does not prolong.
+        """Wake all members, end their pins and let them consent. Unless the task has ended, that
+        mends each loss that the release rule does not prolong.
         """
         for device in self.list_members():
             self.network.wake(device)
+            self.network.choose_version(device, None)
         self.network.run(NEWS_S)
         self.watch(seconds=5.0)
         if not self.has_ended:
@@ -255,7 +257,32 @@ def wake(history):
         history.watch()
 
 
+def pin(history):
+    """Each owner who is present pins one of the kept models."""
+    network = history.network
+    for device in history.list_present():
+        if versions := network.list_versions(device):
+            version = history.random.choice(versions)
+            network.choose_version(device, version)
+            assert network.read_status(device).served.version == version
+    history.watch(seconds=5.0)
+
+
 # Events that may cost rows
+
+
+def add_bad_batch(history):
+    """A device appends many rows of the author's first group, with its own group's label."""
+    network = history.network
+    device = history.other
+    is_possible = device in history.list_present() and not history.has_ended
+    if not is_possible or not can_keep_models(network.task) or history.checker.spoiled:
+        return
+    history.checker.spoiled.add(0)
+    note_changed_statistics(history)
+    network.bad_batches[device] = 0, network.groups[device][0]
+    network.rewrite(device)
+    history.watch(device)
 
 
 def delete_rows(history):
@@ -328,9 +355,10 @@ HARMLESS_EVENTS = name_events(
     close,
     sleep,
     wake,
+    pin,
 )
 EVENTS = HARMLESS_EVENTS | name_events(
-    delete_rows, correct_cells, leave, follow_advice, pass_deadline
+    add_bad_batch, delete_rows, correct_cells, leave, follow_advice, pass_deadline
 )
 
 

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import numpy as np
 
 from peer.cli.tasks import removal
-from peer.client.models import find_published_result
+from peer.client.models import find_served_result
 from peer.client.responses import view_response
 from peer.client.task_lookup import _list_saved_revisions
 from peer.core import events as ev
@@ -17,6 +17,7 @@ from peer.learning.encoded_dataset import Rows
 from peer.learning.models import fit
 from peer.learning.multi_model_tasks.multi_target import attach_targets
 from peer.learning.multi_model_tasks.submodel_selection import select_models
+from peer.worker.jobs import split_model_arrays
 from protocol.cards.task_notices import NOTICES
 from protocol.signed_envelopes import card_id, sign_card
 from scenarios.upkeep.secagg_test_network import Consortium
@@ -33,6 +34,9 @@ MAX_DISTANCE = 2.0
 
 DELETED_GROUP = 4
 ADDED_GROUP = 5
+
+BATCH_FACTOR = 4
+"""The size of a bad batch, in groups."""
 
 N_LARGE = 10
 MAX_COHORT = 6
@@ -68,7 +72,12 @@ class Network(Consortium):
         self.groups[author].append(DELETED_GROUP)
         n_rows = self.n_group_rows if self.task.epsilon is None else 600
         self._features = self._generator.normal(CENTRES[:, None], 0.3, (N_GROUPS, n_rows, N_GROUPS))
+        self.bad_batches = {}
+        """For some devices, a group of which they have a large batch, and the group whose label
+        those rows have.
+        """
         self._models = {}
+        self._kept_models = {}
         for device in self.devices:
             self.rewrite(device)
         for device in self.devices:
@@ -79,8 +88,16 @@ class Network(Consortium):
         groups = self.groups[device]
         X = np.vstack(self._features[groups])
         y = np.repeat(groups, self._features.shape[1])
+        centres = CENTRES[y, 0]
+        if device in self.bad_batches:
+            group, label = self.bad_batches[device]
+            shape = (BATCH_FACTOR * self._features.shape[1], N_GROUPS)
+            batch = np.random.default_rng(0).normal(CENTRES[group], 0.3, shape)
+            X = np.vstack([X, batch])
+            y = np.append(y, np.full(len(batch), label))
+            centres = np.append(centres, np.full(len(batch), CENTRES[group, 0]))
         if self.task.has_target and not self.task.is_classification:
-            return Rows(X, factor * VALUES[y] + X[:, 0] - CENTRES[y, 0])
+            return Rows(X, factor * VALUES[y] + X[:, 0] - centres)
         X[:, 0] *= factor
         if self.task.extra_targets:
             return attach_targets(self.task, Rows(X, y), np.column_stack([y, y]).astype(float))
@@ -135,13 +152,33 @@ class Network(Consortium):
         knows the groups below 1.
         """
         served = find_serving_revision(self.list_stored_revisions(device))
-        found = find_published_result(device.disk, served.task_id, served.task)
+        found = find_served_result(device.disk, served.task_id, served.task)
         if found is None:
             return np.full(N_GROUPS, np.inf)
         cached = self._models.get(device)
         if cached is None or cached[0] is not found[0]:
             self._models[device] = found[0], measure_errors(served.task, *found[1:], device.rows)
         return self._models[device][1]
+
+    def predict_kept(self, device):
+        """Return the least error at each group among all kept models in a device's store."""
+        errors = [np.full(N_GROUPS, np.inf)]
+        for (task_id, part), result in device.disk.results.items():
+            if not part.startswith("kept/") or not result.arrays:
+                continue
+            key = device, task_id, part
+            if key not in self._kept_models or self._kept_models[key][0] is not result:
+                arrays = split_model_arrays(result.arrays)
+                self._kept_models[key] = result, measure_errors(self.tasks[task_id], *arrays, None)
+            errors.append(self._kept_models[key][1])
+        return np.min(errors, axis=0)
+
+    def list_versions(self, device):
+        history = self.read_status(device).model_history
+        return [each.version for each in history.models] if history else []
+
+    def choose_version(self, device, version):
+        device.feed(ev.ChooseVersion(device.resolve(self.id), version))
 
 
 def measure_errors(task, statistics, weights, rows):

@@ -101,6 +101,12 @@ class WeightsPart(Part):
         return Epoch(self.state.run.number, NO_STARTER) if self.has_runs else None
 
     @property
+    def run_number(self) -> int | None:
+        """The number of the joint run in which this peer trains, or None if there is none."""
+        run = self.state.run
+        return run.number if run.revision > 0 and not run.follows_epochs else None
+
+    @property
     def scale(self) -> Scaling | None:
         return self.state.shared_scaling
 
@@ -304,6 +310,7 @@ class WeightsPart(Part):
         facts = {
             "is_settled": is_final or self.rule.has_finished,
             "exchanges": state.n_exchanges,
+            "run": self.run_number,
             **self.rule.count_devices(self.devices),
         }
         return self.served.publish(state.scaling.epoch, state.replica.average, facts)

@@ -115,3 +115,47 @@ def test_alarm_needs_a_useful_regression_whose_errors_have_doubled(usual, score,
     for each in [usual] * 5 + [score]:
         record(tracker, each)
     assert (tracker.alarm is not None) == is_raised
+
+
+def test_alarm_lasts_until_the_score_has_recovered_even_across_a_restart():
+    tracker = make_tracker("fault", "no", "yes")
+    record(tracker, 0.9)
+    record(tracker, 0.6)
+    alarm = tracker.alarm
+    assert "fell from 0.900 to 0.600" in alarm
+    for _ in range(20):
+        _, persist = record(tracker, 0.61)
+    restarted = ScoreTracker(TASK, tracker._task, tracker.past, persist.records[1])
+    assert restarted.alarm == alarm
+    record(restarted, 0.88)
+    assert restarted.alarm is None
+
+
+def test_gradual_fall_raises_the_alarm_and_a_further_one_renews_it():
+    tracker = make_tracker("fault", "no", "yes")
+    alarms = []
+    for step in range(40):
+        record(tracker, 0.9 - 0.01 * step)
+        alarms.append(tracker.alarm)
+    assert not any(alarms[:9])
+    assert all(alarms[10:])
+    assert len(set(alarms[10:])) == 3
+
+
+def test_local_or_unfinished_model_sets_no_best_score():
+    tracker = make_tracker("fault", "no", "yes")
+    tracker.begin(0.0, None, is_final=False)
+    record(tracker, 1.0)
+    tracker.begin(1.0, None)
+    record(tracker, 0.8)
+    assert tracker.alarm is None
+
+
+def test_luck_on_few_test_rows_raises_no_alarm_later():
+    tracker = make_tracker("fault", "no", "yes")
+    compute_metrics(tracker, ModelScored(1.0), RowsOpened(rows=50, train_rows=40, test_rows=10))
+    grown = RowsOpened(rows=5000, train_rows=4000, test_rows=1000)
+    compute_metrics(tracker, ModelScored(0.85), grown, at=2.0)
+    assert tracker.alarm is None
+    compute_metrics(tracker, ModelScored(0.78), grown, at=3.0)
+    assert "fell from 0.850" in tracker.alarm
