@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from ..web.routes.doubts import DoubtsChanged
     from ..web.routes.forecasts import Forecast
     from ..web.routes.invites import Invited, OpenLinks, Recovered
+    from ..web.routes.model_history import ChosenVersion
     from ..web.routes.models import StoredState
     from ..web.routes.phones import PhoneLink, Phones
     from ..web.routes.predict import Answers
@@ -176,6 +177,7 @@ RENAME_CLASS: Route[Taught] = Route("POST", "/media/{}/classes/rename", READ_TIM
 DELETE_CLASS: Route[ClassList] = Route("POST", "/media/{}/classes/delete", READ_TIMEOUT_S)
 MODEL_REPORT: Route[ModelReport] = Route("GET", "/models/{}/report")
 READ_SOURCE: Route[TaskNamed] = Route("POST", "/tasks/{}/read")
+CHOOSE_VERSION: Route[ChosenVersion] = Route("POST", "/models/{}/version")
 RENEW_MODEL: Route[StoredState] = Route("POST", "/models/{}/renew", READ_TIMEOUT_S)
 PREDICT: Route[Answers] = Route("POST", "/predict/{}")
 FORECAST: Route[Forecast] = Route("GET", "/forecast/{}")

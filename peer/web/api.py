@@ -138,6 +138,7 @@ class Api:
             defer_module("task_lifecycle", self._daemon),
             defer_module("sharing", self._daemon),
             defer_module("doubts", self._daemon),
+            defer_module("model_history", self._daemon),
             defer_module("models", self._daemon),
             defer_module("task_preview", self._daemon),
             defer_module("media", self._daemon),
