@@ -228,11 +228,13 @@ def combine_options(*options: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
 
 class Command(click.Command):
-    """A command that takes the global options as well as its own."""
+    """A command that takes the global options as well as its own, which take precedence."""
 
     def __init__(self, *arguments: Any, **more: Any) -> None:
         super().__init__(*arguments, **more)
-        self.params = [*self.params, *_make_global_options(is_root=False)]
+        own = {flag for parameter in self.params for flag in parameter.opts}
+        added = [each for each in _make_global_options(is_root=False) if own.isdisjoint(each.opts)]
+        self.params = [*self.params, *added]
         self._yes_option = click.Option(
             ["--yes", "is_unattended"],
             is_flag=True,

@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from ..web.routes.disclosure_approvals import OpenApproval, OpenApprovals
     from ..web.routes.doubts import DoubtsChanged
     from ..web.routes.forecasts import Forecast
-    from ..web.routes.invites import Invited, OpenLinks, Recovered
+    from ..web.routes.invites import Invited, OpenLinks, Recovered, SetupInvite
     from ..web.routes.model_history import ChosenVersion
     from ..web.routes.models import StoredState
     from ..web.routes.phones import PhoneLink, Phones
@@ -141,6 +141,7 @@ PENDING_PEERS: Route[Pending] = Route("GET", "/pending")
 ADMIT_PEER: Route[PeerNamed] = Route("POST", "/pending/{}")
 INVITES: Route[OpenLinks] = Route("GET", "/invites")
 NEW_INVITE: Route[Invited] = Route("POST", "/invites")
+SETUP_INVITE: Route[SetupInvite] = Route("POST", "/invites/setup")
 WITHDRAW_INVITE: Route[OpenLinks] = Route("POST", "/invites/{}/withdraw")
 JOIN: Route[Joined] = Route("POST", "/join", JOIN_TIMEOUT_S)
 START_RECOVERY: Route[Invited] = Route("POST", "/recovery", JOIN_TIMEOUT_S)

@@ -128,6 +128,19 @@ class PredictRow(ModelQuery[RowPredicted], frozen=True):
     keep_outliers: Sequence[str] = ()
 
 
+class RowsPredicted(JobResult, frozen=True):
+    """The predictions for several entered rows, in their order."""
+
+    rows: list[RowPredicted]
+
+
+class PredictRows(ModelQuery[RowsPredicted], frozen=True):
+    """Predict several entered rows, each as `PredictRow` would."""
+
+    rows: Sequence[Values]
+    keep_outliers: Sequence[str] = ()
+
+
 class NewestPredicted(JobResult, frozen=True):
     """The prediction for the last of a log's `n_rows` rows with inputs, or None if the later rows
     rule it out. `margin` and the last three fields are the model's, and hold for later rows.

@@ -342,11 +342,13 @@ class Daemon:
             await self._feeds.catch_up(jobs.find_source(task))
         await jobs.read_source(task)
 
-    async def ask_model(self, task: TaskId, query: ModelQuery[R_co]) -> R_co | None:
-        """Answer a query with a task's current model, or return None if there is no model yet.
-        Raises ControlError on failure.
+    async def ask_model(
+        self, task: TaskId, query: ModelQuery[R_co], *, is_published: bool = False
+    ) -> R_co | None:
+        """Answer a query with a task's current model, or return None if there is no model yet. An
+        answer that `is_published` goes to somebody else. Raises ControlError on failure.
         """
-        result = await self._active_runtime.jobs.ask_model(task, query)
+        result = await self._active_runtime.jobs.ask_model(task, query, is_published=is_published)
         return None if result is None else _unwrap_result(result)
 
     @property

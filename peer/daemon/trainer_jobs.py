@@ -28,8 +28,8 @@ from ..core.model_jobs import (
     ModelQuery,
     NewestPredicted,
     PredictNewest,
-    PredictRow,
     RowPredicted,
+    RowsPredicted,
     Serving,
     UseModel,
 )
@@ -69,6 +69,8 @@ NO_TASK: Final = TaskId(b"")
 READ_POLL_S: Final = 0.1
 
 FILE_CHANGED: Final = explain_wait(Wait(WaitCause.FILE_CHANGED), Subject("", b""))
+
+EARLIER_REVISION_NOTE: Final = "This is the model of an earlier revision, because this device has no joint model of the current one."
 
 Publish = Callable[[str, Mapping[str, Any]], None]
 
@@ -262,7 +264,7 @@ class TrainerJobs:
             task = self._find_served_task(task)
         table = self._sources.table(task, self.find_name(task))
         is_outgoing = isinstance(query, ExportModel) or (
-            is_published and isinstance(query, PredictRow)
+            is_published and not isinstance(query, PredictNewest)
         )
         is_replaced = is_outgoing and table.is_variant_private
         index = None if needs_rows or is_replaced else await self.served.refresh(task)
@@ -282,14 +284,12 @@ class TrainerJobs:
             response = await self._newest_predictions.run(request)
         else:
             response = await self.trainer.run(request)
-        result = _name_version(response.result, version)
-        if index and index.problem and isinstance(result, RowPredicted | FilePredicted):
-            note = describe_fallback(result.variant, index.problem)
-            result = msgspec.structs.replace(result, notes=[note, *result.notes])
-        if task != newest and isinstance(result, RowPredicted | FilePredicted):
-            note = "This is the model of an earlier revision, because this device has no joint model of the current one."
-            result = msgspec.structs.replace(result, notes=[note, *result.notes])
-        return cast("R_co | JobFailed", result)
+        notes = []
+        if task != newest:
+            notes.append(EARLIER_REVISION_NOTE)
+        if index and index.problem:
+            notes.append(describe_fallback(index.variant, index.problem))
+        return cast("R_co | JobFailed", _annotate(response.result, notes, version))
 
     def _count_kept_model(self, task: TaskId, query: ModelQuery[Any]) -> ModelQuery[Any]:
         """Give the export of a kept model its own numbers of devices and rows, and its version."""
@@ -510,10 +510,15 @@ class TrainerJobs:
         }
 
 
-def _name_version(result: JobResult, version: int | None) -> JobResult:
-    """Return the answer to a query with the version of the kept model that gave it, if any."""
+def _annotate(result: JobResult, notes: list[str], version: int | None) -> JobResult:
+    """Add notes on the model to the answer to a query, and the version of a kept model."""
+    if isinstance(result, RowsPredicted):
+        rows = [_annotate(row, notes, version) for row in result.rows]
+        return msgspec.structs.replace(result, rows=rows)
     if isinstance(result, NewestPredicted) and result.row is not None:
-        return msgspec.structs.replace(result, row=_name_version(result.row, version))
+        return msgspec.structs.replace(result, row=_annotate(result.row, [], version))
+    if isinstance(result, RowPredicted | FilePredicted):
+        result = msgspec.structs.replace(result, notes=[*notes, *result.notes])
     if isinstance(result, RowPredicted | FilePredicted | ModelExported) and version is not None:
         return msgspec.structs.replace(result, model_version=version)
     return result

@@ -193,7 +193,7 @@ def _predict_digit(peer: DemoPeer, ink: Sequence[float]) -> DigitPrediction:
         )
     except ControlError:  # The peer is stopped or has no model yet.
         return DigitPrediction(None, None)
-    return DigitPrediction(_read_label(result.alone), _read_label(result.now))
+    return DigitPrediction(_read_label(result.alone or None), _read_label(result.now))
 
 
 def _read_label(answer: Answer | None) -> str | None:

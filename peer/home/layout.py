@@ -56,6 +56,12 @@ ENTRIES: Final = (
     HomeEntry("threshold-classes.json", "the inferred classes of thresholds", is_moved=True),
     HomeEntry("standing-grants.json", "standing consent", is_moved=True),
     HomeEntry("own-devices", "the network in which all devices have one owner", is_moved=True),
+    HomeEntry(
+        "setup-invite.json", "the nonce from which `setup` derives its invite", is_moved=True
+    ),
+    HomeEntry(
+        "typed-options", "digests of the options of `task new` and `study new`", is_moved=True
+    ),
     # Tasks, studies and the records of released rows
     HomeEntry(
         "state.db*",
@@ -101,6 +107,9 @@ ENTRIES: Final = (
     HomeEntry("token", "the bearer token of the REST API", is_moved=False),
     HomeEntry(
         "metrics-token", "the lasting bearer token that can only read `/metrics`", is_moved=False
+    ),
+    HomeEntry(
+        "prediction-tokens", "the lasting bearer tokens that can only predict", is_moved=False
     ),
     HomeEntry("page.json", "the sessions of the web page", is_moved=False),
     HomeEntry("phones.*", "the sessions of phones, and their TLS key", is_moved=False),

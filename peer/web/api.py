@@ -155,7 +155,7 @@ class Api:
         }
         application = Starlette(routes=self._routes, exception_handlers=handlers)
         application.state.home = self._daemon.home
-        return AuthMiddleware(application, token, sessions, metrics_token)
+        return AuthMiddleware(application, token, sessions, metrics_token, self._daemon.home.path)
 
     @cached_property
     def document(self) -> Mapping[str, Any]:

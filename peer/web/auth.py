@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import hmac
 import sys
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -18,6 +19,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from ..home.prediction_tokens import find_token_task
 from ..local_api.api_client import API
 from ..local_api.response_model import order_keys
 from ..schemas.responses.base import Fault, MessageDetails
@@ -43,6 +45,9 @@ PASSWORD_SESSION = "chinwag.password_session"
 
 PHONE_SESSION = "chinwag.phone_session"
 """The key in the ASGI scope that is true if that session is a phone's."""
+
+TOKEN_TASK = "chinwag.token_task"
+"""The key in the ASGI scope with the id of the only task that a request may predict, or None."""
 
 LOOPBACK_NAMES = frozenset({"127.0.0.1", "localhost", "[::1]"})
 
@@ -124,21 +129,29 @@ class AuthMiddleware:
     """ASGI middleware that checks the Host header and requires a bearer token or a browser session
     on API routes.
 
-    `metrics_token` is a second bearer token, which can only read the metrics.
+    `metrics_token` is a second bearer token, which can only read the metrics. The prediction tokens
+    in the folder `home` can only post to the routes under `/predict`, which check the task.
     """
 
     def __init__(
-        self, app: ASGIApp, token: str, sessions: Sessions, metrics_token: bytes | None = None
+        self,
+        app: ASGIApp,
+        token: str,
+        sessions: Sessions,
+        metrics_token: bytes | None = None,
+        home: Path | None = None,
     ) -> None:
         self._app = app
         self._token = token.encode()
         self._sessions = sessions
         self._metrics_token = metrics_token
+        self._home = home
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             return
         query_key = QueryParams(scope["query_string"]).get(KEY_PARAMETER, "")
+        scope[TOKEN_TASK] = self._find_token_task(scope)
         try:
             self._check(
                 Headers(scope=scope),
@@ -146,6 +159,7 @@ class AuthMiddleware:
                 scope["path"],
                 query_key,
                 is_remote=scope["scheme"] == "https",
+                may_predict=scope[TOKEN_TASK] is not None,
             )
         except RequestRefused as refusal:
             await build_error_response(refusal)(scope, receive, send)
@@ -157,7 +171,14 @@ class AuthMiddleware:
             await self._app(scope, receive, send)
 
     def _check(
-        self, headers: Headers, method: str, path: str, query_key: str, *, is_remote: bool
+        self,
+        headers: Headers,
+        method: str,
+        path: str,
+        query_key: str,
+        *,
+        is_remote: bool,
+        may_predict: bool,
     ) -> None:
         host = headers.get("host", "")
         name, colon, port = host.rpartition(":")
@@ -175,7 +196,7 @@ class AuthMiddleware:
             return  # Static files need no authentication.
         if path == LOGIN_PATH and is_same_origin(headers) and CSRF_HEADER in headers:
             return  # A client that is logging in has no session yet.
-        if self._has_token(headers, method, path):
+        if may_predict or self._has_token(headers, method, path):
             return
         if not self._sessions.is_authenticated(
             headers, method, is_remote=is_remote, query_key=query_key
@@ -187,18 +208,27 @@ class AuthMiddleware:
                 Exit.REFUSED,
             )
 
-    def _has_token(self, headers: Headers, method: str, path: str) -> bool:
-        scheme, _, token = headers.get("authorization", "").partition(" ")
-        if scheme.lower() != "bearer":
-            return False
-        return self._accepts_token(token.strip().encode(), method, path)
+    def _find_token_task(self, scope: Scope) -> str | None:
+        is_prediction = scope["method"] == "POST" and scope["path"].startswith(f"{API}/predict/")
+        if self._home is None or not is_prediction:
+            return None
+        return find_token_task(self._home, _read_bearer_token(Headers(scope=scope)))
 
-    def _accepts_token(self, token: bytes, method: str, path: str) -> bool:
+    def _has_token(self, headers: Headers, method: str, path: str) -> bool:
+        token = _read_bearer_token(headers)
+        if not token:
+            return False
         if hmac.compare_digest(token, self._token):
             return True
         if self._metrics_token is None or method not in ("GET", "HEAD") or path != METRICS_PATH:
             return False
         return hmac.compare_digest(token, self._metrics_token)
+
+
+def _read_bearer_token(headers: Headers) -> bytes:
+    """Return a request's bearer token, which is empty if it has none."""
+    scheme, _, token = headers.get("authorization", "").partition(" ")
+    return token.strip().encode() if scheme.lower() == "bearer" else b""
 
 
 async def read_bounded_body(request: Request) -> bytes:

@@ -66,6 +66,7 @@ class ModelReports:
                     for field in (
                         "assessment",
                         "serving",
+                        "served",
                         "epoch",
                         "rows",
                         "rows_total",

@@ -68,7 +68,7 @@ def build_openapi_document(routes: Iterable[BaseRoute]) -> dict[str, Any]:
     types = {
         t
         for route in declared
-        for t in (route.takes, route.answer, route.query, Fault)
+        for t in (route.takes, route.answer, route.alternative, route.query, Fault)
         if isinstance(t, type)
     }
     ordered = sorted(types, key=lambda t: (t.__name__, t.__module__))
@@ -116,12 +116,16 @@ def _build_operation(
         "content": _build_content(Fault, schema_of),
     }
     summary, _, description = route.description.partition("\n\n")
+    content = _build_content(route.answer, schema_of)
+    if route.alternative is not None:
+        forms = [schema_of[route.answer], schema_of[route.alternative]]
+        content = {"application/json": {"schema": {"oneOf": forms}}}
     operation: Operation = {
         "operationId": _build_operation_id(route),
         "summary": " ".join(summary.split()),
         "parameters": parameters,
         "responses": {
-            "200": {"description": "Success.", "content": _build_content(route.answer, schema_of)},
+            "200": {"description": "Success.", "content": content},
             "4XX": error_response,
             "5XX": error_response,
         },

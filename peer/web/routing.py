@@ -20,7 +20,7 @@ from ..local_api.api_client import API, match_tasks
 from ..schemas.requests import RequestModel, parse_body
 from ..schemas.responses import ResponseModel
 from ..text.errors import ControlError, Exit, NotFound
-from .auth import PASSWORD_SESSION, JsonResponse, read_bounded_body
+from .auth import PASSWORD_SESSION, TOKEN_TASK, JsonResponse, RequestRefused, read_bounded_body
 from .file_access import check_phone_rights, require_known_files
 
 if TYPE_CHECKING:
@@ -37,7 +37,8 @@ class ApiRoute(Route):
 
     `answer` and `takes` are the response and request schemas, or media types for non-JSON content.
     `query` is the schema of the query string, and `command` is the equivalent CLI command. The
-    endpoint's docstring becomes the description.
+    endpoint's docstring becomes the description. `alternative` is the response schema for another
+    form of the request.
 
     The schemas default to the endpoint's annotations. `answer` is its return type. After the
     request, it may have a parameter named `query` and then one for the body, which receive the
@@ -54,6 +55,7 @@ class ApiRoute(Route):
         command: str | None,
         takes: type[RequestModel] | str | None = None,
         query: type[RequestModel] | None = None,
+        alternative: type[ResponseModel] | None = None,
     ) -> None:
         types = get_type_hints(endpoint)
         return_type = types.pop("return")
@@ -74,6 +76,7 @@ class ApiRoute(Route):
         super().__init__(API + path, respond, methods=[method])
         self.method, self.description = method, inspect.getdoc(endpoint) or ""
         self.answer = answer or return_type
+        self.alternative = alternative
         self.takes = takes or body_type
         self.command = command
         self.query = query or query_type
@@ -135,10 +138,15 @@ def resolve_task(
 ) -> tuple[TaskId, Mapping[str, Any]]:
     """Resolve the id, id prefix or name in the request path to a task id and summary, or raise a
     404 error. With `for_model`, a name stays with its model until the owner has accepted its new
-    task.
+    task. A request with a prediction token gets a 403 error for any other task than its own.
     """
     reference = request.path_params["id"]
     tasks = daemon.tasks()
+    if (allowed := request.scope.get(TOKEN_TASK)) is not None:
+        named = match_tasks(tasks, reference)
+        tasks = [task for task in named if allowed in (task["id"], *task["former_ids"])]
+        if not tasks:
+            raise RequestRefused(403, "This token is for another task.", None, Exit.REFUSED)
     decided = [task for task in tasks if task["decision"] != "offered" or task["former_ids"]]
     result = match_tasks(decided if for_model else [], reference) or match_tasks(tasks, reference)
     if len(result) != 1:

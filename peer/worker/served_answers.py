@@ -29,7 +29,9 @@ from ..core.model_jobs import (
     Prediction,
     PredictNewest,
     PredictRow,
+    PredictRows,
     RowPredicted,
+    RowsPredicted,
     TargetPrediction,
     Values,
 )
@@ -61,6 +63,9 @@ def answer_query(served: ServedModel, query: ModelQuery[JobResult]) -> JobResult
             return served.form
         case PredictRow():
             return predict_values(served, query.values, query.keep_outliers)
+        case PredictRows():
+            rows = [predict_values(served, row, query.keep_outliers) for row in query.rows]
+            return RowsPredicted(rows)
         case PredictNewest():
             return predict_last_row(
                 served, query.source, query.mapping, is_growing=query.is_growing

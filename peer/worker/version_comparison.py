@@ -8,6 +8,8 @@ site has too few test rows. The newest model is clearly worse if all of these ho
 3. It also scores less than the cross-validated model of this device's rows alone.
 
 The third condition spares sound updates, such as the arrival of a site that differs from this one.
+A small site's own regression is often far worse than a spoiled shared one, so a regression that
+loses ten points need not meet it.
 `benchmarks/gossip/holds.py` measures the rule.
 """
 
@@ -29,6 +31,12 @@ from .dataset_split import DatasetSplit
 
 MIN_LOSS: Final = 0.05
 STANDARD_ERRORS: Final = 2.0
+
+LARGE_LOSS: Final = 0.1
+MIN_ROWS_FOR_LARGE_LOSS: Final = 80
+"""The loss of R² that needs no local model, and the rows that it needs. A kept network can have
+memorized fewer rows, which doubled the false holds at sites with 30.
+"""
 
 MAX_ROWS: Final = 2000
 """Size of the random sample of a larger table. Its standard errors are about one point."""
@@ -57,11 +65,13 @@ class VersionComparison:
         best = max(rivals, key=lambda version: (scores[version], version))
         losses = (newest_errors - errors[best]) / spread
         # Where R² is negative, a point of it is next to nothing beside the errors.
-        min_loss = MIN_LOSS * max(1.0, 1.0 - scores[best])
-        noise = STANDARD_ERRORS * losses.std() / np.sqrt(len(losses))
-        is_clear = bool(losses.mean() > max(min_loss, noise))
-        is_worse = is_clear and (query.is_confirmed or self._is_below_local(newest))
-        has_recovered = bool(losses.mean() <= min_loss / 2)
+        losses /= max(1.0, 1.0 - scores[best])
+        loss = float(losses.mean())
+        is_clear = loss > max(MIN_LOSS, STANDARD_ERRORS * float(losses.std()) / len(losses) ** 0.5)
+        is_large = loss > LARGE_LOSS and len(losses) >= MIN_ROWS_FOR_LARGE_LOSS
+        is_decided = query.is_confirmed or (is_large and not newest.task.is_classification)
+        is_worse = is_clear and (is_decided or self._is_below_local(newest))
+        has_recovered = loss <= MIN_LOSS / 2
         return VersionVerdict(scores, newest_score, best, is_worse, has_recovered)
 
     def _is_below_local(self, model: Model) -> bool:

@@ -118,7 +118,8 @@ def test_score_drop_raises_one_alarm_until_recovery() -> None:
         node._tasks[done.task_id].scoring,
         node._tasks[done.task_id].rows.opened.test_rows,
     )
-    usual = scoring.history.best.score
+    usual = scoring.now
+    scoring.begin(done.queue.now, None, is_final=True)
     beyond = usual - 1.01 * compute_noise_margin(usual, rows_tested, True)
     heard = [
         a.kind

@@ -119,8 +119,9 @@ def allow(
     within the given limits.
 
     Each acceptance is announced and logged. A request beyond the limits, and every waiver, still
-    asks. Running the command again for the same dataset replaces the limits. Running work that
-    they cover moves to the new end date, and work beyond them is named.
+    asks. Repeating the command changes nothing. Other limits, or another --until, replace the
+    consent for that dataset. Running work that they cover moves to the new end date, and work
+    beyond them is named.
 
     \b
     Example:
@@ -160,6 +161,14 @@ def allow(
         out.print_result(
             unwrap_response(draft), *form, "", *draft.form.details, "Dry run: nothing was allowed."
         )
+        return
+    if draft.changed is False:
+        lines = [*_format_outcome(out, draft), "It had that already, so nothing was changed."]
+        out.print_result(unwrap_response(draft), *lines)
+        if draft.terms.until is not None:
+            out.note(f"It ends {format_time(draft.terms.until)}. To extend it, add --until DATE.")
+        for work in draft.uncovered or ():
+            _offer_to_leave(out, control, work, is_sure=is_sure)
         return
     print_draft(out, draft, details="add --dry-run")
     if draft.feed_topics and not limits.topics and not columns:

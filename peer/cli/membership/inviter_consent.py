@@ -96,6 +96,8 @@ def allow_inviter(
         # whole dataset.
         limits = limits._replace(topics=draft.feed_topics)
         draft = allow_device(control, inviter, limits, is_dry_run=True)
+    if draft.changed is False:
+        return draft
     if is_sure or is_agreed:
         changed = _find_later_change(routes.STANDING_GRANTS.call(control).grants, draft)
         if changed is not None:

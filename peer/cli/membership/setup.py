@@ -55,6 +55,8 @@ from .setup_questions import (
 if TYPE_CHECKING:
     from protocol.membership.joining import Invite
 
+    from ...web.routes.invites import Invited
+
 
 DEFAULT_TTL_S: Final = 86_400
 """Default lifetime of the invite in seconds, which leaves a day to visit the devices."""
@@ -63,6 +65,9 @@ FIRST_READING_TIMEOUT_S: Final = 600.0
 """Seconds to wait for a new feed's first reading. This is twice the default reporting period of a
 Tasmota sensor.
 """
+
+SETTING_FILES: Final = ("config.toml", "control.json", "datasets.json", "own-devices")
+"""The files that show whether a setup has changed the device, or has started its daemon."""
 
 
 @click.command(cls=Command, short_help="Initialize, start and join in one step.")
@@ -136,7 +141,8 @@ def setup(
 
     Without LINK, the device founds a network, and the consent options only enter the command that
     --devices prints for the others. If --data names a new feed, the command waits for its first
-    reading. It can be repeated: steps that are done already are skipped.
+    reading. It can be repeated: steps that are done already are skipped, and --devices prints the
+    same link while that is open.
 
     \b
     Example:
@@ -185,12 +191,16 @@ def setup(
     if is_mine and is_prompted and not link and devices is None:
         devices = ask_for_device_count()
 
+    before = _read_settings(out)
     if source is not None and is_empty_feed(out.home, DatasetRegistry(out.home).resolve(source)):
         initialize(out, None, None, name, updates)
         ensure_daemon(out, Home(out.home))
         _wait_for_first_reading(out, source)
     source = select_sheet(out, source, sheet)
     result, lines, remedy, data_lines = initialize(out, source, target, name, updates)
+    for column in result["report"]["columns"] if result["report"] else ():
+        del column["histogram"]
+    is_changed = False
     if is_mine or (is_prompted and source is None):
         lines = data_lines
     elif invite is not None:
@@ -221,6 +231,7 @@ def setup(
             is_agreed=not allow,
         )
         result["grant"] = unwrap_response(grant)
+        is_changed = bool(grant.changed)
         lines.append(format_grant(grant))
     if result.get("has_joined") and name is None:
         lines += _distinguish_name(out, control, result, is_prompted=is_prompted)
@@ -229,7 +240,7 @@ def setup(
     if not is_service and not starts_at_boot(out):
         lines.append("To start at boot: chinwag service install")
     if is_service:
-        installation = install_service(out, is_system=False)
+        installation = install_service(out, is_system=False, keeps_current=True)
         result["service"] = installation.result
         if installation.result["is_on"]:
             lines += installation.lines
@@ -243,7 +254,8 @@ def setup(
         request = {"ttl_s": DEFAULT_TTL_S if ttl is None else ttl, "devices": devices}
         if is_mine and routes.STATUS.call(control).membership.is_founder:
             request["may_invite"] = True
-        response = routes.NEW_INVITE.call(control, body=request)
+        response = routes.SETUP_INVITE.call(control, body=request)
+        is_changed |= response.changed
         flags = {
             "--mine": is_mine,
             "--allow": allow,
@@ -257,19 +269,39 @@ def setup(
             "--yes": is_sure and (allow or is_mine),
         }
         chosen = [flag for flag, is_set in flags.items() if is_set]
-        command = format_setup_command(out, response.link, chosen)
-        shown = format_setup_command(out, response.link, chosen, is_portable=True)
-        result |= {"invite": unwrap_response(response), "command": command}
-        lines += [
-            "On each other device, with its own data, run:",
-            "",
-            f"  {shown}",
-            "",
-            *describe_invite(response, devices),
-        ]
+        lines += _present_invite(out, result, response.invite, devices, chosen)
+    result["changed"] = (
+        is_changed or bool(result.get("has_joined")) or _read_settings(out) != before
+    )
     out.print_result(result, *lines)
     if remedy or devices is None:
         out.next(remedy or "chinwag status")
+
+
+def _read_settings(out: CommandOutput) -> tuple[list[bytes], bool]:
+    """Return the content of the device's settings, and whether it starts at boot."""
+    paths = [out.home / name for name in SETTING_FILES]
+    is_peer = paths[0].exists()
+    return [path.read_bytes() for path in paths if path.exists()], is_peer and starts_at_boot(out)
+
+
+def _present_invite(
+    out: CommandOutput,
+    result: dict[str, Any],
+    invite: Invited | None,
+    devices: int,
+    flags: list[str],
+) -> list[str]:
+    """Add an invite and the other devices' command to the `result`, and return their lines."""
+    if invite is None:
+        remedy = out.settings.add_home_option("chinwag invite")
+        result |= {"invite": None, "command": None, "next": remedy}
+        return [f"The invite of this setup is used up, withdrawn or expired. For another: {remedy}"]
+    command = format_setup_command(out, invite.link, flags)
+    shown = format_setup_command(out, invite.link, flags, is_portable=True)
+    result |= {"invite": unwrap_response(invite), "command": command}
+    lines = ["On each other device, with its own data, run:", "", f"  {shown}", ""]
+    return lines + describe_invite(invite, devices)
 
 
 def _distinguish_name(

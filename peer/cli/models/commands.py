@@ -38,6 +38,7 @@ from .compare import compare
 from .history import choose_version, history, summarize_versions
 from .predict import evaluate
 from .scores import scores
+from .token import token
 
 FORMATS = ("safetensors", "npz", "onnx", "skops", "lightgbm")
 
@@ -51,6 +52,7 @@ model.add_command(evaluate)
 model.add_command(compare)
 model.add_command(scores)
 model.add_command(history)
+model.add_command(token)
 
 
 @model.command("use", cls=Command, short_help="Choose the model that this device serves.")

@@ -29,6 +29,7 @@ from ..datasets.options import (
     resolve_table,
     sheet_option,
 )
+from ..repeated_creation import record_creation, report_repetition
 from ..root_command import Group, yes_option
 from ..tasks.display import confirm_withdrawal, require_consent
 from .analysis import ANALYSIS_COMMANDS
@@ -184,7 +185,10 @@ def new(
     plan: Path | None,
     **terms: Any,
 ) -> None:
-    """Create the study NAME, offer it to every device, and contribute this device's rows."""
+    """Create the study NAME, offer it to every device, and contribute this device's rows.
+
+    While the study is open, repeating the command with the same options changes nothing.
+    """
     from ...home.config import Home
     from ...home.default_updates import ENVIRONMENT_VARIABLE, load_default_updates
 
@@ -207,6 +211,8 @@ def new(
         terms = apply_plan_terms(plan, terms)
     if terms["name"] is None:
         raise click.UsageError("Give the study a NAME, or a --plan whose [study] table has one.")
+    if report_repetition(out, terms["name"], "study"):
+        return
     control = Control.of(out.home)
     body: dict[str, Any] = {"terms": terms, "source": resolve_table(out, source, sheet)}
     if "updates" not in terms and os.environ.get(ENVIRONMENT_VARIABLE):
@@ -229,6 +235,7 @@ def new(
         "Create this study?" if no_contribute else "Create this study and contribute your rows?",
     )
     study_id = routes.NEW_STUDY.call(control, body=body).id
+    record_creation(out, study_id)
     n_rows = 0
     try:
         if no_contribute:
@@ -620,7 +627,7 @@ def _print_acceptance(
 ) -> None:
     out.print_info("", *(note for note in result.notes or () if note not in shown))
     out.print_result(
-        unwrap_response(result),
+        unwrap_response(result) | ({"changed": True} if verb == "Created" else {}),
         f"{verb} {result.name} with {plural(n_rows, 'row')} from this device.",
     )
     out.print_info(*filter(None, [result.why]))

@@ -61,9 +61,11 @@ class Installation(NamedTuple):
     hint: str
 
 
-def install_service(out: CommandOutput, *, is_system: bool) -> Installation:
-    """Write the service's definition, and start it if the service manager is running. Raises
-    ControlError.
+def install_service(
+    out: CommandOutput, *, is_system: bool, keeps_current: bool = False
+) -> Installation:
+    """Write the service's definition, and start it if the service manager is running. With
+    `keeps_current`, an enabled service with that definition is not restarted. Raises ControlError.
     """
     from ...home.config import Home, load_identity
     from ...service import install as installer
@@ -78,6 +80,7 @@ def install_service(out: CommandOutput, *, is_system: bool) -> Installation:
         sentence = f"{other.system} starts this peer already, as {other.file} says."
         raise ControlError(sentence, _format_command("uninstall", not is_system), Exit.REFUSED)
     _check_permissions(out, plan, is_system)
+    is_current = plan.file.exists() and plan.file.read_bytes() == plan.text.encode(plan.encoding)
     installer.write(plan)
     result: dict[str, Any] = {
         "system": plan.system,
@@ -92,6 +95,8 @@ def install_service(out: CommandOutput, *, is_system: bool) -> Installation:
             f"{plan.file} is written, but {plan.system} does not run here, so nothing is started."
         )
         return Installation(result | {"next": line}, [problem], line, f"where {plan.system} runs")
+    if keeps_current and is_current and installer.is_service_enabled(plan):
+        return Installation(result, ["It starts with the computer."], "chinwag service show", "")
     with out.busy("starting …"):
         if installer.is_service_enabled(plan):
             installer.disable_service(plan)

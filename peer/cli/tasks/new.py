@@ -89,6 +89,8 @@ def new(name: str, **values: Any) -> None:
     this device's open invites make three devices, the task uses secure aggregation, so that the
     others see totals, which can still expose a rare row. Otherwise it is open.
 
+    While the task runs, repeating the command with the same options changes nothing.
+
     \b
     Examples:
       chinwag task new load --forecast kwh --horizon 24h
@@ -96,6 +98,7 @@ def new(name: str, **values: Any) -> None:
       chinwag task new old --define "elderly = age >= 80" --target elderly
       chinwag task new birds --data photos/
     """
+    from ..repeated_creation import report_repetition
     from .option_records import NewOptions
 
     out = get_output()
@@ -103,6 +106,8 @@ def new(name: str, **values: Any) -> None:
     if is_auto_model:
         values["model"] = None
     chosen = NewOptions(**values, is_auto_model=is_auto_model)
+    if not chosen.is_dry_run and report_repetition(out, name, "task"):
+        return
     if chosen.join_on or chosen.partners:
         create_vertical_task(out, name, chosen)
     else:
@@ -113,6 +118,7 @@ def new(name: str, **values: Any) -> None:
 def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     from ...tabular.io.table import read_table
     from ...worker.free_memory import release_free_memory
+    from ..repeated_creation import record_creation
     from .card import draft_card
     from .media import prepare_new_task
 
@@ -163,8 +169,9 @@ def _create_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     gc.collect()
     release_free_memory()
     created = routes.NEW_TASK.call(control, body=draft.request)
+    record_creation(out, created.id)
     answer = accept_task(out, control, created.id, name, fields, draft.mapping)
-    result = unwrap_response(created) | unwrap_response(answer)
+    result = unwrap_response(created) | unwrap_response(answer) | {"changed": True}
     result["privacy"] = summary.privacy
     result["min_peers"] = summary.thresholds.min_peers
     if summary.privacy == "sums":

@@ -38,6 +38,8 @@ _FORWARDED_ON_CREATION: Final = (
 
 def create_vertical_task(out: CommandOutput, name: str, chosen: NewOptions) -> None:
     """Create a vertical task from the options of `chinwag task new`, after asking the owner."""
+    from ..repeated_creation import record_creation
+
     shared = (
         *_FORWARDED_ON_CREATION,
         *TABLE_PARAMETERS,
@@ -65,7 +67,10 @@ def create_vertical_task(out: CommandOutput, name: str, chosen: NewOptions) -> N
     if is_preview:
         require_consent(out, False, "Create this task and take part in it?")
         task = view_response(post_from_cli("/tasks", **request))
-    out.print_result(unwrap_response(task), f"Created {out.strong(name)} ({task.id[:8]}).")
+    record_creation(out, task.id)
+    out.print_result(
+        unwrap_response(task) | {"changed": True}, f"Created {out.strong(name)} ({task.id[:8]})."
+    )
     out.next(
         "chinwag status",
         f"the other owners take part with: chinwag task accept {format_reference(name, task.id)}",

@@ -45,7 +45,7 @@ class StandingGrantSummary(ResponseModel, frozen=True):
 
     The response to a new grant also divides the device's running work. `moved` names what moves to
     the grant and its end date, `uncovered` lists what exceeds its limits, and `kept` names what
-    keeps its own terms.
+    keeps its own terms. `changed` is false if the same grant is in force already.
     """
 
     id: str
@@ -60,6 +60,7 @@ class StandingGrantSummary(ResponseModel, frozen=True):
     moved: list[str] | UnsetType = UNSET
     uncovered: list[UncoveredWork] | UnsetType = UNSET
     kept: list[str] | UnsetType = UNSET
+    changed: bool | UnsetType = UNSET
 
 
 class StandingGrants(ResponseModel, frozen=True):

@@ -8,14 +8,16 @@ import asyncio
 import secrets
 from typing import TYPE_CHECKING, Final
 
+import msgspec
 from starlette.requests import Request
 
 from protocol.membership.joining import MAX_INVITE_ADDRESSES, TOKEN_BYTES, Invite, invite_link
 from protocol.membership.membership_messages import MEMBERSHIP
 
 from ...core.events import ExtensionCommand, OpenInvite, Seconds
-from ...core.overlay.invites import get_invite_id, get_token_prefix, hash_token
+from ...core.overlay.invites import RECOVERY_PREFIX, get_invite_id, get_token_prefix, hash_token
 from ...home.mqtt_settings import broker_for_invite, load_brokers
+from ...home.setup_invite import SetupRecord, load_setup_record
 from ...operations.commands import submit_command
 from ...schemas.requests import DEFAULT_INVITE_S, MAX_INVITE_S, MIN_INVITE_S, RequestModel
 from ...schemas.responses import ResponseModel
@@ -77,6 +79,15 @@ class Invited(ResponseModel, frozen=True):
     qr: list[str]
 
 
+class SetupInvite(ResponseModel, frozen=True):
+    """The invite of a setup, which is null once it is used up, withdrawn or expired. `changed` is
+    false if the request was a repetition.
+    """
+
+    invite: Invited | None
+    changed: bool
+
+
 class OpenLink(ResponseModel, frozen=True):
     """An invite that can still admit `devices` devices. For a recovery link, `devices` is null."""
 
@@ -106,6 +117,7 @@ def routes(daemon: Daemon) -> list[ApiRoute]:
     endpoints = InviteEndpoints(daemon)
     return [
         json_route("POST", "/invites", endpoints.invite, command="chinwag invite"),
+        json_route("POST", "/invites/setup", endpoints.invite_once, command="chinwag setup"),
         json_route("GET", "/invites", endpoints.list_open, command="chinwag invite --list"),
         json_route(
             "POST",
@@ -128,6 +140,42 @@ class InviteEndpoints:
 
     async def invite(self, request: Request, params: NewInvite) -> Invited:
         """Create an invite link that admits one or more devices to the network."""
+        self._check_invite(params)
+        return await self._open_link(
+            params.ttl_s, params.devices, may_invite=params.may_invite, confirm=params.confirm
+        )
+
+    async def invite_once(self, request: Request, params: NewInvite) -> SetupInvite:
+        """Create an invite link, or return that of the last request if this one is the same. A
+        request with other values withdraws the last link.
+        """
+        self._check_invite(params)
+        identity = self._daemon.identity
+        home = self._daemon.home.path
+        key = f"{identity.peer.hex()} {msgspec.json.encode(params).decode()}"
+        prefix = get_token_prefix(is_compared=params.confirm, is_recovery=False)
+        record = load_setup_record(home)
+        if record is not None:
+            token = record.derive_token(identity)
+            digest = hash_token(token, prefix)
+            is_open = digest in describe_open_links(self._daemon)
+            if record.request == key:
+                invite = await self._describe_link(token, record.expires, prefix)
+                return SetupInvite(invite if is_open else None, changed=False)
+            if is_open:
+                await self._close_links([digest])
+        expires = int(self._daemon.clock.now()) + params.ttl_s
+        record = SetupRecord(key, secrets.token_bytes(TOKEN_BYTES), expires)
+        token = record.derive_token(identity)
+        event = OpenInvite(
+            token, Seconds(expires), params.may_invite, params.confirm, params.devices
+        )
+        await submit_command(self._daemon, event)
+        # A crash before this line leaves only an invite whose link nobody has seen.
+        record.save(home)
+        return SetupInvite(await self._describe_link(token, expires, prefix), changed=True)
+
+    def _check_invite(self, params: NewInvite) -> None:
         identity = self._daemon.identity
         if not identity.may_invite:
             remedy = "ask the device that invited this one; if every device that can invite is lost: chinwag recover"
@@ -142,9 +190,6 @@ class InviteEndpoints:
                 f"An invite admits 1 to {MAX_INVITED_DEVICES} devices.", None, Exit.USAGE
             )
         self._check_link(params.ttl_s)
-        return await self._open_link(
-            params.ttl_s, params.devices, may_invite=params.may_invite, confirm=params.confirm
-        )
 
     async def list_open(self, request: Request) -> OpenLinks:
         """List the invites and recovery links of this device that can still be used."""
@@ -164,10 +209,12 @@ class InviteEndpoints:
             raise NotFound(
                 f"This device has no open invite {reference[:64]!r}.", "chinwag invite --list"
             )
-        await submit_command(
-            self._daemon, ExtensionCommand(MEMBERSHIP, "withdraw", {"digests": list(matches)})
-        )
+        await self._close_links(list(matches))
         return OpenLinks(invites=list(matches.values()))
+
+    async def _close_links(self, digests: list[bytes]) -> None:
+        command = ExtensionCommand(MEMBERSHIP, "withdraw", {"digests": digests})
+        await submit_command(self._daemon, command)
 
     async def begin_recovery(self, request: Request, params: NewRecovery) -> Invited:
         """Make this device the founder of its network, unless an earlier recovery did, and create a
@@ -219,13 +266,17 @@ class InviteEndpoints:
         self, ttl_s: int, devices: int | None, *, may_invite: bool = False, confirm: bool = False
     ) -> Invited:
         """Open an invite for a number of devices, or a recovery link if `devices` is None."""
-        identity = self._daemon.identity
         token = secrets.token_bytes(TOKEN_BYTES)
         expires = int(self._daemon.clock.now()) + ttl_s
-        is_recovery = devices is None
         await submit_command(
             self._daemon, OpenInvite(token, Seconds(expires), may_invite, confirm, devices)
         )
+        prefix = get_token_prefix(is_compared=confirm, is_recovery=devices is None)
+        return await self._describe_link(token, expires, prefix)
+
+    async def _describe_link(self, token: bytes, expires: int, prefix: bytes) -> Invited:
+        """Return the link for a token, whose kind the `prefix` of its digest tells."""
+        identity = self._daemon.identity
         invite = Invite(
             addresses=tuple(self._daemon.addresses()[:MAX_INVITE_ADDRESSES]),
             inviter=identity.peer,
@@ -233,10 +284,10 @@ class InviteEndpoints:
             expires=expires,
             broker=broker_for_invite(load_brokers(self._daemon.home.path)),
             former_networks=identity.former_networks or None,
-            is_recovery=is_recovery or None,
+            is_recovery=(prefix == RECOVERY_PREFIX) or None,
         )
         link = invite_link(invite)
-        digest = hash_token(token, get_token_prefix(is_compared=confirm, is_recovery=is_recovery))
+        digest = hash_token(token, prefix)
         # Invites are case-insensitive, and upper case makes the code a fifth smaller.
         qr = await asyncio.to_thread(encode_qr, link.upper())
         return Invited(get_invite_id(digest), link, expires, list(invite.addresses), qr)

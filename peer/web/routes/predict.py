@@ -1,23 +1,32 @@
-"""REST endpoints that describe a model's inputs and predict one row with the federated and local
+"""REST endpoints that describe a model's inputs and predict rows with the federated and local
 models. Inputs are not stored.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, Meta, UnsetType
+from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.routing import Route
 
 from ...core.jobs import R_co
-from ...core.model_jobs import DescribeForm, ModelQuery, PredictRow
-from ...learning.embeddings import parse_embedding
+from ...core.model_jobs import (
+    DescribeForm,
+    FilePredicted,
+    ModelQuery,
+    PredictRow,
+    PredictRows,
+    RowPredicted,
+    RowsPredicted,
+)
+from ...learning.embeddings import Embedding, parse_embedding
 from ...schemas.requests import RequestModel
 from ...schemas.responses import Number, ResponseModel
-from ...text.errors import Exit
-from ..auth import RequestRefused
+from ...text.errors import ControlError, Exit
+from ..auth import TOKEN_TASK, RequestRefused
 from ..routing import json_route, resolve_task
 
 if TYPE_CHECKING:
@@ -26,14 +35,24 @@ if TYPE_CHECKING:
 
 Values = Mapping[str, str | int | float | None]
 
+MAX_ROWS: Final = 1000
+"""Number of rows in one request, which keep the trainer busy for about a second."""
+
+REFUSAL: Final = "The row has no input, or a value that is unreadable or unlike all that the model has learned from."
+"""The refusal for the holder of a prediction token. The owner's names this device's own values."""
+
 
 class Question(RequestModel, frozen=True):
-    """One input row, keyed by the column names from `GET /predict/{id}`. Omitted or null values
-    count as missing. A model of text takes one value, the text, under any name. The columns
-    `keep_outliers` are predicted even if the model has learned from nothing like their values.
+    """One input row in `values`, or a list of `rows`, keyed by the column names from
+    `GET /predict/{id}`. Omitted or null values count as missing. A model of text takes one value,
+    the text, under any name. The columns `keep_outliers` are predicted even if the model has
+    learned from nothing like their values.
     """
 
-    values: dict[str, str | int | float | None]
+    values: dict[str, str | int | float | None] | None = None
+    rows: Annotated[list[dict[str, str | int | float | None]], Meta(max_length=MAX_ROWS)] | None = (
+        None
+    )
     keep_outliers: tuple[str, ...] = ()
 
 
@@ -88,10 +107,10 @@ class TargetAnswers(ResponseModel, frozen=True):
 
     name: str
     now: Answer
-    alone: Answer | None
+    alone: Answer | UnsetType | None = UNSET
 
 
-class Answers(ResponseModel, frozen=True):
+class Answers(ResponseModel, frozen=True, kw_only=True):
     """Predictions of the served model (`now`) and the local baseline, if any (`alone`), with notes
     on how the row was parsed.
 
@@ -99,11 +118,11 @@ class Answers(ResponseModel, frozen=True):
     false, it lacks all of them, apart from a time. If the row cannot be predicted, `refusal` says
     why, and every answer is null. `is_doubtful` is true if a value is a limit such as "<5", an
     unknown category or clipped. `model_version` names a kept model that is served instead of the
-    newest.
+    newest. The holder of a prediction token gets no `alone` and no notes.
     """
 
     now: Answer
-    alone: Answer | None
+    alone: Answer | UnsetType | None = UNSET
     notes: list[str]
     imputed: list[str]
     has_inputs: bool
@@ -114,6 +133,12 @@ class Answers(ResponseModel, frozen=True):
     model_version: int | UnsetType = UNSET
 
 
+class AnswerList(ResponseModel, frozen=True):
+    """The answers to a list of rows, in their order."""
+
+    rows: list[Answers]
+
+
 async def run_model_job(
     daemon: Daemon, request: Request, query: ModelQuery[R_co]
 ) -> tuple[Mapping[str, Any], R_co]:
@@ -122,7 +147,8 @@ async def run_model_job(
     Return the task's summary and the job's result. Raises a 409 error if there is no model yet.
     """
     task, card = resolve_task(daemon, request, for_model=True)
-    result = await daemon.ask_model(task, query)
+    is_published = request.scope.get(TOKEN_TASK) is not None
+    result = await daemon.ask_model(task, query, is_published=is_published)
     if result is None:
         raise RequestRefused(
             409,
@@ -130,15 +156,28 @@ async def run_model_job(
             "chinwag status",
             Exit.FAILED,
         )
-    return card, result
+    return card, _hide_own_rows(result) if is_published else result
 
 
-async def _encode_text(daemon: Daemon, request: Request, values: Values) -> Values:
-    """Replace the single value of a question to a model of text by its vector."""
-    _, card = resolve_task(daemon, request, for_model=True)
-    embedding = parse_embedding([column["name"] for column in card.get("columns", ())])
+def _hide_own_rows(result: Any) -> Any:
+    """Return a prediction without the local baseline, and without the notes, which can quote this
+    device's values and files.
+    """
+    if isinstance(result, RowsPredicted):
+        return RowsPredicted([_hide_own_rows(row) for row in result.rows])
+    if isinstance(result, FilePredicted):
+        return replace(result, notes=[])
+    assert isinstance(result, RowPredicted)
+    targets = result.targets and [replace(each, alone=UNSET) for each in result.targets]
+    refusal = result.refusal and REFUSAL
+    return replace(result, alone=UNSET, notes=[], targets=targets, refusal=refusal)
+
+
+async def _read_row(daemon: Daemon, embedding: Embedding | None, values: Values) -> Values:
+    """Return a row's cells. The single value of a question to a model of text becomes a vector."""
     if embedding is None or embedding.medium != "text" or len(values) != 1:
-        return values
+        # Pass integers as text, as in a table cell: 5 may be a category name, whereas 5.0 is not.
+        return {name: str(cell) if isinstance(cell, int) else cell for name, cell in values.items()}
     from ...feeds.encoder_process import get_encoder_process
     from ...feeds.encoder_requests import Encode
 
@@ -155,16 +194,30 @@ def routes(daemon: Daemon) -> list[Route]:
         return summary | result.to_json()
 
     async def predict(request: Request, question: Question) -> Mapping[str, Any]:
-        """Predict one row without storing it."""
-        values = await _encode_text(daemon, request, question.values)
-        # Pass integers as text, as in a table cell: 5 may be a category name, whereas 5.0 is not.
-        cells = {
-            name: str(value) if isinstance(value, int) else value for name, value in values.items()
-        }
-        _, result = await run_model_job(daemon, request, PredictRow(cells, question.keep_outliers))
+        """Predict one row, or a list of rows, without storing them."""
+        if (question.values is None) == (question.rows is None):
+            raise ControlError("Send either 'values' or 'rows'.", None, Exit.USAGE)
+        _, card = resolve_task(daemon, request, for_model=True)
+        embedding = parse_embedding([column["name"] for column in card.get("columns", ())])
+        query: ModelQuery[RowPredicted | RowsPredicted]
+        if question.values is not None:
+            query = PredictRow(
+                await _read_row(daemon, embedding, question.values), question.keep_outliers
+            )
+        else:
+            rows = [await _read_row(daemon, embedding, values) for values in question.rows or ()]
+            query = PredictRows(rows, question.keep_outliers)
+        _, result = await run_model_job(daemon, request, query)
         return result.to_json()
 
     return [
         json_route("GET", "/predict/{id}", get_form, Form, command=None),
-        json_route("POST", "/predict/{id}", predict, Answers, command="chinwag predict"),
+        json_route(
+            "POST",
+            "/predict/{id}",
+            predict,
+            Answers,
+            command="chinwag predict",
+            alternative=AnswerList,
+        ),
     ]

@@ -128,6 +128,20 @@ def routes(daemon: Daemon, acceptor: StandingAcceptor) -> list[Route]:
     ]
 
 
+def _is_repeated(grant: StandingGrant, terms: StandingTerms, *, has_default_end: bool) -> bool:
+    """Return True if a grant has these terms, apart from the defaults that move with time."""
+    given = grant.statement.terms
+    terms = msgspec.structs.replace(
+        terms, device_name=given.device_name, dataset_name=given.dataset_name
+    )
+    if terms.later_columns or terms.topics:
+        terms = msgspec.structs.replace(terms, columns=given.columns)
+    default_end = grant.statement.at + DEFAULT_DURATION_S
+    if has_default_end and given.until is not None and abs(given.until - default_end) < 60.0:
+        terms = msgspec.structs.replace(terms, until=given.until)
+    return terms == given
+
+
 class StandingGrantApi:
     """The REST endpoints for standing consent."""
 
@@ -141,7 +155,7 @@ class StandingGrantApi:
 
     async def create(self, request: Request, params: NewStandingGrant) -> StandingGrantSummary:
         """Give a device standing consent, replacing its earlier one for the same dataset, and
-        accept the requests that it covers.
+        accept the requests that it covers. A repeated request returns the grant that is in force.
         """
         terms = await self._build_terms(params)
         if not params.dry_run:
@@ -149,6 +163,16 @@ class StandingGrantApi:
 
         grants = self._acceptor.load()
         renewal = plan_renewal(self._daemon, self._acceptor, terms, grants)
+        for earlier in self._acceptor.list_active():
+            has_all_work = all(work.runs_under(earlier) for work in renewal.moved)
+            if has_all_work and _is_repeated(earlier, terms, has_default_end=params.until is UNSET):
+                return msgspec.structs.replace(
+                    self._describe(earlier),
+                    moved=[],
+                    uncovered=renewal.uncovered,
+                    kept=renewal.kept,
+                    changed=False,
+                )
         moved = [work.card.name for work in renewal.moved]
         grant = self._sign(terms, moved)
         if params.dry_run:
@@ -158,7 +182,7 @@ class StandingGrantApi:
         else:
             summary = await self._add(grant, grants, renewal.moved)
         return msgspec.structs.replace(
-            summary, moved=moved, uncovered=renewal.uncovered, kept=renewal.kept
+            summary, moved=moved, uncovered=renewal.uncovered, kept=renewal.kept, changed=True
         )
 
     async def move(self, request: Request, params: StandingMove) -> StandingGrantSummary:

@@ -137,7 +137,7 @@ def test_optional_study_is_described_as_such_until_it_is_left(sites):
 @pytest.mark.parametrize(
     ("change", "limits", "is_renewed"),
     [
-        ("grants", {}, True),
+        ("grants", {}, False),
         ("disallow author", {}, False),
         ("allow author --updates=immediate --until=2027-02-01 --yes", {}, False),
         ("allow author --updates=immediate --no-end --columns=age --yes", {}, False),
@@ -489,9 +489,11 @@ def list_decisions(device):
 
 
 @pytest.mark.parametrize(("term", "every_s"), [("--no-terms", 0), ("--every=1h", 3600)])
-def test_second_task_of_a_name_cannot_escape_the_owners_terms(sites, term, every_s):
+def test_second_task_of_a_name_cannot_escape_the_owners_terms(sites, monkeypatch, term, every_s):
     allow(sites)
     create(sites, "risk")
+    # The author's command would refuse the name, but another client need not.
+    monkeypatch.setattr("peer.cli.repeated_creation.report_repetition", lambda *_: False)
     sites.owner.type("grant", "risk", term)
     sites.author.type(*REQUESTS["risk"][0].split(), "--drop=lab", "--yes")
     sites.network.run(SETTLE_S)

@@ -19,6 +19,7 @@ export const EVENT_EFFECTS = {
 	"invites.closed": "reload",
 	"member.joined": "reload",
 	"model.compared": "reload",
+	"model.switched": "reload",
 	"network.joined": "reload",
 	"peer.connected": "reload",
 	"peer.disconnected": "reload",

@@ -3,11 +3,12 @@
 import { actionButton } from "./action-button.js";
 import { accept, post } from "./api.js";
 import { h } from "./dom.js";
+import { renderVersionNotice } from "./model-history.js";
 import { findMappingOf } from "./state.js";
 import { toSentence } from "./task-progress.js";
 
 const SCORE_DROP =
-	"The model has become less accurate on this device’s rows. Either your new rows are different, or a device with similar rows has left.";
+	"The model has become less accurate on this device’s rows. Some device’s new rows may be wrong or different, or a device with similar rows has left.";
 
 const renderButton = (label, done, action) => actionButton(label, done, action, { class: "button plain" });
 
@@ -32,6 +33,7 @@ export function renderMessages(task) {
 	const kinds = new Set(messages.map(({ doubt }) => doubt?.kind).filter(Boolean));
 	return [
 		faults.map(({ text }) => h("p", { class: "trouble" }, toSentence(text))),
+		renderVersionNotice(task, true),
 		[...kinds].map((kind) => renderDoubts(task, kind, messages.filter(({ doubt }) => doubt?.kind === kind))),
 	];
 }

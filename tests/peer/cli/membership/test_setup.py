@@ -86,14 +86,14 @@ def test_owner_of_all_devices_answers_once_and_is_offered_a_start_at_boot(
     shutil.rmtree(home / "identity")  # The fake daemon has only a part of one.
     installed = []
 
-    def install(out, is_system):
+    def install(out, is_system, keeps_current):
         installed.append(is_system)
         return Installation({"is_on": True}, ["It starts with the computer."], "", "")
 
     daemon.respond("GET /status", sample.status(membership={"is_founder": True}))
     daemon.respond("POST /reload", {})
     invite = {"id": "ab", "link": LINK, "expires": int(time.time()) + 600, "addresses": ADDRESSES}
-    daemon.respond("POST /invites", invite)
+    daemon.respond("POST /invites/setup", {"invite": invite, "changed": True})
     monkeypatch.delenv("CHINWAG_DEFAULT_UPDATES", raising=False)
     monkeypatch.setattr(CommandOutput, "is_terminal", True)
     monkeypatch.setattr("click.prompt", lambda *_, default, **__: default)
@@ -102,7 +102,11 @@ def test_owner_of_all_devices_answers_once_and_is_offered_a_start_at_boot(
     monkeypatch.setattr(f"{SETUP}.install_service", install)
     result = chinwag("setup", "--mine")
     assert result.code == 0, result.err
-    assert daemon.body_of("POST /invites") == {"ttl_s": 86_400, "devices": 2, "may_invite": True}
+    assert daemon.body_of("POST /invites/setup") == {
+        "ttl_s": 86_400,
+        "devices": 2,
+        "may_invite": True,
+    }
     assert owns_all_devices(Home(home))
     assert bool(installed) == ("--mine --service" in result.out) == can_start
     assert ("chinwag service install" in result.out) != can_start

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import tomllib
 from collections.abc import Callable
 from pathlib import Path
@@ -57,6 +58,11 @@ def ready(made: Path, daemon: Any, sample: Any) -> Any:
     daemon.respond("POST /tasks", {"id": "12" * 32})
     daemon.respond(f"POST /tasks/{'12' * 32}/accept", {"id": "12" * 32, "report": REPORT})
     return daemon
+
+
+def forget_creation(daemon: Any) -> None:
+    """Let the stub's task count as another device's offer again, so that `task new` goes ahead."""
+    shutil.rmtree(daemon.home / "typed-options")
 
 
 def test_new_card_contains_schema_but_no_values(chinwag: Run, ready: Any, file: Path) -> None:
@@ -162,6 +168,7 @@ def test_units_come_from_header_unless_overridden(chinwag: Run, ready: Any, file
     assert "From meter.csv: fault (the target), temp (°F), mass_kg." in ran.out
     assert [c["unit"] for c in ready.body_of("POST /tasks")["columns"]] == ["°F", "kg"]
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {"source": str(file)}
+    forget_creation(ready)
     assert chinwag("task", "new", "pump-faults", "--yes", "--unit", "temp (°F)=°C").code == 0
     assert [c["unit"] for c in ready.body_of("POST /tasks")["columns"]] == ["°C", "kg"]
     assert ready.body_of(f"POST /tasks/{'12' * 32}/accept") == {
@@ -490,6 +497,7 @@ def test_large_file_shows_daemon_progress(
     chinwag: Run, ready: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert "the daemon is reading" not in chinwag("task", "new", "pump-faults", "--yes").err
+    forget_creation(ready)
     monkeypatch.setattr(data_profile_cache, "LARGE_BYTES", 1)
     assert "the daemon is reading" in chinwag("task", "new", "pump-faults", "--yes").err
 
@@ -700,6 +708,7 @@ def test_three_devices_default_to_secagg_with_rounded_ranges(chinwag: Run, three
     assert "Its ranges reveal only the rough magnitude of your values." in ran.out
     assert "The task uses secure aggregation" in ran.out
     assert "Learning begins once 3 devices take part" in ran.out
+    forget_creation(three)
     told = chinwag("--json", "task", "new", "pump-faults", "--yes").json
     assert (told["privacy"], told["min_peers"], told["ranges"]) == (
         "sums",

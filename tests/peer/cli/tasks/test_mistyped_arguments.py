@@ -29,6 +29,7 @@ def test_new_task_gets_a_specific_remedy_and_is_not_created(
     assert chinwag("init", "--data", str(tmp_path / "meter.csv"), "--target", "fault").code == 0
     daemon = request.getfixturevalue("daemon")
     daemon.respond("GET /status", sample.status())
+    daemon.respond("GET /tasks", {"tasks": []})
     remedy = chinwag("task", "new", "faults", "--yes", "--json", *arguments.split()).json["next"]
     assert remedy not in (None, RETRY_HINT)
     assert "correct the file" not in remedy

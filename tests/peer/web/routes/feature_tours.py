@@ -87,6 +87,7 @@ async def tour_model_routes(daemon, task, source):
         "threshold"
     ] == 0.4
     assert (await post(daemon, f"/tasks/{task}/read"))["id"]
+    assert await post(daemon, f"/models/{task}/version", {"version": None}) == {"version": None}
     assert (await post(daemon, f"/models/{task}/renew"))["is_stored"]
     # The cached report is not reused.
     assert (await get(daemon, f"/models/{task}/report"))["served"] == "local"

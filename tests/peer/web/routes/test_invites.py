@@ -86,7 +86,7 @@ async def tour_membership_routes(folder):
         running(homes[1]) as deputy,
         running(homes[2]) as sensor,
     ):
-        withdrawn = await post(founder, "/invites", {"devices": 5})
+        withdrawn = (await post(founder, "/invites/setup", {"devices": 5}))["invite"]
         link = (await post(founder, "/invites"))["link"]
         await post(founder, f"/invites/{withdrawn['id']}/withdraw")
         assert len((await get(founder, "/invites"))["invites"]) == 1

@@ -63,7 +63,9 @@ class TrainedStub(Stub):
         }
         return self.trainer.run(build_open_job(self.card, **rows), card_id(self.card), {})[0]
 
-    async def ask_model(self, task: TaskId, query: ModelQuery) -> JobResult | None:
+    async def ask_model(
+        self, task: TaskId, query: ModelQuery, *, is_published: bool
+    ) -> JobResult | None:
         if task.hex() == UNLEARNED:
             return None
         return self.trainer.run(UseModel(self.card, Serving(), query), task, self.model)[1]

@@ -63,6 +63,7 @@ BLOCKED = PUMPS | {
     "coverage": COVERAGE,
     "assessment": {"versus_local": "worse"},
     "is_worse_than_local": True,
+    "model_history": {"held": 1, "pinned": None},
 }
 
 needs_promtool = pytest.mark.skipif(
