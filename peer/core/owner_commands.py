@@ -229,7 +229,13 @@ class OwnerCommands:
         if not is_same:
             return self.revoke(peer, now)
         actions = self._membership.confirm_member(peer)
-        for link in self._links.get_established(peer):
+        links = self._links.get_established(peer)
+        neighbour = self._view.neighbours.get(peer)
+        if neighbour is not None and neighbour.record is not None and neighbour.record.tasks:
+            # A former member has already sent its statements on these tasks, which were ignored.
+            # It repeats them only on a new connection.
+            return actions + self._connections.close_all(links, CloseCode.NORMAL, now)
+        for link in links:
             actions += self._connections.send_tasks(link)
         return actions
 
