@@ -51,6 +51,11 @@ CALENDAR_NAME: Final = re.compile(r"year|quarter|month|week|day|weekday|hour", r
 MIN_SHIFT: Final = 0.5
 """Distance between two means, in sums of their deviations, that shows different ranges."""
 
+MAX_CLASS_SHIFT: Final = 0.25
+"""The share by which the means of one class may differ between devices that use one unit. Pounds
+and kilograms differ by 0.55.
+"""
+
 MIN_RELATIVE_DEVIATION: Final = 1e-7
 """A deviation below this fraction of the pooled one is the residue that subtraction leaves of a
 constant column.
@@ -101,14 +106,41 @@ def describe_distant_devices(
     for index, name in _list_columns_with_units(task).items():
         columns[name] = [Scale(*moments[1:, index].tolist()) for moments in all_moments]
     rule = _choose_rule(columns)
+    explained = _list_class_effects(task, [statistics for _, statistics in devices])
     clauses = {}
     for name, scales in columns.items():
-        if ignores_spread and _differ_in_spread_only(scales):
+        if name in explained or (ignores_spread and _differ_in_spread_only(scales)):
             continue
         means = describe_distant_sites(device_names, scales, rule)
         if means is not None:
             clauses[name] = means
     return _word_warning(task, clauses, columns, "")
+
+
+def _list_class_effects(task: Task, devices: Sequence[Arrays]) -> set[str]:
+    """Return the columns whose difference between the devices their different classes explain,
+    because no class that they have in common shows it. This needs a model with sums by class.
+    """
+    if not task.is_classification or any(np.ndim(each.get("sums", 0)) != 2 for each in devices):
+        return set()
+    has_class = np.array([each["counts"] > 0.0 for each in devices])
+    if (has_class == has_class[0]).all():
+        return set()
+    means = np.ma.stack([_read_class_means(task, each) for each in devices])
+    largest = np.ma.abs(means).max(axis=0)
+    spread = means.max(axis=0) - means.min(axis=0)
+    differs = (spread > MAX_CLASS_SHIFT * largest).filled(False).any(axis=0)
+    return {column.origin for column, each in zip(task.columns, differs, strict=True) if not each}
+
+
+def _read_class_means(task: Task, statistics: Arrays) -> Floats:
+    """Return each column's mean by class, with shape (k, d). It is masked without any value."""
+    n_columns = len(task.columns)
+    counts = np.repeat(statistics["counts"][:, None], n_columns, axis=1)
+    counts[:, nullable_columns(task)] = statistics["sums"][:, n_columns:]
+    offsets, factors = units(task, statistics)
+    means: Floats = offsets + factors * np.ma.divide(statistics["sums"][:, :n_columns], counts)
+    return means
 
 
 def _choose_rule(columns: Mapping[str, Sequence[Scale]]) -> ScaleRule:

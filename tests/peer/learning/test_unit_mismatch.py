@@ -89,3 +89,20 @@ def test_small_factor_is_a_range_if_another_column_differs_too(height, is_warned
         X = rng.normal([weight, mean], [weight / 8, 9], (200, 2))
         devices.append((name, compute_statistics(task, Rows(X, rng.normal(size=200)))))
     assert (describe_distant_devices(task, devices) is not None) == is_warned
+
+
+@pytest.mark.parametrize("model", ["lda", "qda", "gaussian-nb"])
+@pytest.mark.parametrize("factor", [1.0, 0.001])
+def test_different_classes_are_not_taken_for_different_units(model, factor):
+    weights_g = np.array([5.0, 8.0, 1500.0, 3000.0])
+    target = Target("fruit", ("grape", "cherry", "melon", "pumpkin"))
+    task = draft_task((Column("weight", True),), target, model, KINDS[model].alpha)
+    rng = np.random.default_rng(0)
+
+    def summarize(classes, scale):
+        y = rng.choice(classes, 120)
+        X = scale * weights_g[y, None] * rng.normal(1, 0.1, (120, 1))
+        return compute_statistics(task, Rows(X, y))
+
+    devices = [("north", summarize([0, 1], factor)), ("south", summarize([1, 2, 3], 1.0))]
+    assert (describe_distant_devices(task, devices) is None) == (factor == 1.0)
