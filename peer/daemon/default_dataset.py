@@ -18,10 +18,13 @@ import msgspec
 
 from ..core.events import TaskId
 from ..home.config import Home
-from ..home.datasets import Dataset
+from ..home.dataset_mappings import SavedMapping, remember_mapping
+from ..home.datasets import Dataset, find_by_source
 from ..home.uploads import PendingUpload, delete_unused_uploads, is_upload
 from ..tabular.io.source_spec import Source, stat_source
 from ..text.errors import ControlError, Exit
+from ..text.formatting import join_names
+from ..text.user_messages import suggest_options
 from ..worker.requests import FileProfiled, FormatOverrides, MappedTask, ProfileFile
 from .data_sources import DataSources, reads_file
 from .data_watcher import MAX_READ_TIME_FRACTION, FileStamp
@@ -77,7 +80,6 @@ class DataFile:
         self._cards = cards
         self._on_read = on_read
         self._lock = asyncio.Lock()
-        self._overrides: FormatOverrides = NO_OVERRIDES
         self._profile: asyncio.Future[FileProfiled] | None = None
         """The current profile, which may still be pending."""
         self._profile_key: ProfileKey | None = None
@@ -131,26 +133,27 @@ class DataFile:
         statistics are served until that finishes.
         """
         if self._profile_key is None or cache_key[0] != self._profile_key[0]:
-            self._overrides, self._previous_profile = NO_OVERRIDES, None
+            self._previous_profile = None
         self._profiles_by_target = {}
         started_at, self._is_awaited, self._profile_key = time.monotonic(), False, cache_key
         self._profile = asyncio.ensure_future(
-            self._read(ProfileFile(cache_key[0], cache_key[1], self._overrides))
+            self._read(ProfileFile(cache_key[0], cache_key[1], NO_OVERRIDES))
         )
         self._profile.add_done_callback(lambda profile: self._on_profiled(profile, started_at))
 
     async def upload(
-        self, name: str, chunks: AsyncIterable[bytes], selector: str = ""
+        self, name: str, chunks: AsyncIterable[bytes], selector: str = "", *, is_newer: bool = False
     ) -> Mapping[str, Any]:
         """Store an uploaded file, make it the default data file and return its profile.
 
         `selector` holds the sheet and layout options that follow the path in a source string, such
-        as `#2026#header=3`.
+        as `#2026#header=3`. With `is_newer`, those options are the stored ones of an earlier
+        export, and must still find its columns.
 
         Raises ControlError, and changes nothing, if the file is not a table or cannot be stored.
         """
         async with self._receive(name, chunks) as file:
-            return await self._replace(file, selector)
+            return await self._replace(file, selector, is_newer=is_newer)
 
     async def add_upload(
         self, name: str, chunks: AsyncIterable[bytes], selector: str = ""
@@ -252,33 +255,41 @@ class DataFile:
         """Set the default data file's target column, apply the owner's corrections to column types
         and values, and return its new profile.
 
-        An empty value removes an earlier correction. Raises ControlError if there is no data file
-        or it cannot be profiled.
+        The file's dataset stores the corrections, and an empty value removes one. Raises
+        ControlError if there is no data file or it cannot be profiled.
         """
         async with self._lock:
             source = self._require_source()
-            merged = {key: {**self._overrides[key], **overrides[key]} for key in self._overrides}
-            merged = {
-                key: {about: meaning for about, meaning in entries.items() if meaning}
-                for key, entries in merged.items()
-            }
-            result = await self._read(ProfileFile(source, target, merged, require_target=True))
+            result = await self._read(ProfileFile(source, target, overrides, require_target=True))
+            if any(overrides.values()):
+                await self._save_answers(source, overrides)
             self._rows.set_target(target)
-            await self._cache_profile(result, merged)
+            await self._cache_profile(result)
             return result.profile
 
-    async def set_layout(self, layout: Mapping[str, str]) -> Mapping[str, Any]:
+    async def _save_answers(self, source: str, answers: FormatOverrides) -> None:
+        await self._datasets.register([source])
+        with self._datasets.registry.edit() as datasets:
+            dataset = find_by_source([each for each in datasets if not each.is_removed], source)
+            if dataset is not None:
+                remember_mapping(dataset.mapping, answers["map"], dataset.columns)
+                kinds = {**dataset.kinds, **answers["kinds"]}
+                dataset.kinds = {name: kind for name, kind in kinds.items() if kind}
+
+    async def set_layout(self, layout: Mapping[str, str], sheet: str | None) -> Mapping[str, Any]:
         """Change how the default data file is parsed, such as which row is its header, and return
-        its new column types and statistics.
+        its new column types and statistics. If `sheet` is None, the sheet stays the same.
 
         Raises ControlError, and changes nothing, if the file cannot be read that way.
         """
         async with self._lock:
-            source = str(replace(Source.parse(self._require_source()), layout=layout))
-            result, follows = await self._profile_replacement(source, Source.parse(source).path)
+            current = Source.parse(self._require_source())
+            part = current.part if sheet is None else sheet or None
+            source = str(replace(current, part=part, layout=layout))
+            result, follows = await self._profile_replacement(source, current.path)
             self._rows.replace(source, result.target, follows)
             await self._datasets.register([source], adopt_layout=True)
-            await self._cache_profile(result, NO_OVERRIDES)
+            await self._cache_profile(result)
             return result.profile
 
     async def profile_with_target(self, target: str) -> Mapping[str, Any]:
@@ -290,7 +301,7 @@ class DataFile:
         # A result that arrives after the file has changed must not enter the new cache.
         profiles = self._profiles_by_target
         if target not in profiles:
-            job = ProfileFile(self._require_source(), target, self._overrides, require_target=True)
+            job = ProfileFile(self._require_source(), target, NO_OVERRIDES, require_target=True)
             profiles[target] = await self._read(job)
         return profiles[target].profile
 
@@ -306,7 +317,7 @@ class DataFile:
         job = ProfileFile(
             self._require_source(),
             target,
-            self._overrides,
+            NO_OVERRIDES,
             require_target=target is not None,
             define=list(define),
             where=list(where),
@@ -336,7 +347,9 @@ class DataFile:
         result = await self._read(ProfileFile(source, target, NO_OVERRIDES, tasks=tasks))
         return result, {key: key not in result.unfit for key in tasks}
 
-    async def _replace(self, file: PendingUpload, selector: str) -> Mapping[str, Any]:
+    async def _replace(
+        self, file: PendingUpload, selector: str, *, is_newer: bool
+    ) -> Mapping[str, Any]:
         """Make an upload the default data file, and switch over each task that used the old file
         and fits the new one.
         """
@@ -346,14 +359,36 @@ class DataFile:
         # The id of the dataset belongs to the temporary path.
         result = msgspec.structs.replace(result, profile={**result.profile, "dataset": None})
         used = self._rows.files(moving=[key for key, is_moved in follows.items() if is_moved])
+        if is_newer:
+            self._check_stored_header(selector, result)
         if not self._is_new_export(f"{file.destination}{selector}", result):
             used |= self._datasets.list_needed_files()
         destination = await asyncio.to_thread(file.commit, used)
-        self._rows.replace(f"{destination}{selector}", result.target, follows)
-        await self._datasets.register([f"{destination}{selector}"], adopt_layout=True)
+        source = f"{destination}{selector}"
+        self._rows.replace(source, result.target, follows)
+        await self._datasets.register([source], adopt_layout=True)
         await self._delete_unused_uploads()
-        await self._cache_profile(result, NO_OVERRIDES)
+        # The first profile read the temporary file, to which the dataset's answers did not apply.
+        dataset = self._datasets.registry.find(source)
+        if dataset is not None and (dataset.kinds or dataset.mapping != SavedMapping()):
+            answered = await self._read(ProfileFile(source, result.target, NO_OVERRIDES))
+            profile = {**answered.profile, "unfit": result.profile["unfit"]}
+            result = msgspec.structs.replace(result, profile=profile)
+        await self._cache_profile(result)
         return result.profile
+
+    def _check_stored_header(self, selector: str, result: FileProfiled) -> None:
+        """Raise ControlError if a stored header does not find the default dataset's columns."""
+        header = Source.parse(selector).layout.get("header")
+        dataset = self._datasets.registry.find(self._rows.load_defaults().source or "")
+        if header is None or dataset is None or set(dataset.columns) <= set(result.columns):
+            return
+        message = (
+            f"With the earlier file's header setting, {header}, the columns of this file would be "
+            f"{join_names(result.columns)}. They were {join_names(dataset.columns)}."
+        )
+        step = suggest_options("check --header", "confirm or change the header", "header")
+        raise ControlError(message, step, Exit.SCHEMA)
 
     def _is_new_export(self, source: str, result: FileProfiled) -> bool:
         """Return True if an upload has the name and all the columns of a dataset, whose studies may
@@ -369,13 +404,13 @@ class DataFile:
         await asyncio.to_thread(delete_unused_uploads, self._home.path, self._list_used_files())
         self._datasets.drop_deleted_uploads()
 
-    async def _cache_profile(self, result: FileProfiled, overrides: FormatOverrides) -> None:
+    async def _cache_profile(self, result: FileProfiled) -> None:
         """Cache the default data file's column statistics until the file or its target column
         changes.
         """
         defaults = self._rows.load_defaults()
         assert defaults.source is not None
-        self._overrides, self._profile = overrides, asyncio.get_running_loop().create_future()
+        self._profile = asyncio.get_running_loop().create_future()
         self._profile.set_result(result)
         self._previous_profile, self._profiles_by_target = result, {}
         self._profile_key = await _read_profile_key(defaults.source, defaults.target)

@@ -62,6 +62,8 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
         for the default one.
     sketch
         The smallest row hashes, by which a copy of the rows is recognized under another name.
+    kinds
+        The column types that the owner has chosen in the page.
     withheld
         The columns that no later task or study reads, unless its own mapping names them.
     has_collected_withheld
@@ -92,6 +94,7 @@ class Dataset(msgspec.Struct, kw_only=True, omit_defaults=True):
     mapping: SavedMapping = msgspec.field(default_factory=SavedMapping)
     split_by: str | None = None
     split_time: str | None = None
+    kinds: dict[str, str] = {}
     withheld: list[str] = []
     has_collected_withheld: bool = False
     parent: str = ""

@@ -54,6 +54,9 @@ UserOverrides = Mapping[str, Mapping[str, str]]
 PREVIEW_ROWS: Final = 3
 """Number of rows in a preview."""
 
+FIRST_ROWS: Final = 5
+"""Number of rows in a profile, from which the owner can tell whether the layout is right."""
+
 
 def inspect_source(
     source: str,
@@ -136,6 +139,7 @@ def inspect_source(
             unfit[key] = error.sentence
     about = {"source": source_label(source), "columns": columns, "said": overrides}
     about |= {"dataset": source_id(source), "layout": dict(table.source.layout)}
+    about["first_rows"] = _read_first_rows(source)
     about |= _group_notes([*profile.problems, *profile.notes], overrides)
     if card:
         fields = derive_card_fields(
@@ -154,6 +158,14 @@ def inspect_source(
         | about
         | {"card": card, "private": private, "obstacle": obstacle, "unfit": unfit}
     )
+
+
+def _read_first_rows(source: str) -> list[list[str]]:
+    def read(table: Table) -> list[list[str]]:
+        rows = chain.from_iterable(zip(*block.columns, strict=True) for block in table.blocks())
+        return [list(row) for row in islice(rows, FIRST_ROWS)]
+
+    return process_table(source, read)
 
 
 def _list_tree_columns(profile: DataReport, model: str) -> list[dict[str, Any]]:

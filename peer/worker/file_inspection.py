@@ -8,8 +8,9 @@ from pathlib import Path
 
 from protocol.cards.tasks import open_built_in_task
 
+from ..home.datasets import DatasetRegistry
 from ..tabular.io.growing_file_reader import ProgressCallback
-from ..tabular.io.table import process_table
+from ..tabular.io.table import process_table, read_table
 from ..tabular.mapping.unmatched_values import list_unmatched_values
 from ..tabular.preview import inspect_source, preview
 from .dataset_registration import (
@@ -19,16 +20,16 @@ from .dataset_registration import (
     predict_budget,
 )
 from .remembered_headers import restore_header
-from .requests import FileProfiled, PreviewRows, ProfileFile, RowsPreviewed
+from .requests import FileProfiled, FormatOverrides, PreviewRows, ProfileFile, RowsPreviewed
 
 
 def profile_file(
     job: ProfileFile, home: str | None, on_progress: ProgressCallback | None
 ) -> FileProfiled:
-    """Profile a file with the recodes and units that its dataset has saved. Raises DataError."""
+    """Profile a file with the answers and units that its dataset has saved. Raises DataError."""
     source = restore_header(home, job.source) if job.source else job.source
     tasks = {key: (open_built_in_task(each.card), each.mapping) for key, each in job.tasks.items()}
-    overrides = add_saved_recodes(home, source, job.overrides)
+    overrides = _add_saved_answers(home, source, job.overrides)
     units = {} if home is None else load_saved_mapping(Path(home), source).units
     profile = inspect_source(
         source,
@@ -45,6 +46,22 @@ def profile_file(
     profile["dataset"] = predict_budget(home, source)
     columns = [column["name"] for column in profile["columns"]]
     return FileProfiled(profile, profile["target"], columns, list(profile["unfit"]))
+
+
+def _add_saved_answers(
+    home: str | None, source: str, overrides: FormatOverrides
+) -> FormatOverrides:
+    """Complete the owner's new answers with the saved ones. An empty answer removes a saved one."""
+    dataset = None if home is None else DatasetRegistry(Path(home)).find(source)
+    kinds = dict(overrides["kinds"])
+    if dataset is not None and dataset.kinds:
+        for name in set(read_table(source).names).intersection(dataset.kinds):
+            kinds.setdefault(name, dataset.kinds[name])
+    recodes = add_saved_recodes(home, source, overrides)["map"]
+    return {
+        "kinds": {name: kind for name, kind in kinds.items() if kind},
+        "map": {key: meaning for key, meaning in recodes.items() if meaning},
+    }
 
 
 def preview_rows(

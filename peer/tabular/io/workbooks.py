@@ -18,7 +18,7 @@ from xml.etree import ElementTree
 
 from ...learning.errors import DataError
 from ...text.install_advice import format_install_command
-from ...text.user_messages import suggest_options
+from ...text.user_messages import UserMessage, suggest_options
 from .binary_sheet_size import (
     XLS_SIGNATURE,
     check_xls_sheets,
@@ -155,9 +155,9 @@ def _select_sheet(book: CalamineWorkbook, path: Path, name: str | None) -> Conve
             others = ", ".join(other for other in names if other != wanted and name is None)
             notes: tuple[str, ...] = ()
             if others:
-                notes = (
-                    f"The sheet {wanted} of {path.name} was read; --sheet NAME reads another: {others}.",
-                )
+                statement = f"The sheet {wanted} of {path.name} was read"
+                text_for_terminal = f"{statement}; --sheet NAME reads another: {others}."
+                notes = (UserMessage(text_for_terminal, f"{statement}. It also has: {others}."),)
             return ConvertedText(
                 text, wanted, (*notes, UNKNOWN_FORMATS) if percents is None else notes, "\t"
             )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
@@ -23,9 +24,10 @@ from ...schemas.grant_schemas import AcceptanceOnTerms
 from ...schemas.requests import RequestModel
 from ...schemas.responses import Number, ResponseModel
 from ...tabular.encoding.row_display import EMPTY_PREVIEW
+from ...tabular.io.source_spec import Source
 from ...tabular.profiling.rare_classes import ClassChoice
 from ...text.errors import ControlError
-from ..routing import json_route, resolve_task
+from ..routing import json_route, parse_query, resolve_task
 from . import dataset_registry, default_updates
 from .boosting_privacy_limits import enforce_tree_limits
 from .uploads import TableLayout, UploadQuery, receive_upload
@@ -213,6 +215,8 @@ class Report(ResponseModel, frozen=True):
     upload.
     """
     layout: dict[str, str]
+    first_rows: list[list[str]]
+    """The cells of the first rows as they were read, in the order of `columns`."""
     layout_choices: list[LayoutChoice]
     card: Card | None
     private: PrivateCard | None
@@ -234,7 +238,8 @@ class OwnData(ResponseModel, frozen=True):
     `data` is null if there is no file, if it is unreadable (see `error` and `next`) or if it is
     still `reading`. `others` maps the id of each task that uses a different file to that file's
     name. `is_copy` is true if the file is a stored upload. `source` is its full path with any sheet
-    and layout options, as other routes take it.
+    and layout options, as other routes take it. `layout` holds those options, as `/data/layout`
+    takes them.
     """
 
     data: Report | None
@@ -244,6 +249,7 @@ class OwnData(ResponseModel, frozen=True):
     others: dict[str, str]
     is_copy: bool
     source: str | UnsetType = UNSET
+    layout: dict[str, str] | UnsetType = UNSET
 
 
 class Understood(ResponseModel, frozen=True):
@@ -319,7 +325,12 @@ def routes(daemon: Daemon) -> list[Route]:
             "is_copy": daemon.data_file.is_copy,
         }
         source = daemon.sources.load_defaults().source
-        return profile | ({"source": source} if source else {})
+        if not source:
+            return profile
+        parsed = Source.parse(source)
+        layout = {**parsed.layout, "sheet": parsed.part}
+        chosen = {name: layout[name] for name in TableLayout.__struct_fields__ if layout.get(name)}
+        return profile | {"source": source, "layout": chosen}
 
     async def delete_copy(request: Request) -> Mapping[str, Any]:
         """Delete the stored copy of an uploaded table. This is refused while an accepted task reads
@@ -338,7 +349,9 @@ def routes(daemon: Daemon) -> list[Route]:
 
         The limit is 256 MiB. If the file is not a table, nothing changes.
         """
-        return {"data": await receive_upload(request, daemon.data_file.upload)}
+        is_newer = parse_query(request, UploadQuery).is_newer
+        store = partial(daemon.data_file.upload, is_newer=is_newer)
+        return {"data": await receive_upload(request, store)}
 
     async def set_target(request: Request, params: Aim) -> Mapping[str, Any]:
         """Set the target column and correct inferred column types."""
@@ -349,10 +362,10 @@ def routes(daemon: Daemon) -> list[Route]:
         }
 
     async def set_layout(request: Request, layout: TableLayout) -> Mapping[str, Any]:
-        """Read the data file with another header, pivoted, or with baseline values carried to later
-        rows.
+        """Read the data file from another sheet, with another header, pivoted, or with baseline
+        values carried to later rows.
         """
-        return {"data": await daemon.data_file.set_layout(layout.options)}
+        return {"data": await daemon.data_file.set_layout(layout.options, layout.sheet)}
 
     return [
         json_route("GET", "/data", get_profile, OwnData, command="chinwag data check"),

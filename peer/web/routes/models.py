@@ -33,6 +33,7 @@ from ..routing import json_route, parse_query, resolve_task
 from . import site_validation
 from .datasets import FileName
 from .predict import run_model_job
+from .uploads import UploadQuery
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -186,8 +187,10 @@ def routes(daemon: Daemon) -> list[Route]:
         """
         task, card = resolve_task(daemon, request)
         mapping = dict(daemon.sources.table(task, card["name"]).map)
-        async with receive_file(daemon, request) as source:
-            path = Path(f"{source}.csv")
+        query = parse_query(request, UploadQuery)
+        async with receive_named_file(daemon, request, query.name) as upload:
+            source = upload + query.selector
+            path = Path(f"{upload}.csv")
             _, result = await run_model_job(
                 daemon, request, PredictFile(source, mapping, str(path))
             )
@@ -207,7 +210,7 @@ def routes(daemon: Daemon) -> list[Route]:
             predict_file,
             "text/csv",
             takes=BINARY,
-            query=FileName,
+            query=UploadQuery,
             command="chinwag predict",
         ),
         *site_validation.routes(daemon),

@@ -24,25 +24,34 @@ class TableLayout(RequestModel, frozen=True):
     """A request to change how a data file's header is read and how its rows are reshaped.
 
     The fields take the values of the CLI options --header, --pivot and --carry. An empty string
-    turns an option off.
+    turns an option off. `sheet` selects a sheet, database table or archive member. If it is null, a
+    stored file keeps its sheet.
     """
 
+    sheet: str | None = None
     header: str = ""
     pivot: str = ""
     carry: str = ""
 
     @property
     def options(self) -> dict[str, str]:
-        return {name: getattr(self, name) for name in TableLayout.__struct_fields__}
+        return {"header": self.header, "pivot": self.pivot, "carry": self.carry}
+
+    @property
+    def selector(self) -> str:
+        """The text that follows a file's path to select this sheet and layout."""
+        return format_selector(self.sheet or None, self.options)
 
 
 class UploadQuery(TableLayout, frozen=True):
-    """Query parameters of a data upload. `name` is the file name, and `sheet` selects a sheet,
-    database table or archive member.
+    """Query parameters of a data upload. `name` is the file name.
+
+    Set `is_newer` if the layout is the stored one of the default data file, which the upload
+    replaces. The upload is then refused if that header no longer finds the file's columns.
     """
 
     name: str = "rows"
-    sheet: str = ""
+    is_newer: bool = False
 
 
 async def receive_upload(request: Request, store: StoreUpload[Stored]) -> Stored:
@@ -51,11 +60,10 @@ async def receive_upload(request: Request, store: StoreUpload[Stored]) -> Stored
     """
     query = parse_query(request, UploadQuery)
     length = request.headers.get("content-length", "")
-    selector = format_selector(query.sheet or None, query.options)
     try:
         if length.isascii() and length.isdigit() and int(length) > MAX_BYTES:
             raise TooLarge(query.name)
-        return await store(query.name, request.stream(), selector)
+        return await store(query.name, request.stream(), query.selector)
     except TooLarge as error:
         raise RequestRefused(413, error.sentence, error.next, error.exit) from None
     except ClientDisconnect:

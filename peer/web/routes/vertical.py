@@ -42,9 +42,9 @@ from ...text.errors import ControlError, Exit, NotFound
 from ...text.user_messages import UserMessage, add_hint, get_plain_text, suggest_options
 from ...vertical.protocol_generators import CURRENT_DAY
 from ...vertical.table_copies import copy_if_uploaded, delete_unused_copies
-from ..routing import json_route
-from .datasets import FileName
-from .models import BINARY, MAX_NOTES, receive_file, send_file
+from ..routing import json_route, parse_query
+from .models import BINARY, MAX_NOTES, receive_named_file, send_file
+from .uploads import UploadQuery
 
 if TYPE_CHECKING:
     from ...daemon.process_lifecycle import Daemon
@@ -198,7 +198,7 @@ def routes(daemon: Daemon) -> list[Route]:
             api.predict_file,
             "text/csv",
             takes=BINARY,
-            query=FileName,
+            query=UploadQuery,
             command="chinwag predict",
         ),
     ]
@@ -412,11 +412,13 @@ class VerticalApi:
         `notes` that explain any fallback.
         """
         task = self._resolve(request, as_lead=True)
-        async with receive_file(self._daemon, request) as source:
+        query = parse_query(request, UploadQuery)
+        async with receive_named_file(self._daemon, request, query.name) as upload:
+            source = upload + query.selector
             result = await self._predict(
                 task, PredictionRows(source, probabilities=bool(task.table.classes))
             )
-            job = WritePredictions(source, task.table.join_on, f"{source}.json", f"{source}.csv")
+            job = WritePredictions(source, task.table.join_on, f"{upload}.json", f"{upload}.csv")
             with _translate_errors():
                 await asyncio.to_thread(
                     Path(job.predictions).write_bytes, msgspec.json.encode(result, enc_hook=str)

@@ -253,6 +253,7 @@ def test_owner_sets_target_and_overrides_formats(tmp_path: Path) -> None:
             "others": {},
             "is_copy": False,
             "source": str(own),
+            "layout": {},
         }
 
     assert load_config(run_with_daemon(tmp_path, act, RowsTable(str(own)))).rows == RowsTable(
