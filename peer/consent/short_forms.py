@@ -12,7 +12,7 @@ names the requester instead of a role, and explains epsilon wherever it appears.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, Final, Literal
 
 import msgspec
@@ -307,18 +307,23 @@ def build_study_form(
     )
 
 
-def build_question_form(study: ShortForm, number: int, text: str) -> ShortForm:
+def build_question_form(
+    study: ShortForm, number: int, title: str, text: str, columns: Collection[str]
+) -> ShortForm:
     """Build the short form of a question that waits for the owner's review, from the form of its
-    study.
+    study. `title` states it in words, `text` is the exact query, and `columns` are those it reads.
     """
+    read = [name for name in study.columns if name in columns]
     return msgspec.structs.replace(
         study,
         kind="question",
         request=f"answer question {number} of the study {study.name}",
         purpose="The question is:",
-        about=_shorten(text),
+        about=title,
+        reads="" if read else "Only the number of your rows.",
+        columns=read,
         stop="An answer cannot be recalled.",
-        details=_list_details(text, study.details),
+        details=[f"The exact query: {text}", *study.details],
     )
 
 

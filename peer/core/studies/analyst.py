@@ -40,7 +40,7 @@ count.
 
 FINAL_CAUSES: Final = {
     "denied": "The owner of {} declined this question.",
-    "budget": "The privacy budget on {} does not cover this question. Its owner can see why with: chinwag budget",
+    "budget": "The privacy budget on {} does not cover this question. Its owner can raise the cap.",
 }
 
 

@@ -29,7 +29,7 @@ from ...core.forwarding.missing_links import LinkDiagnosis
 from ...core.studies.analyst import Wait as QuestionWait
 from ...core.studies.coordinator import Studies
 from ...expressions.local_table import OTHER
-from ...expressions.query_text import format_query
+from ...expressions.query_text import format_filter, format_query
 from ...home.config import UpdatePolicy
 from ...privacy.accounting import epsilon_to_rho, rho_to_epsilon
 from ...schemas.study_schemas import (
@@ -323,9 +323,16 @@ class StudyReporter:
         return sorted(self._context.view.name(PeerId(peer)) for peer in peers)
 
     def _build_question_form(self, number: int) -> ShortForm:
-        return build_question_form(
-            self.form, number, describe_answer(self.log.questions[number], None).text
-        )
+        query = self.log.questions[number].query
+        form = self.form
+        title = format_title(query)
+        if query.where:
+            title += f", where {format_filter(query.where)}"
+        # The noise of a private study also depends on the column that identifies a person.
+        columns = {*query.column_names, self.log.card.person or ""}
+        if query.kind == "discover":
+            columns.update(form.columns)
+        return build_question_form(form, number, title, format_query(query), columns)
 
     def _list_held(self) -> list[int]:
         return [

@@ -69,7 +69,13 @@ from ...schemas.responses.base import MessageDetails
 from ...tabular.mapping.column_names import ABSENT
 from ...text.errors import ControlError, Exit, NotFound
 from ...text.reading_doubt import ReadingDoubt, require_answers
-from ...text.user_messages import UserMessage, add_hint, describe_message, get_error_message
+from ...text.user_messages import (
+    UserMessage,
+    add_hint,
+    describe_message,
+    get_error_message,
+    suggest_options,
+)
 from ..routing import ApiRoute, json_route, parse_query
 from ..static import HEADERS
 from . import study_plans
@@ -84,6 +90,9 @@ POLL_S: Final = 0.02
 
 QUANTILE_BINS_VERSION: Final = (0, 15, 0)
 """The first release that answers private quantiles with a chosen number of bins."""
+
+MIN_SHOWN_SHARE: Final = 0.0005
+"""The smallest share of a privacy budget that a message does not round to 0.0%."""
 
 ACCEPTANCE_WAIT_S: Final = 3.0
 """Seconds for which a request to start a study waits for acceptances that may still be in
@@ -536,11 +545,9 @@ class StudyApi:
         page = await asyncio.to_thread(
             render_report, study.describe().to_dict(), entries, is_rounded=options.rounded
         )
-        return Response(
-            page,
-            media_type="text/html",
-            headers={**HEADERS, "Content-Disposition": 'attachment; filename="report.html"'},
-        )
+        name = "report-rounded.html" if options.rounded else "report.html"
+        headers = {**HEADERS, "Content-Disposition": f'attachment; filename="{name}"'}
+        return Response(page, media_type="text/html", headers=headers)
 
     async def export_plot(self, request: Request) -> Response:
         """Return the plot of a statistical query's result."""
@@ -697,7 +704,15 @@ class StudyApi:
         left = study.get_unclaimed_share()
         if question.share and question.share > left + 1e-9:
             message = f"The question needs {question.share:.1%} of the study's privacy budget, but only {left:.1%} is left."
-            raise ControlError(message, "lower --spend, or create a new study", Exit.REFUSED)
+            step = suggest_options(
+                "lower --spend, or create a new study",
+                "spend a smaller percentage, or create a new study",
+                "spend",
+            )
+            is_used_up = left < MIN_SHOWN_SHARE
+            raise ControlError(
+                message, "chinwag study new NAME" if is_used_up else step, Exit.REFUSED
+            )
         await self._submit(study, "ask", question=question, snapshot=snapshot)
         return study.describe_question(
             max(number for number, asked in log.questions.items() if asked.query == question.query)

@@ -155,7 +155,8 @@ def routes(
         if run is None or run.result is None:
             raise NotFound("No plan of this study has been run here yet.", "chinwag study run PLAN")
         page = await asyncio.to_thread(render_manuscript, run.result, is_rounded=query.rounded)
-        headers = {**HEADERS, "Content-Disposition": 'attachment; filename="plan-report.html"'}
+        name = "plan-report-rounded.html" if query.rounded else "plan-report.html"
+        headers = {**HEADERS, "Content-Disposition": f'attachment; filename="{name}"'}
         return Response(page, media_type="text/html", headers=headers)
 
     path = "/studies/{id}/plan"

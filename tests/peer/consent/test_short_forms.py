@@ -226,7 +226,9 @@ def list_requests(about):
         form, disclosures = make_study(about, **terms)
         requests[name] = {"form": form.to_dict()}, disclosures
     form, disclosures = make_study(about)
-    question = short_forms.build_question_form(form, 3, about or "mean age by sex")
+    question = short_forms.build_question_form(
+        form, 3, "Mean of age by sex", "mean age by sex", form.columns
+    )
     requests["question under review"] = {"form": question.to_dict()}, disclosures
 
     requests["vertical task, lead"] = describe_vertical(0, about)
