@@ -35,7 +35,7 @@ def peers() -> None:
     now = time.time()
     if response.peers:
         rows = [
-            ["peer", "id", "", "reached", "heard", "exchanges", "tasks", "version", "addresses"]
+            ["peer", "id", "", "reached", "heard", "exchanges", "shares", "version", "addresses"]
         ]
         table = msgspec.convert(unwrap_response(response), MemberTable)
         paths = {member.id: table.describe_route(member) for member in table.connected}
@@ -75,7 +75,7 @@ def _format_peer(out: CommandOutput, peer: Peer, route: str, now: float) -> list
     else:
         styled_state = state
     heard = f"{format_duration(now - peer.last_heard)} ago" if peer.last_heard else "never"
-    tasks = ", ".join(peer.tasks) or "–"
+    tasks = ", ".join(peer.shares or ()) or "–"
     name = out.strong(truncate_text(peer.name or "?", 24))
     if peer.own_name and peer.own_name != peer.name:
         # The owner has given the device a nickname.

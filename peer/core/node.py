@@ -39,13 +39,16 @@ from .node_config import NodeConfig, utc_minute
 from .node_parts import create_context, create_parts
 from .overlay.member_fields import NeighbourFields
 from .persisted_records import KeepGuest, Saved, StoredRecord
+from .sharing_report import ActivitySharing, SharingReporter
 from .signed_document_sync import MAX_TASKS
+from .studies.coordinator import Studies
 from .tasks.class_coverage import ClassSummary, describe_classes, list_classes
 from .tasks.latest_total import find_latest_total
 from .tasks.lifecycle import TaskLifecycle
 from .tasks.participation import Participation
 from .tasks.serving_revision import RevisionState, find_serving_revision, list_live_revisions
 from .tasks.task_visits import TaskVisits
+from .vertical.coordinator import VerticalCoordinator
 
 __all__ = [
     "HOUSEKEEPING_S",
@@ -369,6 +372,19 @@ class Node:
     def list_cohort(self, task: TaskId) -> set[PeerId]:
         """Return the other devices that a session of a secure task may include."""
         return self._exchanges.secagg.terms.list_cohort(task)
+
+    def describe_sharing(self, now: Seconds) -> list[ActivitySharing]:
+        """Say for each task and study whether this device shares anything now, and with whom."""
+        reporter = SharingReporter(self._context, now)
+        records = []
+        for known in self._table.list_newest():
+            task = self._table.get_runnable(known.task_id)
+            if task is not None:
+                records.append(reporter.describe_task(task, self.list_cohort(task.task_id)))
+        vertical_tasks = self.extensions.get(VerticalCoordinator).tasks.values()
+        records += map(reporter.describe_vertical, vertical_tasks)
+        records += map(reporter.describe_study, self.extensions.get(Studies).members.values())
+        return records
 
     def get_terms(self, task: TaskId) -> Grant:
         """Return the terms that the owner last set for a task, even if it is not accepted now.

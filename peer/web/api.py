@@ -319,7 +319,8 @@ class Api:
             if task.get("grant"):
                 cohort = self._daemon.node.list_cohort(TaskId(bytes.fromhex(task["id"])))
                 grants.append(describe_grant(task, names, cohort, self._daemon.clock.now()))
-        return activities.AllGrants(grants, activities.describe_sharing(self._daemon))
+        records = self._daemon.node.describe_sharing(self._daemon.clock.now())
+        return activities.AllGrants(grants, activities.describe_sharing(self._daemon), records)
 
     async def set_grant(self, request: Request, params: Terms) -> TaskNamed:
         """Set the owner's restrictions on when, how often and with whom this device shares data for

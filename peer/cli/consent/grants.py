@@ -5,6 +5,7 @@ task.
 from __future__ import annotations
 
 import shlex
+import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
@@ -31,6 +32,7 @@ from .term_options import TermOptions, add_term_options
 
 if TYPE_CHECKING:
     from ...consent.short_forms import ShortForm
+    from ...core.sharing_report import ActivitySharing, DeviceSharing
     from ...schemas.responses import Allowed, GrantTold
     from ...schemas.responses.standing_grants import StandingGrantSummary
 
@@ -57,6 +59,7 @@ def grants(details: bool) -> None:
     mappings = fetch_mappings(control)
     lines = []
     names = [grant.name for grant in response.grants]
+    records = {record.id: record for record in response.sharing or ()}
     for grant in response.grants:
         title = grant.name if names.count(grant.name) == 1 else f"{grant.name} ({grant.id[:8]})"
         if grant.id in closed:
@@ -64,10 +67,13 @@ def grants(details: bool) -> None:
         form = forms.get(grant.id)
         mapping = mappings.get(grant.id)
         lines += _format_grant(out, grant, form, mapping, title=title, has_details=details)
+        lines += _format_sharing(records.get(grant.id), grant)
     for activity in activities:
         if activity.collection != "tasks":  # The grants of tasks are in the response already.
             result.setdefault(activity.collection, []).append(activity.description)
         lines += create_handler(out, control, activity).format_grant(has_details=details)
+        if activity.collection != "tasks":
+            lines += _format_sharing(records.get(activity.id))
     if not lines:
         lines.append(
             "This device takes part in no task or study, so it shares nothing derived from its rows."
@@ -133,13 +139,28 @@ def _format_grant(
         fields["terms"] = (
             f"nothing leaves: the stored grant differs from the one you approved; renew it: {command}"
         )
-    if grant.publish and grant.shut in {reason.value for reason in SESSION_REASONS}:
-        fields["now"] = f"only predictions leave: {grant.shut}"
-    elif grant.shut:
-        fields["now"] = f"nothing leaves: {grant.shut}"
     if grant.hours or grant.not_on_battery or grant.not_metered:
         fields["away"] = AWAY_EFFECT
     return format_fields(out, title or grant.name, fields) + _format_warnings(out, grant)
+
+
+def _format_sharing(record: ActivitySharing | None, grant: GrantTold | None = None) -> list[str]:
+    """Format the daemon's record of what a task or study shares now."""
+    if record is None:
+        return []
+    if record.obstacle is None:
+        clauses = list(map(_describe_recipient, record.devices)) or ["no other device takes part"]
+    elif grant and grant.publish and grant.shut in {reason.value for reason in SESSION_REASONS}:
+        clauses = [f"only predictions leave: {record.obstacle.why}"]
+    else:
+        clauses = [f"nothing leaves: {record.obstacle.why}"]
+    return [f"  {'now':<8}{'; '.join(clauses)}"]
+
+
+def _describe_recipient(device: DeviceSharing) -> str:
+    if device.obstacle is None:
+        return f"shares with {device.name}"
+    return f"not with {device.name}, because {device.obstacle.why}"
 
 
 def _format_warnings(out: CommandOutput, grant: GrantTold) -> list[str]:
@@ -163,6 +184,8 @@ def describe_terms(grant: Allowed) -> str:
     else:
         recipients = "with all participants"
     when = "at any time" if grant.hours is None else "between {} and {}".format(*grant.hours)
+    if grant.hours is not None:
+        when += time.strftime(" (%Z)")
     limits = f", every {format_duration(grant.every_s)} at most" if grant.every_s else ""
     limits += ", not on battery" * bool(
         grant.not_on_battery

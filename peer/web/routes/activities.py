@@ -1,7 +1,8 @@
-"""The REST endpoint that lists tasks, custom models, vertical tasks and studies in one form."""
+"""The REST endpoints that list tasks, custom models, vertical tasks and studies in one form."""
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -9,6 +10,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from ...core.events import Seconds
+from ...core.sharing_report import ActivitySharing
 from ...core.studies.coordinator import Studies
 from ...core.tasks.activity import (
     Activity,
@@ -19,6 +21,7 @@ from ...core.tasks.activity import (
     list_sharing,
 )
 from ...core.tasks.activity_kinds import list_activities
+from ...home.daily_audit_totals import local_day_bounds
 from ...schemas.responses import Grants, ResponseModel
 from ..routing import json_route
 
@@ -75,10 +78,28 @@ class Activities(ResponseModel, frozen=True):
 
 class AllGrants(Grants, frozen=True):
     """The terms of each accepted task, and the activities of every kind for which this device
-    shares, including studies.
+    shares, including studies. `sharing` says what each shares now.
     """
 
     activities: list[ActivitySummary]
+    sharing: list[ActivitySharing]
+
+
+class DeviceClock(ResponseModel, frozen=True):
+    """The time zone in which this device counts its sharing hours and its days. `today` is the Unix
+    time at which its current day began.
+    """
+
+    zone: str
+    utc_offset_s: int
+    today: int
+
+
+class Sharing(ResponseModel, frozen=True):
+    """What this device shares now, for each task and study that it knows."""
+
+    activities: list[ActivitySharing]
+    clock: DeviceClock
 
 
 def routes(daemon: Daemon) -> list[Route]:
@@ -88,7 +109,20 @@ def routes(daemon: Daemon) -> list[Route]:
         """
         return Activities(activities=_summarize(list_daemon_activities(daemon)))
 
-    return [json_route("GET", "/activities", get_activities, command="chinwag task list")]
+    async def get_sharing(request: Request) -> Sharing:
+        """Say for each task and study, and each of its other devices, whether anything is shared
+        now, and why not.
+        """
+        now = daemon.clock.now()
+        local_time = time.localtime(now)
+        today, _ = local_day_bounds(now)
+        clock = DeviceClock(local_time.tm_zone, local_time.tm_gmtoff, today)
+        return Sharing(daemon.node.describe_sharing(now), clock)
+
+    return [
+        json_route("GET", "/activities", get_activities, command="chinwag task list"),
+        json_route("GET", "/sharing", get_sharing, command="chinwag grants"),
+    ]
 
 
 def describe_sharing(daemon: Daemon) -> list[ActivitySummary]:

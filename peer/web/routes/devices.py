@@ -6,10 +6,11 @@ from __future__ import annotations
 
 import asyncio
 import unicodedata
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
-from msgspec import Meta
+from msgspec import Meta, field
 from msgspec.structs import replace
 from starlette.requests import Request
 
@@ -118,6 +119,8 @@ class Peer(ResponseModel, frozen=True):
     why: str | None
     next: str | None
     command: str | None
+    shares: list[str] = field(default_factory=list)
+    """The tasks and studies for which it may receive this device's data now."""
 
     key_order = (
         "id short name own_name addresses address_sources state last_heard exchanges tasks "
@@ -220,6 +223,11 @@ class DeviceEndpoints:
         own_missing_links = {
             link.devices[1]: link for link in missing_links if link.devices[0] == me
         }
+        shares = defaultdict(list)
+        for record in self._daemon.node.describe_sharing(self._daemon.clock.now()):
+            for device in record.devices:
+                if device.obstacle is None:
+                    shares[device.id].append(record.name)
         peers = []
         for peer in self._daemon.peers():
             peer_id = PeerId(bytes.fromhex(peer["id"]))
@@ -236,7 +244,7 @@ class DeviceEndpoints:
                 description = replace(
                     description, why=link.why, next=f"To repair it, {link.next}", command=None
                 )
-            peers.append(description)
+            peers.append(replace(description, shares=shares[description.id]))
         return Peers(peers=peers, missing_links=missing_links)
 
     async def set_label(self, request: Request, params: NewName) -> PeerNamed:

@@ -70,7 +70,11 @@ class Stub:
         self.clock = MonotonicWallClock()
         self.ring = EventRing(1)
         self.identity: Identity = found_network(b"r" * 32, b"a" * 32, b"p" * 32, self.clock.now())
-        self.node = SimpleNamespace(get_terms=lambda task: Grant(), list_cohort=lambda task: ())
+        self.node = SimpleNamespace(
+            get_terms=lambda task: Grant(),
+            list_cohort=lambda task: (),
+            describe_sharing=lambda now: [],
+        )
         self.asked: list[Event] = []
         self.answer: tuple[Notify, ...] = ()
         self.known: list[dict[str, Any]] = [
@@ -292,7 +296,7 @@ def test_grant_resolves_peer_names_and_is_listed_with_task(
     }
 
     def act(stub: Stub, control: Control) -> None:
-        assert control.get("/grants") == {"grants": [], "activities": []}
+        assert control.get("/grants") == {"grants": [], "activities": [], "sharing": []}
         control.post("/tasks/digits/grant", terms)
         given = Grant(
             NOON, (1320, 365), 60.0, (bytes.fromhex(LAPTOP), bytes.fromhex(away)), not_metered=True

@@ -126,6 +126,7 @@ def test_every_route_is_documented_and_matches_its_schema(
                     "/tasks",
                     "/activities",
                     "/grants",
+                    "/sharing",
                     "/sent?last=50",
                     "/sent/days",
                 ):

@@ -127,7 +127,10 @@ class CoverageReporter:
             )
         if offline:
             times = [at for at in offline.values() if at is not None]
-            clause = f"the model holds the rows of {self._name_some(offline)} (offline)"
+            # A connected device is away while its owner's limits forbid sharing.
+            is_away = any(map(self._ledger.context.view.is_linked, offline))
+            presence = "away" if is_away else "offline"
+            clause = f"the model holds the rows of {self._name_some(offline)} ({presence})"
             if times:
                 qualifier = "up to " if len(set(times)) > 1 else ""
                 clause += f" as of {qualifier}{format_duration(self._now - min(times))} ago"

@@ -77,19 +77,28 @@ def test_grants_lists_disclosures_and_terms(chinwag: Run, daemon: Any) -> None:
         "  leaves  54 sums",
         "  terms   with all participants, at any time, until you leave the task",
     ]
-    terms = "with nas and cdcdcdcd only, between 22:00 and 06:00, every 10 min at most, until 2099-12-31 12:00"
+    hours = time.strftime("between 22:00 and 06:00 (%Z)")
+    terms = f"with nas and cdcdcdcd only, {hours}, every 10 min at most, until 2099-12-31 12:00"
     assert lines[6::3][:1] == ["  for     which pump fails next"]
     assert f"  terms   {terms}" in lines
 
 
 def test_device_conditions_and_denial_reason_are_shown(chinwag: Run, daemon: Any) -> None:
     why = "this device cannot tell whether its connection is metered"
-    daemon.respond(
-        "GET /grants", {"grants": [grant(not_on_battery=True, not_metered=True, shut=why)]}
-    )
+    grants = [grant(not_on_battery=True, not_metered=True, shut=why)]
+    record = {"id": "12" * 32, "obstacle": {"why": why}, "devices": []}
+    daemon.respond("GET /grants", {"grants": grants, "sharing": [record]})
     lines = chinwag("grants").out.splitlines()
     assert "at any time, not on battery, not over a metered connection, until" in lines[4]
-    assert lines[5] == f"  now     nothing leaves: {why}"
+    assert f"  now     nothing leaves: {why}" in lines
+
+
+def test_present_recipients_are_those_of_the_daemons_record(chinwag: Run, daemon: Any) -> None:
+    excluded = {"name": "pi", "obstacle": {"why": "the device is not among your recipients"}}
+    record = {"id": "12" * 32, "obstacle": None, "devices": [NAS | {"obstacle": None}, excluded]}
+    daemon.respond("GET /grants", {"grants": [grant()], "sharing": [record]})
+    now = "shares with nas; not with pi, because the device is not among your recipients"
+    assert f"  now     {now}" in chinwag("grants").out.splitlines()
 
 
 def test_tampered_grant_suggests_renewal(chinwag: Run, daemon: Any) -> None:
